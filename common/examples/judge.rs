@@ -7,7 +7,7 @@ use neighsteer_common::{Bytes, NodeAddresses, Policy, classify};
 
 /// Classifies a frame three ways: with no policy, with a policy, and with a policy that has a
 /// gateway VLAN.
-pub fn judge(line: &str) -> String {
+pub fn classify_hex_frame(line: &str) -> String {
     let digits = line.as_bytes().chunks(2).map(str::from_utf8);
     let bytes = digits.map(|pair| u8::from_str_radix(pair.unwrap_or_default(), 16));
     let Ok(frame) = bytes.collect::<Result<Vec<u8>, _>>() else {
@@ -29,6 +29,6 @@ pub fn judge(line: &str) -> String {
 
 fn main() {
     for line in stdin().lines().map_while(Result::ok) {
-        println!("{}", judge(&line));
+        println!("{}", classify_hex_frame(&line));
     }
 }

@@ -8,7 +8,7 @@ use crate::{Frame, Kind, Policy, ethernet, wire};
 /// For ARP this checks the sender fields. For a Neighbor Advertisement it checks the target
 /// address, the Ethernet source and, if it is the first option, the target link-layer address.
 #[inline(always)]
-pub(crate) fn announced_elsewhere<F: Frame>(
+pub(crate) fn claims_node_address<F: Frame>(
     frame: &F,
     kind: Kind,
     offset: usize,
@@ -46,6 +46,7 @@ fn na_claims_node_address<F: Frame>(frame: &F, offset: usize, policy: &Policy) -
     if ethernet::source(frame) != Some(policy.bridge_mac) {
         return true;
     }
+    // An option starts with its type and its length in units of 8 bytes.
     match frame.load_computed(offset + wire::NDP_ADVERTISEMENT) {
         Some([wire::NDP_TARGET_LINK_LAYER, 1, m0, m1, m2, m3, m4, m5]) => {
             [m0, m1, m2, m3, m4, m5] != policy.bridge_mac

@@ -2,7 +2,7 @@
 
 use crate::{
     Frame, Kind, Notes,
-    ethernet::{self, is_odd_sender},
+    ethernet::{self, is_invalid_source},
     wire,
 };
 
@@ -11,11 +11,11 @@ use crate::{
 /// Open vSwitch only extracts the opcode from Ethernet/IPv4 ARP, so anything else is classified as
 /// [`Kind::ArpOther`].
 #[inline(always)]
-pub(crate) fn read<F: Frame>(frame: &F, offset: usize, notes: &mut Notes) -> Kind {
+pub(crate) fn classify<F: Frame>(frame: &F, offset: usize, notes: &mut Notes) -> Kind {
     let Some(body): Option<[u8; wire::ARP_BODY]> = frame.load(offset) else {
         *notes |= Notes::TRUNCATED;
-        if let Some(sizes) = frame.load(offset)
-            && !is_ethernet_and_ipv4(sizes)
+        if let Some(types_and_lengths) = frame.load(offset)
+            && !is_ethernet_and_ipv4(types_and_lengths)
         {
             *notes |= Notes::ODD_ARP_SIZES;
         }
@@ -56,7 +56,7 @@ pub(crate) fn read<F: Frame>(frame: &F, offset: usize, notes: &mut Notes) -> Kin
     if ethernet::source(frame) != Some(sender_mac) {
         *notes |= Notes::SENDER_MAC_DIFFERS;
     }
-    if is_odd_sender(sender_mac) {
+    if is_invalid_source(sender_mac) {
         *notes |= Notes::ODD_SENDER;
     }
     kind(
@@ -82,8 +82,8 @@ const fn kind(operation: u16, sender: u32, target: u32) -> Kind {
 
 /// Returns `true` if the ARP type and length fields specify Ethernet and IPv4.
 #[inline(always)]
-const fn is_ethernet_and_ipv4(sizes: [u8; 6]) -> bool {
-    let [h0, h1, p0, p1, hlen, plen] = sizes;
+const fn is_ethernet_and_ipv4(types_and_lengths: [u8; 6]) -> bool {
+    let [h0, h1, p0, p1, hlen, plen] = types_and_lengths;
     u16::from_be_bytes([h0, h1]) == wire::ARP_HARDWARE_ETHERNET
         && u16::from_be_bytes([p0, p1]) == wire::ETHERTYPE_IPV4
         && hlen == 6

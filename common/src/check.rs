@@ -98,7 +98,7 @@ impl Check {
     /// Whether every receiver must discard a frame that fails the check (RFC 4861, 6.1, 7.1 and
     /// 8.1; RFC 6980, 5). Failing any other check is merely suspicious.
     #[must_use]
-    pub const fn is_of_invalid_frames(self) -> bool {
+    pub const fn failure_invalidates_frame(self) -> bool {
         Notes::INVALID.contains(self.note())
     }
 }

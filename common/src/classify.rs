@@ -1,7 +1,13 @@
 //! Classifies ARP and NDP frames and predicts how the flow table will handle them. Shared by the
 //! eBPF programs, the CLI and the tests.
+//!
+//! The flows come from OKEP-6691, an OVN-Kubernetes enhancement proposal. Its priority-52 flows
+//! "steer" unicast ARP and NDP for the bridge MAC, so that the frame is not copied to every gateway
+//! router.
 
 pub use crate::policy::Policy;
+#[cfg(not(without_released))]
+pub use crate::released::classify::*;
 use crate::{Decision, Frame, Kind, Notes, Verdict, announcement, arp, ethernet, ipv6, wire};
 
 /// Classifies one frame. Without a policy every decision is [`Decision::Undecided`].
@@ -11,14 +17,15 @@ use crate::{Decision, Frame, Kind, Notes, Verdict, announcement, arp, ethernet, 
 /// * Two VLAN tags are read (TPID 0x8100 or 0x88a8), including a stripped tag. A frame with a
 ///   third tag is neither ARP nor NDP.
 /// * LLC/SNAP with OUI 0 counts as the Ethernet type that it carries.
-/// * A short or odd ARP body is still ARP ([`Kind::ArpOther`]); RARP is not.
+/// * A truncated or malformed ARP body is still ARP ([`Kind::ArpOther`]); RARP is not.
 /// * ICMPv6 of fewer than 8 bytes, any fragment, and a packet of more than
-///   [`wire::MAX_EXTENSION_HEADERS`] extension headers are not NDP to a flow.
-/// * IPv6 version, hop limit, ICMPv6 code and checksum are matched by no flow: notes at most.
+///   [`wire::MAX_EXTENSION_HEADERS`] extension headers do not match the NDP flows.
+/// * IPv6 version, hop limit, ICMPv6 code and checksum are not matched by any flow, so they can
+///   only affect the [`Notes`].
 ///
 /// The userspace datapath (and therefore `ofproto/trace`) differs in these cases:
 ///
-/// | frame | kernel, and so here | userspace |
+/// | frame | kernel and this function | userspace |
 /// | --- | --- | --- |
 /// | atomic fragment (offset 0, none follow) | not NDP | NDP |
 /// | IPv6 payload length 0 or beyond the frame | ignored | not NDP |
@@ -27,7 +34,7 @@ use crate::{Decision, Frame, Kind, Notes, Verdict, announcement, arp, ethernet, 
 /// | more extension headers than the bound | not NDP | NDP |
 #[inline(always)]
 pub fn classify<F: Frame>(frame: &F, policy: Option<&Policy>) -> Verdict {
-    Recognised::in_frame(frame).judge(frame, policy)
+    ParsedHeaders::parse(frame).verdict(frame, policy)
 }
 
 /// A frame with parsed headers, produced by the first of the two stages in [`classify`].
@@ -35,38 +42,41 @@ pub fn classify<F: Frame>(frame: &F, policy: Option<&Policy>) -> Verdict {
 /// Callers can stop here for traffic that is neither ARP nor NDP. That is the common case, and
 /// detecting it does not require addresses or a policy.
 #[derive(Clone, Copy, Debug)]
-pub struct Recognised {
+pub struct ParsedHeaders {
     pub(crate) kind: Kind,
     notes: Notes,
+    /// The outermost VLAN ID that is still in the frame, or [`ethernet::NO_VLAN`].
     pub(crate) vlan_in_frame: u16,
     /// The offset in the frame of the ARP body or the NDP message.
-    pub(crate) message: usize,
+    pub(crate) message_offset: usize,
 }
 
-impl Recognised {
+impl ParsedHeaders {
     /// Parses a frame's headers.
     #[inline(always)]
-    pub fn in_frame<F: Frame>(frame: &F) -> Self {
+    pub fn parse<F: Frame>(frame: &F) -> Self {
         let mut notes = Notes::default();
-        match ethernet::read(frame) {
+        match ethernet::parse(frame) {
             Ok(ethernet) => {
-                let mut message = ethernet.body;
+                let mut message_offset = ethernet.body;
                 Self {
                     kind: match ethernet.ethertype {
-                        wire::ETHERTYPE_ARP => arp::read(frame, message, &mut notes),
-                        wire::ETHERTYPE_IPV6 => ipv6::read(frame, &mut message, &mut notes),
+                        wire::ETHERTYPE_ARP => arp::classify(frame, message_offset, &mut notes),
+                        wire::ETHERTYPE_IPV6 => {
+                            ipv6::classify(frame, &mut message_offset, &mut notes)
+                        }
                         _ => Kind::NotNeighbour,
                     },
                     notes,
                     vlan_in_frame: ethernet.vlan_in_frame,
-                    message,
+                    message_offset,
                 }
             }
             Err(notes) => Self {
                 kind: Kind::NotNeighbour,
                 notes,
                 vlan_in_frame: ethernet::NO_VLAN,
-                message: 0,
+                message_offset: 0,
             },
         }
     }
@@ -83,7 +93,7 @@ impl Recognised {
             | (self.vlan_in_frame as u64) << 16
             | (self.notes.0 as u64) << 32
             // Frames are shorter than 64 KiB.
-            | (self.message as u64) << 48
+            | (self.message_offset as u64) << 48
     }
 
     /// The inverse of [`Self::pack`]; `None` for an unknown kind.
@@ -97,7 +107,7 @@ impl Recognised {
             kind,
             notes: Notes((packed >> 32) as u16),
             vlan_in_frame: (packed >> 16) as u16,
-            message: (packed >> 48) as usize,
+            message_offset: (packed >> 48) as usize,
         })
     }
 
@@ -116,17 +126,17 @@ impl Recognised {
     }
 
     /// Predicts how the flows will handle the frame and checks its sender. `frame` must be the one
-    /// passed to [`Self::in_frame`].
+    /// passed to [`Self::parse`].
     #[inline(always)]
-    pub fn judge<F: Frame>(self, frame: &F, policy: Option<&Policy>) -> Verdict {
+    pub fn verdict<F: Frame>(self, frame: &F, policy: Option<&Policy>) -> Verdict {
         let mut notes = self.notes;
-        if self.is_neighbour() && ethernet::source(frame).is_some_and(ethernet::is_odd_sender) {
+        if self.is_neighbour() && ethernet::source(frame).is_some_and(ethernet::is_invalid_source) {
             notes |= Notes::ODD_SENDER;
         }
         if let Some(policy) = policy
             && !policy.node_addresses.is_empty()
             && self.is_in_own_vlan(frame, policy)
-            && announcement::announced_elsewhere(frame, self.kind, self.message, policy)
+            && announcement::claims_node_address(frame, self.kind, self.message_offset, policy)
         {
             notes |= Notes::NODE_ADDRESS_ANNOUNCED;
         }
@@ -176,7 +186,7 @@ impl Recognised {
         {
             return Decision::Normal;
         }
-        steer(self.kind)
+        steering_decision(self.kind)
     }
 }
 
@@ -184,7 +194,7 @@ impl Recognised {
 ///
 /// Router Solicitations and Redirects are not steered.
 #[inline(always)]
-const fn steer(kind: Kind) -> Decision {
+const fn steering_decision(kind: Kind) -> Decision {
     match kind {
         Kind::ArpRequest
         | Kind::ArpReply

@@ -1,6 +1,8 @@
 //! Parses ordinary (non-NDP) IP packets to extract source addresses and to recognise attempts (TCP
 //! SYNs and echo requests) and their replies.
 
+#[cfg(not(without_released))]
+pub use crate::released::data::*;
 use crate::{Frame, ethernet, wire};
 
 const PROTOCOL_ICMP: u8 = 1;
@@ -8,17 +10,20 @@ const PROTOCOL_TCP: u8 = 6;
 const PROTOCOL_UDP: u8 = 17;
 const PROTOCOL_ESP: u8 = 50;
 /// Version 4, and a header without options (RFC 791, 3.1).
-const IPV4_PLAIN: u8 = 0x45;
+const IPV4_WITHOUT_OPTIONS: u8 = 0x45;
 const IPV4_HEADER: usize = 20;
+// Field offsets in the IPv4 header.
 const IPV4_PROTOCOL: usize = 9;
 pub(crate) const IPV4_SOURCE: usize = 12;
 const IPV4_DESTINATION: usize = 16;
-const IPV4_FRAGMENT_OFFSET: u16 = 0x1fff;
+const IPV4_FRAGMENT_OFFSET_MASK: u16 = 0x1fff;
 pub(crate) const IPV6_DESTINATION: usize = 24;
 const ICMP_ECHO_REQUEST: u8 = 8;
 const ICMP_ECHO_REPLY: u8 = 0;
 const ICMPV6_ECHO_REQUEST: u8 = 128;
 const ICMPV6_ECHO_REPLY: u8 = 129;
+/// The offset of the destination port in a TCP header.
+const TCP_DESTINATION_PORT: usize = 2;
 /// The offset of the flags in a TCP header (RFC 9293, 3.1).
 const TCP_FLAGS: usize = 13;
 const TCP_SYN: u8 = 0x02;
@@ -37,35 +42,36 @@ pub struct Service {
 }
 
 /// Fast check for bulk traffic: UDP, ESP, or TCP without SYN or RST. Such a frame cannot be ARP,
-/// NDP, an [`attempt`] or an [`answer`]. Returns `false` if the frame is short or has VLAN tags or
+/// NDP, an attempt or the answer to one. Returns `false` if the frame is short or has VLAN tags or
 /// extension headers.
 #[doc(hidden)]
 #[inline(always)]
 pub fn is_bulk<F: Frame>(frame: &F) -> bool {
-    const IPV4_FLAGS: usize = wire::ETHERNET_HEADER + IPV4_HEADER + TCP_FLAGS;
-    const IPV6_FLAGS: usize = wire::ETHERNET_HEADER + wire::IPV6_HEADER + TCP_FLAGS;
-    let is_bulk = |protocol: u8, flags: u8| {
+    const IPV4_TCP_FLAGS: usize = wire::ETHERNET_HEADER + IPV4_HEADER + TCP_FLAGS;
+    const IPV6_TCP_FLAGS: usize = wire::ETHERNET_HEADER + wire::IPV6_HEADER + TCP_FLAGS;
+    let is_bulk_transport = |protocol: u8, flags: u8| {
         if protocol == PROTOCOL_TCP {
             flags & (TCP_SYN | TCP_RST) == 0
         } else {
             protocol == PROTOCOL_UDP || protocol == PROTOCOL_ESP
         }
     };
-    let Some(bytes) = frame.load::<{ IPV4_FLAGS + 1 }>(0) else {
+    let Some(bytes) = frame.load::<{ IPV4_TCP_FLAGS + 1 }>(0) else {
         return false;
     };
+    // The EtherType follows the two MAC addresses.
     let [_, _, _, _, _, _, _, _, _, _, _, _, high, low, ..] = bytes;
     // Compare in the frame's byte order, to avoid a swap at run time.
     let has_ethertype = |ethertype: u16| u16::from_le_bytes([high, low]) == ethertype.swap_bytes();
     if has_ethertype(wire::ETHERTYPE_IPV4) {
         let protocol = bytes[wire::ETHERNET_HEADER + IPV4_PROTOCOL];
-        return is_bulk(protocol, bytes[IPV4_FLAGS]);
+        return is_bulk_transport(protocol, bytes[IPV4_TCP_FLAGS]);
     }
-    let next = bytes[wire::ETHERNET_HEADER + wire::IPV6_NEXT_HEADER];
+    let next_header = bytes[wire::ETHERNET_HEADER + wire::IPV6_NEXT_HEADER];
     has_ethertype(wire::ETHERTYPE_IPV6)
         && frame
-            .load::<{ IPV6_FLAGS + 1 }>(0)
-            .is_some_and(|[.., flags]| is_bulk(next, flags))
+            .load::<{ IPV6_TCP_FLAGS + 1 }>(0)
+            .is_some_and(|[.., flags]| is_bulk_transport(next_header, flags))
 }
 
 /// Returns `true` if the outermost tag, stripped or not, matches `vlan`. Pass 0 to match untagged
@@ -76,20 +82,20 @@ pub fn is_on_vlan<F: Frame>(frame: &F, vlan: u16) -> bool {
     let Some([type0, type1, tci0, tci1]) = frame.load(wire::ETHERNET_TYPE_OFFSET) else {
         return false;
     };
-    let in_frame = if wire::is_tag(u16::from_be_bytes([type0, type1])) {
+    let vlan_in_frame = if wire::is_tag(u16::from_be_bytes([type0, type1])) {
         u16::from_be_bytes([tci0, tci1]) & wire::VLAN_ID_MASK
     } else {
         0
     };
-    ethernet::outer_vlan(frame, in_frame) == vlan
+    ethernet::outer_vlan(frame, vlan_in_frame) == vlan
 }
 
 /// Returns the source IP address, with IPv4 mapped to `::ffff:a.b.c.d`.
 #[inline(always)]
 pub fn source<F: Frame>(frame: &F) -> Option<[u8; 16]> {
-    match header(frame)? {
-        (wire::ETHERTYPE_IPV4, ip) => frame.load(ip + IPV4_SOURCE).map(ipv4_mapped),
-        (wire::ETHERTYPE_IPV6, ip) => frame.load(ip + wire::IPV6_SOURCE),
+    match ethertype_and_offset(frame)? {
+        (wire::ETHERTYPE_IPV4, ip_offset) => frame.load(ip_offset + IPV4_SOURCE).map(ipv4_mapped),
+        (wire::ETHERTYPE_IPV6, ip_offset) => frame.load(ip_offset + wire::IPV6_SOURCE),
         _ => None,
     }
 }
@@ -97,20 +103,20 @@ pub fn source<F: Frame>(frame: &F) -> Option<[u8; 16]> {
 /// The destination of a TCP SYN or an echo request, which a host answers unless it filters them.
 /// `None` for any other packet, and for one with IP options or extension headers.
 #[inline(always)]
-pub fn attempt<F: Frame>(frame: &F) -> Option<[u8; 16]> {
-    attempted(frame).map(|(destination, _)| destination)
+pub fn attempt_destination<F: Frame>(frame: &F) -> Option<[u8; 16]> {
+    attempt_target(frame).map(|(destination, _)| destination)
 }
 
-/// Like [`attempt`], but also returns the target service.
+/// Like [`attempt_destination`], but also returns the target service.
 #[doc(hidden)]
 #[inline(always)]
-pub fn attempted<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
-    let packet = Transport::parse(frame)?;
+pub fn attempt_target<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
+    let packet = TransportPacket::parse(frame)?;
     let port = if packet.protocol == PROTOCOL_TCP {
         if packet.tcp_flags(frame)? & (TCP_SYN | TCP_ACK) != TCP_SYN {
             return None;
         }
-        Some(frame.load(packet.offset + 2)?)
+        Some(frame.load(packet.offset + TCP_DESTINATION_PORT)?)
     } else {
         packet.expect_icmp(frame, ICMP_ECHO_REQUEST, ICMPV6_ECHO_REQUEST)?;
         None
@@ -121,13 +127,14 @@ pub fn attempted<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
 /// The service that a SYN-ACK, an RST-ACK or an echo reply comes from; `None` for any other packet.
 #[doc(hidden)]
 #[inline(always)]
-pub fn answer<F: Frame>(frame: &F) -> Option<Service> {
-    let packet = Transport::parse(frame)?;
+pub fn answering_service<F: Frame>(frame: &F) -> Option<Service> {
+    let packet = TransportPacket::parse(frame)?;
     let port = if packet.protocol == PROTOCOL_TCP {
         let flags = packet.tcp_flags(frame)?;
         if flags & TCP_ACK == 0 || flags & (TCP_SYN | TCP_RST) == 0 {
             return None;
         }
+        // The source port is the first field of the TCP header.
         Some(frame.load(packet.offset)?)
     } else {
         packet.expect_icmp(frame, ICMP_ECHO_REPLY, ICMPV6_ECHO_REPLY)?;
@@ -137,40 +144,43 @@ pub fn answer<F: Frame>(frame: &F) -> Option<Service> {
 }
 
 /// An IP packet without options or extension headers before its transport header.
-struct Transport {
+struct TransportPacket {
     source: [u8; 16],
     destination: [u8; 16],
     is_ipv4: bool,
     protocol: u8,
+    /// The offset of the transport header in the frame.
     offset: usize,
 }
 
-impl Transport {
+impl TransportPacket {
     #[inline(always)]
     fn parse<F: Frame>(frame: &F) -> Option<Self> {
-        match header(frame)? {
-            (wire::ETHERTYPE_IPV4, ip) => {
-                let [version, _, _, _, _, _, high, low, _, protocol] = frame.load(ip)?;
-                let is_first_fragment = u16::from_be_bytes([high, low]) & IPV4_FRAGMENT_OFFSET == 0;
-                if version != IPV4_PLAIN || !is_first_fragment {
+        match ethertype_and_offset(frame)? {
+            (wire::ETHERTYPE_IPV4, ip_offset) => {
+                // `high` and `low` hold the flags and the fragment offset.
+                let [version, _, _, _, _, _, high, low, _, protocol] = frame.load(ip_offset)?;
+                let is_first_fragment =
+                    u16::from_be_bytes([high, low]) & IPV4_FRAGMENT_OFFSET_MASK == 0;
+                if version != IPV4_WITHOUT_OPTIONS || !is_first_fragment {
                     return None;
                 }
                 Some(Self {
-                    source: ipv4_mapped(frame.load(ip + IPV4_SOURCE)?),
-                    destination: ipv4_mapped(frame.load(ip + IPV4_DESTINATION)?),
+                    source: ipv4_mapped(frame.load(ip_offset + IPV4_SOURCE)?),
+                    destination: ipv4_mapped(frame.load(ip_offset + IPV4_DESTINATION)?),
                     is_ipv4: true,
                     protocol,
-                    offset: ip + IPV4_HEADER,
+                    offset: ip_offset + IPV4_HEADER,
                 })
             }
-            (wire::ETHERTYPE_IPV6, ip) => {
-                let [protocol, _] = frame.load(ip + wire::IPV6_NEXT_HEADER)?;
+            (wire::ETHERTYPE_IPV6, ip_offset) => {
+                let [protocol, _] = frame.load(ip_offset + wire::IPV6_NEXT_HEADER)?;
                 Some(Self {
-                    source: frame.load(ip + wire::IPV6_SOURCE)?,
-                    destination: frame.load(ip + IPV6_DESTINATION)?,
+                    source: frame.load(ip_offset + wire::IPV6_SOURCE)?,
+                    destination: frame.load(ip_offset + IPV6_DESTINATION)?,
                     is_ipv4: false,
                     protocol,
-                    offset: ip + wire::IPV6_HEADER,
+                    offset: ip_offset + wire::IPV6_HEADER,
                 })
             }
             _ => None,
@@ -226,7 +236,7 @@ pub(crate) const fn mix(number: u64) -> u64 {
 
 /// Returns the EtherType and payload offset, skipping at most one VLAN tag.
 #[inline(always)]
-pub(crate) fn header<F: Frame>(frame: &F) -> Option<(u16, usize)> {
+pub(crate) fn ethertype_and_offset<F: Frame>(frame: &F) -> Option<(u16, usize)> {
     let [outer0, outer1, _, _, inner0, inner1] = frame.load(wire::ETHERNET_TYPE_OFFSET)?;
     Some(match u16::from_be_bytes([outer0, outer1]) {
         tag if wire::is_tag(tag) => (

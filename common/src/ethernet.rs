@@ -51,7 +51,7 @@ pub(crate) const fn is_group(mac: [u8; 6]) -> bool {
 
 /// Whether a MAC address is invalid as a source: multicast, broadcast or all zero.
 #[inline(always)]
-pub(crate) const fn is_odd_sender(mac: [u8; 6]) -> bool {
+pub(crate) const fn is_invalid_source(mac: [u8; 6]) -> bool {
     let [a, b, c, d, e, f] = mac;
     is_group(mac) || a | b | c | d | e | f == 0
 }
@@ -61,7 +61,7 @@ pub(crate) const fn is_odd_sender(mac: [u8; 6]) -> bool {
 ///
 /// MAC addresses are loaded later, since only ARP and NDP frames need them.
 #[inline(always)]
-pub(crate) fn read<F: Frame>(frame: &F) -> Result<Ethernet, Notes> {
+pub(crate) fn parse<F: Frame>(frame: &F) -> Result<Ethernet, Notes> {
     let ethertype = frame
         .load(wire::ETHERNET_TYPE_OFFSET)
         .ok_or(Notes::TRUNCATED)?;

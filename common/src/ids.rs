@@ -39,14 +39,14 @@ impl Mac {
     fn from_groups(text: &str, separator: char, digits: RangeInclusive<usize>) -> Option<Self> {
         let mut value = 0_u64;
         let mut bits = 0;
-        let width = digits.end() * 4;
+        let bits_per_group = digits.end() * 4;
         for group in text.split(separator) {
-            bits += width;
+            bits += bits_per_group;
             let is_hex = group.bytes().all(|digit| digit.is_ascii_hexdigit());
             if bits > 48 || !is_hex || !digits.contains(&group.len()) {
                 return None;
             }
-            value = value << width | u64::from_str_radix(group, 16).ok()?;
+            value = value << bits_per_group | u64::from_str_radix(group, 16).ok()?;
         }
         let [_, _, bytes @ ..] = value.to_be_bytes();
         if bits == 48 { Some(Self(bytes)) } else { None }
@@ -78,6 +78,7 @@ impl FromStr for Mac {
     /// `2:42:ac:12:0:f` (BSD), `02-42-AC-12-00-0F` (Windows), `0242.ac12.000f` (Cisco),
     /// `0242-ac12-000f` (Huawei), `0242ac-12000f` (HP) or `0242ac12000f`.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        // Each form is a separator and the number of digits in a group.
         let forms = [
             (':', 1..=2),
             ('-', 2..=2),

@@ -8,36 +8,40 @@ use crate::{Frame, Kind, Notes, wire};
 /// Classifies the IPv6 packet at `offset` as a flow that matches NDP would, and advances `offset`
 /// to the ICMPv6 message.
 #[inline(always)]
-pub(crate) fn read<F: Frame>(frame: &F, offset: &mut usize, notes: &mut Notes) -> Kind {
+pub(crate) fn classify<F: Frame>(frame: &F, offset: &mut usize, notes: &mut Notes) -> Kind {
     let Some(header): Option<[u8; wire::IPV6_HEADER]> = frame.load(*offset) else {
         *notes |= Notes::TRUNCATED;
         return Kind::NotNeighbour;
     };
-    let [_, _, _, _, length0, length1, next, hop_limit, ..] = header;
-    let body = *offset + wire::IPV6_HEADER;
+    let [_, _, _, _, length0, length1, next_header, hop_limit, ..] = header;
+    let payload_offset = *offset + wire::IPV6_HEADER;
     let length = usize::from(u16::from_be_bytes([length0, length1]));
-    let message = if next == wire::NEXT_ICMPV6 {
-        *offset = body;
-        Message::read(frame.load(body), length, |at| frame.load(body + at))
-    } else if is_extension_header(next) {
-        let Some(icmpv6) = walk(frame, next, body, notes) else {
+    let message = if next_header == wire::NEXT_ICMPV6 {
+        *offset = payload_offset;
+        Message::parse(frame.load(payload_offset), length, |at| {
+            frame.load(payload_offset + at)
+        })
+    } else if is_extension_header(next_header) {
+        let Some(icmpv6_offset) = skip_extension_headers(frame, next_header, payload_offset, notes)
+        else {
             return Kind::NotNeighbour;
         };
-        *offset = icmpv6;
-        let length = length.saturating_sub(icmpv6 - body);
+        *offset = icmpv6_offset;
+        let length = length.saturating_sub(icmpv6_offset - payload_offset);
         if notes.contains(Notes::FRAGMENTED) {
             // Flows cannot match past a fragment header, and receivers must discard fragmented NDP
             // (RFC 6980).
             if length > 0
-                && let Some([kind]) = frame.load_computed(icmpv6)
-                && !matches!(ndp_kind_and_len(kind).0, Kind::NotNeighbour)
+                && let Some([icmpv6_type]) = frame.load_computed(icmpv6_offset)
+                && let (kind, _) = ndp_kind_and_len(icmpv6_type)
+                && !matches!(kind, Kind::NotNeighbour)
             {
                 *notes |= Notes::FRAGMENTED_NDP;
             }
             return Kind::NotNeighbour;
         }
-        Message::read(frame.load_computed(icmpv6), length, |at| {
-            frame.load_computed(icmpv6 + at)
+        Message::parse(frame.load_computed(icmpv6_offset), length, |at| {
+            frame.load_computed(icmpv6_offset + at)
         })
     } else {
         return Kind::NotNeighbour;
@@ -65,12 +69,12 @@ pub(crate) fn read<F: Frame>(frame: &F, offset: &mut usize, notes: &mut Notes) -
     message.kind
 }
 
-/// Whether [`walk`] continues after a header of type `next`. ESP, mobility and the like end the
-/// walk, as in Linux and Open vSwitch.
+/// Whether `next_header` is an extension header that can be skipped. ESP, mobility and the like
+/// cannot, as in Linux and Open vSwitch.
 #[inline(always)]
-const fn is_extension_header(next: u8) -> bool {
+const fn is_extension_header(next_header: u8) -> bool {
     matches!(
-        next,
+        next_header,
         wire::NEXT_HOP_BY_HOP
             | wire::NEXT_ROUTING
             | wire::NEXT_FRAGMENT
@@ -79,11 +83,16 @@ const fn is_extension_header(next: u8) -> bool {
     )
 }
 
-/// Walks the extension headers, starting with type `next` at `offset`, and returns the offset of
+/// Walks the extension headers, from type `next_header` at `offset`, and returns the offset of
 /// the ICMPv6 message. After a fragment header the walk continues only in a first fragment, and
 /// adds no further notes.
 #[inline(always)]
-fn walk<F: Frame>(frame: &F, mut next: u8, mut offset: usize, notes: &mut Notes) -> Option<usize> {
+fn skip_extension_headers<F: Frame>(
+    frame: &F,
+    mut next_header: u8,
+    mut offset: usize,
+    notes: &mut Notes,
+) -> Option<usize> {
     for _ in 0..wire::MAX_EXTENSION_HEADERS {
         // Like the kernel, read only the first two bytes. The ICMPv6 header still has to fit after
         // the rest.
@@ -96,7 +105,7 @@ fn walk<F: Frame>(frame: &F, mut next: u8, mut offset: usize, notes: &mut Notes)
         let length = usize::from(length);
         // AH measures its length in 4-byte units and the others in 8-byte units. Both exclude the
         // first 8 bytes.
-        offset += match next {
+        offset += match next_header {
             wire::NEXT_FRAGMENT => {
                 *notes |= Notes::FRAGMENTED;
                 let [high, low] = frame.load_computed(offset + 2)?;
@@ -108,11 +117,11 @@ fn walk<F: Frame>(frame: &F, mut next: u8, mut offset: usize, notes: &mut Notes)
             wire::NEXT_AUTHENTICATION => (length + 2) * 4,
             _ => (length + 1) * 8,
         };
-        next = following;
-        if next == wire::NEXT_ICMPV6 {
+        next_header = following;
+        if next_header == wire::NEXT_ICMPV6 {
             return Some(offset);
         }
-        if !is_extension_header(next) {
+        if !is_extension_header(next_header) {
             return None;
         }
     }
@@ -153,13 +162,13 @@ impl Message {
     /// accepts). `length` is the message length according to the IPv6 header, and `load_byte` loads
     /// a byte at an offset into the message.
     #[inline(always)]
-    fn read(
+    fn parse(
         start: Option<[u8; wire::ICMPV6_MIN]>,
         length: usize,
         load_byte: impl Fn(usize) -> Option<[u8; 1]>,
     ) -> Option<Self> {
-        let [kind, code, ..] = start?;
-        let (kind, fixed_len) = ndp_kind_and_len(kind);
+        let [icmpv6_type, code, ..] = start?;
+        let (kind, fixed_len) = ndp_kind_and_len(icmpv6_type);
         let is_complete =
             fixed_len == 0 || (length >= fixed_len && load_byte(fixed_len - 1).is_some());
         let has_target = matches!(

@@ -37,10 +37,12 @@ pub mod wire;
 mod tests;
 
 pub use check::{Check, Validate};
-pub use classify::{Recognised, classify};
+pub use classify::{ParsedHeaders, classify};
 pub use frame::{Bytes, Frame, OuterTag};
-pub use neighbour::{Act, Sender};
+pub use neighbour::{MessageRole, Sender};
 pub use node_addresses::NodeAddresses;
 pub use policy::Policy;
+#[cfg(not(without_released))]
+pub use released::root::*;
 pub use verdict::{Decision, Kind, Notes, Verdict};
 pub use wire::MAX_EXTENSION_HEADERS;

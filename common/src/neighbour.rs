@@ -2,7 +2,7 @@
 
 use core::net::{IpAddr, Ipv6Addr};
 
-use crate::{Frame, Kind, Recognised, ethernet, wire};
+use crate::{Frame, Kind, ParsedHeaders, ethernet, wire};
 
 /// The claimed sender of an ARP or NDP frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,12 +13,12 @@ pub struct Sender {
     /// The MAC address that a receiver learns for `address`.
     pub mac: [u8; 6],
     /// Whether the frame is a request, a reply or an announcement.
-    pub act: Act,
+    pub act: MessageRole,
 }
 
 /// The role of an ARP or NDP frame: request, reply or announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum MessageRole {
     /// An ARP request, or a Neighbor or Router Solicitation.
     Asks,
     /// A unicast ARP reply, NA or RA.
@@ -27,7 +27,7 @@ pub enum Act {
     Announces,
 }
 
-impl Recognised {
+impl ParsedHeaders {
     /// The kind of message.
     #[must_use]
     pub const fn kind(&self) -> Kind {
@@ -52,10 +52,12 @@ impl Recognised {
     pub fn target_bytes<F: Frame>(&self, frame: &F) -> Option<[u8; 16]> {
         match self.kind {
             Kind::ArpRequest => {
-                let [a, b, c, d] = frame.load_computed(self.message + wire::ARP_TARGET)?;
+                let [a, b, c, d] = frame.load_computed(self.message_offset + wire::ARP_TARGET)?;
                 Some([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, a, b, c, d])
             }
-            Kind::NeighborSolicitation => frame.load_computed(self.message + wire::NDP_TARGET),
+            Kind::NeighborSolicitation => {
+                frame.load_computed(self.message_offset + wire::NDP_TARGET)
+            }
             _ => None,
         }
     }
@@ -67,26 +69,32 @@ impl Recognised {
     #[must_use]
     pub fn sender<F: Frame>(&self, frame: &F) -> Option<Sender> {
         let is_multicast = ethernet::destination(frame).is_some_and(ethernet::is_group);
-        let act = match self.kind {
+        let role = match self.kind {
             Kind::ArpRequest
             | Kind::ArpProbe
             | Kind::NeighborSolicitation
-            | Kind::RouterSolicitation => Act::Asks,
-            Kind::ArpAnnouncement => Act::Announces,
+            | Kind::RouterSolicitation => MessageRole::Asks,
+            Kind::ArpAnnouncement => MessageRole::Announces,
             Kind::ArpReply | Kind::NeighborAdvertisement | Kind::RouterAdvertisement => {
                 if is_multicast {
-                    Act::Announces
+                    MessageRole::Announces
                 } else {
-                    Act::Answers
+                    MessageRole::Answers
                 }
             }
             Kind::NotNeighbour | Kind::ArpOther | Kind::Redirect => return None,
         };
-        // One code path for all of NDP, because the verifier walks each path.
-        let (length, option) = match self.kind {
+
+        // For NDP, select the length of the message's fixed part and the option that holds the MAC.
+        // All NDP kinds then share one code path, because the eBPF verifier walks each path.
+        let (fixed_len, option_type) = match self.kind {
             Kind::ArpRequest | Kind::ArpReply | Kind::ArpProbe | Kind::ArpAnnouncement => {
                 let (address, mac) = self.arp_sender(frame)?;
-                return Some(Sender { address, mac, act });
+                return Some(Sender {
+                    address,
+                    mac,
+                    act: role,
+                });
             }
             Kind::NeighborAdvertisement => (wire::NDP_ADVERTISEMENT, wire::NDP_TARGET_LINK_LAYER),
             Kind::NeighborSolicitation => (wire::NDP_SOLICITATION, wire::NDP_SOURCE_LINK_LAYER),
@@ -96,18 +104,22 @@ impl Recognised {
             _ => (wire::NDP_ROUTER_ADVERTISEMENT, wire::NDP_SOURCE_LINK_LAYER),
         };
         let address_offset = match self.kind {
-            Kind::NeighborAdvertisement => self.message + wire::NDP_TARGET,
+            Kind::NeighborAdvertisement => self.message_offset + wire::NDP_TARGET,
             _ => self.ipv6_source_offset(frame)?,
         };
         let address = reject_ipv4_mapped(frame.load_computed(address_offset)?)?;
-        let mac = link_layer_address(frame, self.message + length, option)?;
-        Some(Sender { address, mac, act })
+        let mac = link_layer_address(frame, self.message_offset + fixed_len, option_type)?;
+        Some(Sender {
+            address,
+            mac,
+            act: role,
+        })
     }
 
     #[inline(always)]
     fn arp_sender<F: Frame>(&self, frame: &F) -> Option<([u8; 16], [u8; 6])> {
         let [m0, m1, m2, m3, m4, m5, a, b, c, d] =
-            frame.load_computed(self.message + wire::ARP_SENDER)?;
+            frame.load_computed(self.message_offset + wire::ARP_SENDER)?;
         let address = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, a, b, c, d];
         Some((address, [m0, m1, m2, m3, m4, m5]))
     }
@@ -115,7 +127,7 @@ impl Recognised {
     /// The offset of the IPv6 source address, if the message directly follows the IPv6 header.
     #[inline(always)]
     fn ipv6_source_offset<F: Frame>(&self, frame: &F) -> Option<usize> {
-        let header = self.message.checked_sub(wire::IPV6_HEADER)?;
+        let header = self.message_offset.checked_sub(wire::IPV6_HEADER)?;
         let [next] = frame.load_computed(header + wire::IPV6_NEXT_HEADER)?;
         if next == wire::NEXT_ICMPV6 {
             Some(header + wire::IPV6_SOURCE)
@@ -140,6 +152,7 @@ impl Recognised {
 /// if its type is `option`, or else the Ethernet source.
 #[inline(always)]
 fn link_layer_address<F: Frame>(frame: &F, offset: usize, option: u8) -> Option<[u8; 6]> {
+    // An option starts with its type and its length in units of 8 bytes.
     match frame.load_computed(offset) {
         Some([kind, 1, m0, m1, m2, m3, m4, m5]) if kind == option => Some([m0, m1, m2, m3, m4, m5]),
         _ => ethernet::source(frame),

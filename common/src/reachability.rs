@@ -1,5 +1,8 @@
-//! Tracks whether the paths this node sends on see any return traffic. Healing relies on this to
-//! detect broken paths.
+//! Tracks whether the paths this node sends on see any return traffic. A path is the traffic to
+//! one address via one MAC, or from one local EgressIP. Healing (the repair of stale MAC bindings)
+//! relies on this to detect broken paths.
+//!
+//! Each tracked path has a slot in a hash table, whose buckets of four slots are called sets.
 //!
 //! Time is measured in 67 ms ticks. A slot is written at most once per tick in each direction, so
 //! most packets only read it. The maps are recreated on every attach, so their layout may change
@@ -34,14 +37,14 @@ const ACK_TICKS: u32 = 3;
 /// How long a path must stay unanswered before an outgoing packet triggers a report.
 const FIRST_REPORT_TICKS: u32 = 8;
 /// The minimum interval between reports for the same path.
-const REPORT_TICKS: u32 = 14;
+const REPORT_INTERVAL_TICKS: u32 = 14;
 /// How long a slot must be idle before it can be reused for another path.
 const IDLE_TICKS: u32 = 60;
 
 /// An IP address as two numbers in the frame's byte order; IPv4 as `::ffff:a.b.c.d`.
 pub type Address = [u64; 2];
 /// The second half of `::ffff:0.0.0.0`.
-const MAPPED: u64 = 0xffff_0000;
+const IPV4_MAPPED_PREFIX: u64 = 0xffff_0000;
 
 /// Converts raw bytes to an [`Address`].
 #[inline(always)]
@@ -85,7 +88,7 @@ pub struct Scope {
     /// A random hash seed that stops one tenant from targeting another tenant's slot. Zero disables
     /// tracking.
     pub seed: u64,
-    /// 1 to track neighbours. An observer tracks only EgressIPs.
+    /// 1 to track neighbours. With 0, only EgressIPs are tracked.
     pub has_neighbours: u64,
     /// The IPv4 subnet.
     pub ipv4: Subnet,
@@ -129,7 +132,7 @@ pub struct PathSlot {
     pub answered: u32,
     /// The number of ticks with an incoming packet.
     pub answers: u32,
-    /// The tick of the first unanswered packet, if that is after `answered`.
+    /// The tick of the first unanswered packet. Only valid while it is later than `answered`.
     pub silent_since: u32,
     /// The earliest tick for the next report.
     pub next_report: u32,
@@ -163,6 +166,7 @@ impl PathSet {
         }
         slot.sent = now;
         if slot.silent_since <= slot.answered {
+            // Everything so far was answered, so this packet may start a new period of silence.
             if is_attempt || now > slot.answered.wrapping_add(ACK_TICKS) {
                 slot.silent_since = now;
                 slot.next_report = now.wrapping_add(FIRST_REPORT_TICKS);
@@ -172,7 +176,7 @@ impl PathSet {
         if now < slot.next_report {
             return false;
         }
-        slot.next_report = now.wrapping_add(REPORT_TICKS);
+        slot.next_report = now.wrapping_add(REPORT_INTERVAL_TICKS);
         true
     }
 
@@ -246,20 +250,21 @@ pub struct Addresses {
 impl Addresses {
     /// Extracts the addresses from an IP packet, skipping at most one VLAN tag.
     #[inline(always)]
-    pub fn of<F: Frame>(frame: &F) -> Option<Self> {
-        match data::header(frame)? {
-            (wire::ETHERTYPE_IPV4, ip) => {
+    pub fn from_frame<F: Frame>(frame: &F) -> Option<Self> {
+        match data::ethertype_and_offset(frame)? {
+            (wire::ETHERTYPE_IPV4, ip_offset) => {
+                // An `Address` holds an IPv4 address in the top 32 bits of its second number.
                 // One load fetches the source (low half) and the destination (high half).
-                let both = u64::from_le_bytes(frame.load(ip + data::IPV4_SOURCE)?);
+                let both = u64::from_le_bytes(frame.load(ip_offset + data::IPV4_SOURCE)?);
                 Some(Self {
-                    source: [0, both << 32 | MAPPED],
-                    destination: [0, both >> 32 << 32 | MAPPED],
+                    source: [0, both << 32 | IPV4_MAPPED_PREFIX],
+                    destination: [0, both >> 32 << 32 | IPV4_MAPPED_PREFIX],
                     is_ipv4: true,
                 })
             }
-            (wire::ETHERTYPE_IPV6, ip) => Some(Self {
-                source: address(frame.load(ip + wire::IPV6_SOURCE)?),
-                destination: address(frame.load(ip + data::IPV6_DESTINATION)?),
+            (wire::ETHERTYPE_IPV6, ip_offset) => Some(Self {
+                source: address(frame.load(ip_offset + wire::IPV6_SOURCE)?),
+                destination: address(frame.load(ip_offset + data::IPV6_DESTINATION)?),
                 is_ipv4: false,
             }),
             _ => None,
@@ -270,7 +275,7 @@ impl Addresses {
     #[inline(always)]
     #[must_use]
     pub const fn unspecified(&self) -> Address {
-        [0, if self.is_ipv4 { MAPPED } else { 0 }]
+        [0, if self.is_ipv4 { IPV4_MAPPED_PREFIX } else { 0 }]
     }
 }
 

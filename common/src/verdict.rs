@@ -1,5 +1,7 @@
 //! The classifier's output. A [`Verdict`] combines the message kind, the predicted forwarding
 //! decision and any anomalies found in the frame.
+//!
+//! See [`classify`](mod@crate::classify) for the OKEP-6691 flows that a [`Decision`] refers to.
 
 use core::fmt;
 

@@ -6,7 +6,7 @@ use aya_ebpf::{
     macros::btf_map,
 };
 use neighsteer_common::{
-    Act, Notes, Sender, Verdict,
+    MessageRole, Notes, Sender, Verdict,
     abi::{
         CHECKS_MAX_ENTRIES, COUNTERS_MAX_ENTRIES, CheckCounts, CheckKey, CounterKey, CounterValue,
         Direction, NEIGHBOURS_MAX_ENTRIES, NeighbourCounts, NeighbourKey, REQUESTS_MAX_ENTRIES,
@@ -34,7 +34,13 @@ static REQUESTS: LruHashMap<RequestKey, RequestCounts, REQUESTS_MAX_ENTRIES> = L
 
 /// Counts one frame of `length` bytes.
 #[inline(always)]
-pub fn count(interface_index: u32, direction: Direction, verdict: Verdict, length: u64, now: u64) {
+pub fn count_frame(
+    interface_index: u32,
+    direction: Direction,
+    verdict: Verdict,
+    length: u64,
+    now: u64,
+) {
     let key = CounterKey {
         interface_index,
         direction,
@@ -51,12 +57,14 @@ pub fn count(interface_index: u32, direction: Direction, verdict: Verdict, lengt
         }
         return;
     }
-    let first = CounterValue {
+    let new_entry = CounterValue {
         packets: 1,
         bytes: length,
         last_seen_ns: now,
     };
-    if COUNTERS.insert(key, first, u64::from(BPF_NOEXIST)).is_err()
+    if COUNTERS
+        .insert(key, new_entry, u64::from(BPF_NOEXIST))
+        .is_err()
         && let Some(value) = COUNTERS.get_ptr_mut(key)
     {
         // Another CPU inserted the entry after our lookup.
@@ -71,7 +79,12 @@ pub fn count(interface_index: u32, direction: Direction, verdict: Verdict, lengt
 
 /// Counts the checks that one frame failed.
 #[inline(always)]
-pub fn count_failed(interface_index: u32, direction: Direction, notes: Notes, dropped: bool) {
+pub fn count_failed_checks(
+    interface_index: u32,
+    direction: Direction,
+    notes: Notes,
+    dropped: bool,
+) {
     let key = CheckKey {
         interface_index,
         direction,
@@ -82,9 +95,11 @@ pub fn count_failed(interface_index: u32, direction: Direction, notes: Notes, dr
         unsafe { (*counts).count(notes, dropped) };
         return;
     }
-    let mut first = CheckCounts::default();
-    first.count(notes, dropped);
-    if CHECKS.insert(key, first, u64::from(BPF_NOEXIST)).is_err()
+    let mut new_entry = CheckCounts::default();
+    new_entry.count(notes, dropped);
+    if CHECKS
+        .insert(key, new_entry, u64::from(BPF_NOEXIST))
+        .is_err()
         && let Some(counts) = CHECKS.get_ptr_mut(key)
     {
         // Another CPU inserted the entry after our lookup.
@@ -113,31 +128,33 @@ pub fn count_sender(
         proxied: u8::from(is_proxied),
         reserved: [0; 2],
     };
+    // `sender.act` is the role of the frame: request, reply or announcement.
     if let Some(counts) = NEIGHBOURS.get_ptr_mut(key) {
         // SAFETY: map values remain valid while the program runs. Atomic add is unavailable on this
         // target, so an increment may be lost if two CPUs race on the same sender.
         unsafe {
-            (*counts).asked += u64::from(matches!(sender.act, Act::Asks));
-            (*counts).answered += u64::from(matches!(sender.act, Act::Answers));
-            (*counts).announced += u64::from(matches!(sender.act, Act::Announces));
+            (*counts).asked += u64::from(matches!(sender.act, MessageRole::Asks));
+            (*counts).answered += u64::from(matches!(sender.act, MessageRole::Answers));
+            (*counts).announced += u64::from(matches!(sender.act, MessageRole::Announces));
             (*counts).last_seen_ns = now;
-            if matches!(sender.act, Act::Answers) {
+            if matches!(sender.act, MessageRole::Answers) {
                 (*counts).last_answer_ns = now;
             }
         }
         return false;
     }
-    let first = NeighbourCounts {
-        asked: u64::from(matches!(sender.act, Act::Asks)),
-        answered: u64::from(matches!(sender.act, Act::Answers)),
-        announced: u64::from(matches!(sender.act, Act::Announces)),
+    let new_entry = NeighbourCounts {
+        asked: u64::from(matches!(sender.act, MessageRole::Asks)),
+        answered: u64::from(matches!(sender.act, MessageRole::Answers)),
+        announced: u64::from(matches!(sender.act, MessageRole::Announces)),
         first_seen_ns: now,
         last_seen_ns: now,
-        last_answer_ns: u64::from(matches!(sender.act, Act::Answers)) * now,
+        // `now` for a reply, otherwise 0.
+        last_answer_ns: u64::from(matches!(sender.act, MessageRole::Answers)) * now,
     };
     // This fails if another CPU inserted the entry after our lookup.
     NEIGHBOURS
-        .insert(key, first, u64::from(BPF_NOEXIST))
+        .insert(key, new_entry, u64::from(BPF_NOEXIST))
         .is_ok()
 }
 
@@ -158,9 +175,10 @@ pub fn count_request(interface_index: u32, vlan: u16, target: [u8; 16], now: u64
         }
         return;
     }
-    let first = RequestCounts {
+    let new_entry = RequestCounts {
         requests: 1,
         last_seen_ns: now,
     };
-    let _already_inserted = REQUESTS.insert(key, first, u64::from(BPF_NOEXIST));
+    // If another CPU inserted the entry after our lookup, this request is not counted.
+    let _already_inserted = REQUESTS.insert(key, new_entry, u64::from(BPF_NOEXIST));
 }

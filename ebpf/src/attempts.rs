@@ -1,16 +1,19 @@
 //! Tracks outgoing TCP SYNs and echo requests ("attempts") until a packet arrives from their
 //! destination.
 //!
-//! Other IP packets are inspected only while their source MAC [is awaited](is_awaited): one packet
-//! after a first attempt, and [`SAMPLES`] packets after a repeated attempt. The maps are arrays, so
-//! a hash collision can hide a silent host.
+//! Other IP packets are inspected only while their source MAC [is sampled](is_sampled): one packet
+//! after a first attempt, and [`MAX_SAMPLES`] packets after a repeated attempt. The maps are
+//! arrays, so a hash collision can hide a silent host.
+//!
+//! A "service" is one TCP port, or ICMP echo, on a remote host. Silence from a service that has
+//! answered before is counted separately, because a firewall is unlikely to explain it.
 
 use aya_ebpf::{btf_maps::Array, helpers::bpf_ktime_get_coarse_ns, macros::btf_map};
 use neighsteer_common::{
     Frame,
     abi::{
-        ANSWERED_SLOTS, ATTEMPT_PAUSE_NS, ATTEMPTS_SLOTS, Answered, Attempts, Expected,
-        SILENT_SLOTS, answered_slot, attempts_slot, silent_slot,
+        ANSWERED_SLOTS, ATTEMPT_PAUSE_NS, ATTEMPTS_SLOTS, AnsweredService, Attempts,
+        ExpectedAnswers, SILENT_SLOTS, answered_slot, attempts_slot, silent_slot,
     },
     data,
 };
@@ -19,16 +22,16 @@ use crate::mac_number;
 
 /// How many packets from a MAC are inspected after a second or later unanswered SYN or echo
 /// request. One is not enough: other addresses may send from that MAC too.
-const SAMPLES: u16 = u16::MAX;
-/// The upper limit of `Expected::awaited`. Further attempts are still counted.
+const MAX_SAMPLES: u16 = u16::MAX;
+/// The upper limit of `ExpectedAnswers::awaited`. Further attempts are still counted.
 const MAX_AWAITED: u64 = 16;
 /// A service is considered filtered if its host is still sending other traffic this many
 /// nanoseconds after the second unanswered attempt.
 const FILTERED_NS: u64 = 900_000_000;
 
-/// `Answered::unanswered_ns` if there has been no attempt since the last answer.
+/// `AnsweredService::unanswered_ns` if there has been no attempt since the last answer.
 const NONE_UNANSWERED: u64 = 0;
-/// `Answered::unanswered_ns` after one unanswered attempt. The second attempt stores its time.
+/// `AnsweredService::unanswered_ns` after one unanswered attempt. The second stores its time.
 const ONE_UNANSWERED: u64 = 1;
 /// The [`SILENT`] value if there has been no attempt since the MAC's last packet.
 const NOT_SILENT: u64 = 0;
@@ -39,11 +42,11 @@ static ATTEMPTS: Array<Attempts, ATTEMPTS_SLOTS> = Array::new();
 
 /// Attempts to reach services that have answered before, indexed like [`ATTEMPTS`].
 #[btf_map]
-static EXPECTED: Array<Expected, ATTEMPTS_SLOTS> = Array::new();
+static EXPECTED: Array<ExpectedAnswers, ATTEMPTS_SLOTS> = Array::new();
 
 /// The services that have answered, indexed by [`answered_slot`].
 #[btf_map]
-static ANSWERED: Array<Answered, ANSWERED_SLOTS> = Array::new();
+static ANSWERED: Array<AnsweredService, ANSWERED_SLOTS> = Array::new();
 
 /// The time of the first attempt since each MAC's last packet, indexed by [`silent_slot`].
 #[btf_map]
@@ -64,7 +67,7 @@ fn samples_left_ptr([.., low, high]: [u8; 6]) -> *mut u16 {
 /// because they may prove that the target of an attempt is alive.
 #[inline(always)]
 #[must_use]
-pub fn is_awaited(mac: [u8; 6]) -> bool {
+pub fn is_sampled(mac: [u8; 6]) -> bool {
     // SAFETY: every `u16` index is in bounds.
     unsafe { samples_left_ptr(mac).read_volatile() != 0 }
 }
@@ -76,11 +79,12 @@ pub fn is_awaited(mac: [u8; 6]) -> bool {
 /// unanswered attempt in the last `ATTEMPT_PAUSE_NS`.
 #[inline(always)]
 pub fn note_sent_packet<F: Frame>(frame: &F) -> Option<()> {
-    let (address, service) = data::attempted(frame)?;
+    let (address, service) = data::attempt_target(frame)?;
+    // The destination MAC.
     let mac: [u8; 6] = frame.load(0)?;
     // SAFETY: array values are never freed. If two CPUs race, the next reply or attempt corrects
     // the entry.
-    let (slot, expected, answered) = unsafe {
+    let (attempts, expected, known_service) = unsafe {
         (
             &mut *ATTEMPTS.get_ptr_mut(attempts_slot(address))?,
             &mut *EXPECTED.get_ptr_mut(attempts_slot(address))?,
@@ -91,49 +95,53 @@ pub fn note_sent_packet<F: Frame>(frame: &F) -> Option<()> {
     let now = unsafe { bpf_ktime_get_coarse_ns() };
 
     // Claim the slot, and restart the count after a pause or a change of MAC.
-    let is_waiting = slot.count > 0 && now.saturating_sub(slot.last_ns) < ATTEMPT_PAUSE_NS;
-    if !is_same_address(slot.address, address) {
-        if is_waiting {
+    let has_recent_attempt =
+        attempts.count > 0 && now.saturating_sub(attempts.last_ns) < ATTEMPT_PAUSE_NS;
+    if !is_same_address(attempts.address, address) {
+        if has_recent_attempt {
             return None;
         }
-        slot.address = address;
-        slot.answered_by = [0; 6];
+        attempts.address = address;
+        attempts.answered_by = [0; 6];
         expected.packet_ns = 0;
     }
-    if !is_waiting || mac_number(slot.mac) != mac_number(mac) {
-        slot.mac = mac;
-        slot.count = 0;
-        slot.first_ns = now;
+    if !has_recent_attempt || mac_number(attempts.mac) != mac_number(mac) {
+        attempts.mac = mac;
+        attempts.count = 0;
+        attempts.first_ns = now;
         expected.count = 0;
         expected.echoes = 0;
     }
 
-    slot.count = slot.count.saturating_add(1);
-    slot.last_ns = now;
+    attempts.count = attempts.count.saturating_add(1);
+    attempts.last_ns = now;
     expected.echoes = expected.echoes.saturating_add(service.is_echo.into());
+    // Each attempt allows one more reply to add its service to `ANSWERED`.
     expected.awaited = MAX_AWAITED.min(expected.awaited.wrapping_add(1));
-    if answered.id == service.id {
-        expect_answer(answered, expected, now);
+    if known_service.id == service.id {
+        expect_answer(known_service, expected, now);
     }
 
     // Inspect the next packets from the MAC that is expected to reply.
-    let sender = if mac_number(slot.answered_by) == 0 {
+    let replying_mac = if mac_number(attempts.answered_by) == 0 {
         mac
     } else {
-        slot.answered_by
+        attempts.answered_by
     };
-    // SAFETY: as in `is_awaited`.
+    // SAFETY: as in `is_sampled`.
     unsafe {
-        if slot.count > 1 {
-            samples_left_ptr(sender).write_volatile(SAMPLES);
-        } else if !is_awaited(sender) {
-            samples_left_ptr(sender).write_volatile(1);
+        if attempts.count > 1 {
+            samples_left_ptr(replying_mac).write_volatile(MAX_SAMPLES);
+        } else if !is_sampled(replying_mac) {
+            samples_left_ptr(replying_mac).write_volatile(1);
         }
     }
+
+    // Start timing the silence of the MAC that last answered for this address.
     // SAFETY: as for the other maps.
-    let silent = unsafe { &mut *SILENT.get_ptr_mut(silent_slot(slot.answered_by))? };
-    if *silent == NOT_SILENT {
-        *silent = now;
+    let silent_since = unsafe { &mut *SILENT.get_ptr_mut(silent_slot(attempts.answered_by))? };
+    if *silent_since == NOT_SILENT {
+        *silent_since = now;
     }
     Some(())
 }
@@ -141,12 +149,15 @@ pub fn note_sent_packet<F: Frame>(frame: &F) -> Option<()> {
 /// Counts an attempt for a service that has answered before, unless its host has begun to filter
 /// that service.
 #[inline(always)]
-fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
-    match answered.unanswered_ns {
+fn expect_answer(known_service: &mut AnsweredService, expected: &mut ExpectedAnswers, now: u64) {
+    match known_service.unanswered_ns {
         // Tolerate one attempt being lost in transit.
-        NONE_UNANSWERED => answered.unanswered_ns = ONE_UNANSWERED,
-        ONE_UNANSWERED => answered.unanswered_ns = now,
-        since if expected.packet_ns > since.wrapping_add(FILTERED_NS) => return,
+        NONE_UNANSWERED => known_service.unanswered_ns = ONE_UNANSWERED,
+        ONE_UNANSWERED => known_service.unanswered_ns = now,
+        // The host's last packet came well after the second attempt, so the service is filtered.
+        second_attempt_ns if expected.packet_ns > second_attempt_ns.wrapping_add(FILTERED_NS) => {
+            return;
+        }
         _ => {}
     }
     if expected.count == 0 || now.saturating_sub(expected.last_ns) >= ATTEMPT_PAUSE_NS {
@@ -163,48 +174,53 @@ fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
 /// Returns `Some` if the packet was recorded as the answer to an attempt.
 #[inline(always)]
 pub fn note_received_packet<F: Frame>(frame: &F) -> Option<()> {
-    let [destination, _, _, _, _, _, mac @ ..]: [u8; 12] = frame.load(0)?;
+    let [first_destination_byte, _, _, _, _, _, mac @ ..]: [u8; 12] = frame.load(0)?;
     // A switch that forwards nothing may still send LLDP, and multicast for VRRP or OSPF.
-    if destination & 1 != 0 {
+    if first_destination_byte & 1 != 0 {
         return None;
     }
     let address = data::source(frame)?;
-    // SAFETY: as in `is_awaited`.
+
+    // The source MAC is alive: use up one sample, and end its silence.
+    // SAFETY: as in `is_sampled`.
     unsafe {
-        let left = samples_left_ptr(mac).read_volatile();
-        if left > 0 {
-            samples_left_ptr(mac).write_volatile(left - 1);
+        let samples_left = samples_left_ptr(mac).read_volatile();
+        if samples_left > 0 {
+            samples_left_ptr(mac).write_volatile(samples_left - 1);
         }
     }
     // SAFETY: as in `note_sent_packet`.
-    let silent = unsafe { &mut *SILENT.get_ptr_mut(silent_slot(mac))? };
-    if *silent != NOT_SILENT {
-        *silent = NOT_SILENT;
+    let silent_since = unsafe { &mut *SILENT.get_ptr_mut(silent_slot(mac))? };
+    if *silent_since != NOT_SILENT {
+        *silent_since = NOT_SILENT;
     }
+
+    // The source address is alive too, so reset its count of attempts.
     // SAFETY: as in `note_sent_packet`.
-    let slot = unsafe { &mut *ATTEMPTS.get_ptr_mut(attempts_slot(address))? };
-    if !is_same_address(slot.address, address) {
+    let attempts = unsafe { &mut *ATTEMPTS.get_ptr_mut(attempts_slot(address))? };
+    if !is_same_address(attempts.address, address) {
         return None;
     }
     // SAFETY: as in `note_sent_packet`.
     let expected = unsafe { &mut *EXPECTED.get_ptr_mut(attempts_slot(address))? };
-    if slot.count > 0 {
-        slot.count = 0;
-        slot.answered_by = mac;
+    if attempts.count > 0 {
+        attempts.count = 0;
+        attempts.answered_by = mac;
         // SAFETY: this helper takes no arguments.
         expected.packet_ns = unsafe { bpf_ktime_get_coarse_ns() };
     }
 
-    let id = data::answer(frame)?.id;
+    // If the packet answers an attempt, remember that its service responds.
+    let id = data::answering_service(frame)?.id;
     // SAFETY: as in `note_sent_packet`.
-    let answered = unsafe { &mut *ANSWERED.get_ptr_mut(answered_slot(id))? };
+    let known_service = unsafe { &mut *ANSWERED.get_ptr_mut(answered_slot(id))? };
     // Don't let unsolicited replies from one host evict entries for other hosts.
-    if expected.awaited == 0 && answered.id != id {
+    if expected.awaited == 0 && known_service.id != id {
         return None;
     }
     expected.awaited = expected.awaited.saturating_sub(1);
-    answered.id = id;
-    answered.unanswered_ns = NONE_UNANSWERED;
+    known_service.id = id;
+    known_service.unanswered_ns = NONE_UNANSWERED;
     Some(())
 }
 

@@ -13,10 +13,10 @@ use aya_ebpf::{
     macros::{btf_map, classifier, xdp},
     programs::{TcContext, XdpContext},
 };
-use neighsteer_common::{Recognised, abi::ObservedVerdict};
+use neighsteer_common::{ParsedHeaders, abi::ObservedVerdict};
 use neighsteer_ebpf::{
-    packet::{Context, Packet, Walked},
-    recognise::forget_path,
+    packet::{Context, Packet, ParsedPacket},
+    recognise::opaque_headers,
     settings::settings,
 };
 
@@ -71,9 +71,9 @@ pub fn tc_observe(context: TcContext) -> i32 {
 #[inline(always)]
 fn verdict<C: Context>(context: &C) -> u32 {
     let frame = Packet(context);
-    match forget_path(Recognised::in_frame(&frame)) {
-        Some(recognised) => recognised
-            .judge(&Walked(context), settings().policy().as_ref())
+    match opaque_headers(ParsedHeaders::parse(&frame)) {
+        Some(headers) => headers
+            .verdict(&ParsedPacket(context), settings().policy().as_ref())
             .pack(),
         None => u32::MAX,
     }

@@ -8,7 +8,7 @@ use aya_ebpf::{
 };
 use neighsteer_common::{
     Verdict,
-    abi::{Direction, EVENT_BYTES, EVENTS_A_SECOND, EVENTS_BYTES, EventBudget, FrameEvent},
+    abi::{Direction, EVENT_BYTES, EVENTS_BYTES, EVENTS_PER_SECOND, EventBudget, FrameEvent},
     wire::VLAN_TAG,
 };
 
@@ -36,9 +36,10 @@ pub fn report<C: Context>(context: &C, direction: Direction, verdict: Verdict, n
     };
     // SAFETY: the value is per-CPU, and no other program runs on this CPU while we use it.
     let budget = unsafe { &mut *budget };
+    // Refill the budget when a new window starts.
     if budget.second != now >> WINDOW_SHIFT {
         budget.second = now >> WINDOW_SHIFT;
-        budget.left = EVENTS_A_SECOND;
+        budget.left = EVENTS_PER_SECOND;
     }
     if budget.left == 0 {
         budget.lost += 1;
@@ -64,15 +65,16 @@ pub(crate) fn capture<C: Context>(
     now: u64,
     lost: u32,
 ) {
+    // `length` counts a stripped VLAN tag, which is no longer among the bytes that can be copied.
     let length = context.length() as u32;
-    let (outer_tag, in_frame) = match context.outer_tag() {
+    let (outer_tag, available_bytes) = match context.outer_tag() {
         Some(tag) => ([tag.tpid, tag.tci], length.wrapping_sub(VLAN_TAG as u32)),
         None => ([0, 0], length),
     };
-    let captured = if in_frame > EVENT_BYTES as u32 {
+    let captured = if available_bytes > EVENT_BYTES as u32 {
         EVENT_BYTES as u32
     } else {
-        in_frame
+        available_bytes
     };
     // This does not change the value, but proves to the verifier that it is in `1..=EVENT_BYTES`.
     let captured = (captured.wrapping_sub(1) & (EVENT_BYTES as u32 - 1)) + 1;

@@ -1,5 +1,5 @@
 //! Reports frames whose sender is new or has changed its MAC, which saves the agent from handling a
-//! packet-in for every frame.
+//! packet-in (a copy that Open vSwitch sends over OpenFlow) for every frame.
 //!
 //! The ring buffer is separate from [`crate::events`] and is not rate-limited, so that a flood of
 //! anomalous frames cannot crowd out a failover.
@@ -13,7 +13,7 @@ use aya_ebpf::{
     macros::btf_map,
 };
 use neighsteer_common::{
-    Act, Kind, Sender, Verdict,
+    Kind, MessageRole, Sender, Verdict,
     abi::{
         AddressKey, Direction, FrameEvent, MAC_CHANGES_BYTES, MAC_LOSSES_ALL,
         NEIGHBOURS_MAX_ENTRIES,
@@ -47,8 +47,8 @@ static MAC_CHANGES: RingBuf<[u8; 0], MAC_CHANGES_BYTES> = RingBuf::new();
 #[btf_map]
 static MAC_LOSSES: Array<u64, 2> = Array::new();
 
-/// Set if the MAC was seen in an announcement. A plain request might not update any rows, so it
-/// must not suppress a later announcement.
+/// Set if the MAC was seen in an announcement. A plain request might not update any of OVN's
+/// `MAC_Binding` rows, so it must not suppress a later announcement.
 const ANNOUNCED: u64 = 1 << 48;
 
 /// How far one report advances the ring buffer.
@@ -80,20 +80,24 @@ pub fn note_sender<C: Context>(
     if is_router_discovery || matches!(u128::from_ne_bytes(address), NO_IPV6 | NO_IPV4) {
         return None;
     }
+
+    // Skip a MAC that has already been reported.
     let key = AddressKey { address, vlan };
     let mac = mac_number(sender.mac);
-    let mac = match sender.act {
-        Act::Announces => mac | ANNOUNCED,
-        Act::Asks | Act::Answers => mac,
+    let flagged_mac = match sender.act {
+        MessageRole::Announces => mac | ANNOUNCED,
+        MessageRole::Asks | MessageRole::Answers => mac,
     };
     let last = LAST_MACS.get_ptr_mut(key);
     // SAFETY: the map's values stay in memory while the program runs, and have the size and
     // alignment of `u64`.
     let last = last.map(|last| unsafe { *last.cast::<u64>() });
-    if last.is_some_and(|last| last == mac || last == mac | ANNOUNCED) {
+    if last.is_some_and(|last| last == flagged_mac || last == flagged_mac | ANNOUNCED) {
         return None;
     }
-    let position = producer_position();
+
+    // Reserve room for the report before remembering the MAC.
+    let position_before = producer_position();
     let Some(mut entry) = MAC_CHANGES.reserve_untyped::<FrameEvent>(0) else {
         // Leave the stored MAC unchanged so that the sender's next frame is reported.
         // SAFETY: array values are never freed. An increment may be lost if two CPUs race.
@@ -101,19 +105,30 @@ pub fn note_sender<C: Context>(
         return None;
     };
     // SAFETY: every bit pattern is a valid `LastMac`.
-    let value = unsafe { mem::transmute::<u64, LastMac>(mac) };
+    let value = unsafe { mem::transmute::<u64, LastMac>(flagged_mac) };
     let is_stored = LAST_MACS.insert(key, value, BPF_ANY.into()).is_ok();
-    // Another CPU may have concurrently reported a different MAC for this address and stored it
+    // The ring advances by more than our own report if another CPU also wrote to it.
+    // That CPU may have concurrently reported a different MAC for this address and stored it
     // first, leaving the map inconsistent with the latest report. Remove the entry so that the next
     // frame is always reported.
-    if !is_stored || producer_position().wrapping_sub(position) != REPORT_BYTES {
+    if !is_stored || producer_position().wrapping_sub(position_before) != REPORT_BYTES {
+        // It is fine if the entry is already gone.
         let _is_absent = LAST_MACS.remove(key);
     }
+
     // Use the high-resolution clock, since the agent orders reports and packet-ins by this
     // timestamp. Few frames reach this point.
     // SAFETY: this helper takes no arguments.
     let now = unsafe { bpf_ktime_get_ns() };
-    events::capture(&mut entry, context, Direction::Ingress, verdict, now, 0);
+    let lost_events = 0; // Losses are counted in `MAC_LOSSES` instead.
+    events::capture(
+        &mut entry,
+        context,
+        Direction::Ingress,
+        verdict,
+        now,
+        lost_events,
+    );
     entry.submit(0);
     Some(())
 }

@@ -14,15 +14,15 @@ use aya_ebpf::{
     programs::{TcContext, XdpContext},
 };
 use neighsteer_common::{
-    Decision, Frame as _, Kind, Notes, Recognised, Validate, Verdict,
+    Decision, Frame as _, Kind, Notes, ParsedHeaders, Validate, Verdict,
     abi::{Direction, Settings},
     data,
 };
 use neighsteer_ebpf::{
     account, attempts, events, mac_changes, mac_number,
-    packet::{Context, Linear, Packet, Walked},
+    packet::{Context, LinearData, Packet, ParsedPacket},
     reachability,
-    recognise::{forget_path, forget_reasons},
+    recognise::{opaque_headers, opaque_verdict},
     settings::settings,
 };
 
@@ -36,13 +36,16 @@ static LICENSE: [u8; 13] = neighsteer_ebpf::LICENSE;
 /// dropped on ingress continues to the next program.
 #[classifier]
 pub fn tc_ingress(context: TcContext) -> i32 {
-    let frame = Linear::of(&context);
+    // Fast path: most packets are plain data, and only need reachability tracking.
+    let frame = LinearData::new(&context);
     if data::is_bulk(&frame)
-        && let Some([_, _, _, _, _, _, source @ ..]) = frame.load::<12>(0)
-        && !attempts::is_awaited(source)
+        && let Some([_, _, _, _, _, _, source_mac @ ..]) = frame.load::<12>(0)
+        && !attempts::is_sampled(source_mac)
     {
-        return tc_note_path(context, false);
+        let is_attempt = false;
+        return tc_note_path(context, is_attempt);
     }
+    // `tc_inspect` consumes the context, so keep the pointer to build another.
     let skb = context.skb.skb;
     match tc_inspect(context) {
         kind @ (IS_DATA | IS_ATTEMPT) => tc_note_path(TcContext::new(skb), kind == IS_ATTEMPT),
@@ -71,10 +74,11 @@ fn tc_inspect(context: TcContext) -> i32 {
         settings,
         verdict,
         is_dropped,
-    }) = judge(&context)
+    }) = process_neighbour_frame(&context)
     {
+        // If marking is enabled, store the decision in `skb->mark`. `tag` is the base value.
         if settings.tag_set != 0
-            && !context.is_leaving()
+            && !context.is_outgoing()
             && !matches!(verdict.kind, Kind::NotNeighbour)
         {
             context.set_mark(settings.tag.wrapping_add(verdict.decision as u32));
@@ -85,7 +89,7 @@ fn tc_inspect(context: TcContext) -> i32 {
             return TC_ACT_SHOT;
         }
     } else {
-        return note_data(&context).map_or(IS_DATA, |()| IS_ATTEMPT);
+        return track_attempts(&context).map_or(IS_DATA, |()| IS_ATTEMPT);
     }
     TC_ACT_UNSPEC
 }
@@ -93,10 +97,10 @@ fn tc_inspect(context: TcContext) -> i32 {
 /// XDP entry point, for datapaths that consume frames before they reach tc.
 #[xdp(frags)]
 pub fn xdp_ingress(context: XdpContext) -> u32 {
-    if let Some(judged) = judge(&context) {
+    if let Some(classified) = process_neighbour_frame(&context) {
         #[cfg(feature = "log")]
-        neighsteer_ebpf::log::frame(&context, judged.verdict);
-        if judged.is_dropped {
+        neighsteer_ebpf::log::frame(&context, classified.verdict);
+        if classified.is_dropped {
             return xdp_action::XDP_DROP;
         }
     }
@@ -116,55 +120,59 @@ struct Classified {
 /// Classifies, counts and reports an ARP or NDP frame, including fragmented NDP. Returns `None` for
 /// other traffic.
 #[inline(always)]
-fn judge<C: Context>(context: &C) -> Option<Classified> {
-    let recognised = Recognised::in_frame(&Packet(context));
-    if !recognised.is_neighbour() && !recognised.is_fragmented_ndp() {
+fn process_neighbour_frame<C: Context>(context: &C) -> Option<Classified> {
+    let headers = ParsedHeaders::parse(&Packet(context));
+    if !headers.is_neighbour() && !headers.is_fragmented_ndp() {
         return None;
     }
-    let recognised = forget_path(recognised)?;
-    let frame = Walked(context);
+    // The `opaque_*` calls return their input, but hide its origin from the verifier, which then
+    // checks the code that follows once instead of once per parser branch.
+    let headers = opaque_headers(headers)?;
+    let frame = ParsedPacket(context);
     let settings = settings();
-    let mut verdict = recognised.judge(&frame, settings.policy().as_ref());
-    let is_leaving = context.is_leaving();
-    if is_leaving {
+    let mut verdict = headers.verdict(&frame, settings.policy().as_ref());
+    let is_outgoing = context.is_outgoing();
+    if is_outgoing {
         // The steering flows apply only to incoming frames.
         verdict.decision = Decision::Undecided;
     }
-    let (verdict, is_leaving) = forget_reasons(verdict, is_leaving)?;
+    let (verdict, is_outgoing) = opaque_verdict(verdict, is_outgoing)?;
 
     let interface_index = context.interface_index();
     // The setting is the direction of received frames, so flip it for transmitted ones.
-    let direction = Direction::from_number(settings.direction ^ u8::from(is_leaving))?;
+    let direction = Direction::from_number(settings.direction ^ u8::from(is_outgoing))?;
     let failed_check = verdict.notes.intersects(Notes::INVALID | Notes::SUSPICIOUS);
     // SAFETY: this helper takes no arguments.
     let now = unsafe { bpf_ktime_get_coarse_ns() };
-    if recognised.is_neighbour() {
-        account::count(interface_index, direction, verdict, context.length(), now);
+    if headers.is_neighbour() {
+        account::count_frame(interface_index, direction, verdict, context.length(), now);
     }
 
     let mut should_report = failed_check;
     // A frame that leaves by a port other than the uplink was already seen at its ingress port.
-    let is_first_sighting = u8::from(!is_leaving) | settings.policy_set != 0;
-    // Routers don't learn from frames that are invalid or addressed to other hosts.
+    // Only an uplink has `policy_set`. The bitwise `|` avoids a branch.
+    let is_first_sighting = u8::from(!is_outgoing) | settings.policy_set != 0;
+    // Routers don't learn from frames that are invalid or addressed to other hosts (`Normal`).
     if is_first_sighting
         && !verdict.is_invalid()
         && !matches!(verdict.decision, Decision::Normal)
-        && let Some(sender) = recognised.sender(&frame)
+        && let Some(sender) = headers.sender(&frame)
     {
-        let vlan = recognised.vlan(&frame);
+        let vlan = headers.vlan(&frame);
         let source = frame.load(SOURCE_MAC_OFFSET).map_or(0, mac_number);
         let is_proxied = source != mac_number(sender.mac);
+        // `count_sender` returns `true` for a new sender.
         should_report |=
             account::count_sender(interface_index, direction, vlan, &sender, is_proxied, now);
-        // Skip localnet pods, which use their own MACs.
-        if is_leaving
+        // Count the node's own requests, but not those of localnet pods, which use their own MACs.
+        if is_outgoing
             && mac_number(sender.mac) == mac_number(settings.bridge_mac)
-            && let Some(target) = recognised.target_bytes(&frame)
+            && let Some(target) = headers.target_bytes(&frame)
         {
             account::count_request(interface_index, vlan, target, now);
         }
         // Only an uplink has a policy.
-        if !is_leaving && settings.policy_set != 0 {
+        if !is_outgoing && settings.policy_set != 0 {
             if vlan == settings.gateway_vlan {
                 reachability::note_reply(verdict.kind, &sender);
             }
@@ -176,9 +184,9 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
     }
 
     let is_dropped =
-        settings.validate == Validate::Drop as u8 && verdict.is_invalid() && !is_leaving;
+        settings.validate == Validate::Drop as u8 && verdict.is_invalid() && !is_outgoing;
     if settings.validate != Validate::Off as u8 && failed_check {
-        account::count_failed(interface_index, direction, verdict.notes, is_dropped);
+        account::count_failed_checks(interface_index, direction, verdict.notes, is_dropped);
     }
     Some(Classified {
         settings,
@@ -192,13 +200,13 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
 ///
 /// Returns `Some` if the frame was recorded as an attempt or an answer.
 #[inline(always)]
-fn note_data(context: &TcContext) -> Option<()> {
+fn track_attempts(context: &TcContext) -> Option<()> {
     let settings = settings();
     let frame = Packet(context);
     if settings.policy_set == 0 || settings.direction != Direction::Ingress as u8 {
         return None;
     }
-    if !context.is_leaving() {
+    if !context.is_outgoing() {
         return attempts::note_received_packet(&frame);
     }
     if mac_number(frame.load(SOURCE_MAC_OFFSET)?) != mac_number(settings.bridge_mac) {

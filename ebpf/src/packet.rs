@@ -30,7 +30,7 @@ pub trait Context {
 
     /// Returns `true` if the frame is being transmitted on this interface.
     #[inline(always)]
-    fn is_leaving(&self) -> bool {
+    fn is_outgoing(&self) -> bool {
         false
     }
 
@@ -90,7 +90,7 @@ impl Context for TcContext {
     /// Returns `true` unless the frame arrived on this interface. As a result, hairpinned frames
     /// are treated as incoming even at egress.
     #[inline(always)]
-    fn is_leaving(&self) -> bool {
+    fn is_outgoing(&self) -> bool {
         // SAFETY: the kernel always passes a valid context.
         unsafe { (*self.skb.skb).ingress_ifindex != (*self.skb.skb).ifindex }
     }
@@ -141,21 +141,21 @@ impl Context for XdpContext {
 }
 
 /// The part of a frame that can be read without a helper.
-pub struct Linear {
+pub struct LinearData {
     start: usize,
     end: usize,
 }
 
-impl Linear {
+impl LinearData {
     /// The linear part of the frame in `context`.
     #[inline(always)]
-    pub fn of(context: &impl Context) -> Self {
+    pub fn new(context: &impl Context) -> Self {
         let (start, end) = context.linear();
         Self { start, end }
     }
 }
 
-impl Frame for Linear {
+impl Frame for LinearData {
     #[inline(always)]
     fn load<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
         let from = self.start + offset;
@@ -202,10 +202,10 @@ impl<C: Context> Frame for Packet<'_, C> {
 /// parsed.
 ///
 /// The verifier separately explores each known value of an offset that is added to a pointer, so
-/// only use offsets that it has [forgotten](crate::recognise::forget_path).
-pub struct Walked<'a, C>(pub &'a C);
+/// only use offsets that are [hidden](crate::recognise::opaque_headers) from it.
+pub struct ParsedPacket<'a, C>(pub &'a C);
 
-impl<C: Context> Frame for Walked<'_, C> {
+impl<C: Context> Frame for ParsedPacket<'_, C> {
     #[inline(always)]
     fn load<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
         Packet(self.0).load(offset)

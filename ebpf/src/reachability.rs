@@ -1,4 +1,7 @@
 //! Notifies the agent when a path sees no return traffic, and when one of its probes is answered.
+//!
+//! See [`neighsteer_common::reachability`] for what a path is. A probe is an ARP request or NS that
+//! the agent sends to check a neighbour.
 
 use core::ptr;
 
@@ -9,7 +12,7 @@ use aya_ebpf::{
     macros::btf_map,
 };
 use neighsteer_common::{
-    Act, Frame, Kind, Sender, data,
+    Frame, Kind, MessageRole, Sender, data,
     reachability::{
         Addresses, PATH_REPORTS_BYTES, PATH_SETS, PROBED_MAX_ENTRIES, PathKey, PathSet, Report,
         Scope, TICK_SHIFT, address,
@@ -53,7 +56,8 @@ pub fn note_packet<F: Frame>(frame: &F, is_attempt: bool) -> Option<()> {
         return None;
     }
 
-    let packet = Addresses::of(frame)?;
+    let packet = Addresses::from_frame(frame)?;
+    // Accept packets to the bridge MAC, and unicast packets from it. `mac` is the neighbour's.
     let is_sent = destination_mac != bridge_mac;
     let (local, mut remote, mac) = if !is_sent {
         (packet.destination, packet.source, source_mac)
@@ -67,20 +71,24 @@ pub fn note_packet<F: Frame>(frame: &F, is_attempt: bool) -> Option<()> {
     } else {
         &scope.ipv6
     };
+    // All off-link destinations behind one MAC share a path.
     if !subnet.contains(remote) {
         remote = packet.unspecified();
     }
 
+    // These reports are not replies to probes, so they may not use the reserved half of the ring.
+    let is_from_probed_mac = false;
     let unanswered = |kind| Report {
         remote,
         local,
         mac,
         kind,
     };
+    // A packet can be on two paths: the one to its neighbour, and the one from its EgressIP.
     if scope.has_neighbours != 0
         && note_path(PathKey::new(scope.seed, remote, mac), is_sent, is_attempt)
     {
-        report(unanswered(Report::UNANSWERED), false);
+        queue_report(unanswered(Report::UNANSWERED), is_from_probed_mac);
     }
     if subnet.may_be_egress_ip(local)
         && note_path(
@@ -89,12 +97,12 @@ pub fn note_packet<F: Frame>(frame: &F, is_attempt: bool) -> Option<()> {
             is_attempt,
         )
     {
-        report(unanswered(Report::UNANSWERED_SOURCE), false);
+        queue_report(unanswered(Report::UNANSWERED_SOURCE), is_from_probed_mac);
     }
     Some(())
 }
 
-/// Returns whether to report the path as unanswered.
+/// Records a packet on a path. Returns whether to report the path as unanswered.
 #[inline(always)]
 fn note_path(key: PathKey, is_sent: bool, is_attempt: bool) -> bool {
     let Some(set) = PATHS.get_ptr_mut(key.set) else {
@@ -119,7 +127,7 @@ fn note_path(key: PathKey, is_sent: bool, is_attempt: bool) -> bool {
 #[inline(always)]
 pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
     let kind = match (kind, sender.act) {
-        (Kind::ArpReply, _) | (Kind::NeighborAdvertisement, Act::Answers) => Report::REPLY,
+        (Kind::ArpReply, _) | (Kind::NeighborAdvertisement, MessageRole::Answers) => Report::REPLY,
         (Kind::ArpAnnouncement | Kind::NeighborAdvertisement, _) => Report::ANNOUNCEMENT,
         _ => return None,
     };
@@ -132,7 +140,7 @@ pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
         mac,
         kind,
     };
-    report(reply, mac == probed_mac)
+    queue_report(reply, mac == probed_mac)
 }
 
 /// Queues a report. Half of the ring buffer is reserved for replies from probed MACs, so that a
@@ -140,7 +148,7 @@ pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
 ///
 /// Returns `None` if the report was dropped.
 #[inline(always)]
-fn report(report: Report, is_from_probed_mac: bool) -> Option<()> {
+fn queue_report(report: Report, is_from_probed_mac: bool) -> Option<()> {
     let ring = ptr::from_ref(&PATH_REPORTS).cast_mut().cast();
     // SAFETY: `ring` points to a ring buffer, and the helper only reads from it.
     let unread_bytes = unsafe { bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA.into()) };

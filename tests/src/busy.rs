@@ -31,6 +31,15 @@ const CONTACT_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum phase duration. The first-contact phase needs one new host per second.
 const MAX_SECONDS: u32 = 60;
 
+/// Which routers start with MAC bindings for the hosts that they contact.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InitialRows {
+    /// Only the default network's router, as with steering.
+    SourceOnly,
+    /// The UDNs' routers too, as without an agent.
+    AllRouters,
+}
+
 /// Work done by ovs-vswitchd during one phase.
 #[derive(Clone, Copy, Debug)]
 pub struct PhaseCost {
@@ -45,7 +54,8 @@ pub struct PhaseCost {
 pub struct Phases {
     /// Steady state, with traffic on existing flows only.
     pub steady: PhaseCost,
-    /// In addition, five UDNs each contact one host per second that the source has already learnt.
+    /// In addition, five UDNs each contact one host per second that the default network's router
+    /// has already learnt.
     pub contacts: PhaseCost,
 }
 
@@ -55,18 +65,18 @@ pub struct Phases {
 pub struct BusyNode<'a> {
     lab: &'a Lab,
     hosts: Vec<Ipv4Addr>,
+    /// One socket per network in [`PODS`], in the same order.
     pods: Vec<UdpSocket>,
     /// Keeps the hosts from answering with ICMP errors.
     _sink: UdpSocket,
 }
 
 impl<'a> BusyNode<'a> {
-    /// Creates the hosts and inserts a source row for each. If `is_fanned_out` is set, also inserts
-    /// the rows that the UDNs would have learnt without an agent.
+    /// Creates the hosts and inserts their MAC bindings.
     ///
     /// # Errors
     /// If a lab operation fails or a network in [`PODS`] is missing its pod.
-    pub fn new(lab: &'a Lab, flows: u32, is_fanned_out: bool) -> Result<Self> {
+    pub fn new(lab: &'a Lab, flows: u32, initial_rows: InitialRows) -> Result<Self> {
         ensure!(flows >= MAX_SECONDS, "too few flows for the first contacts");
         let external = lab.external_netns();
         external.ip("link set lo up\nroute replace local 172.18.64.0/18 dev lo\n")?;
@@ -87,8 +97,9 @@ impl<'a> BusyNode<'a> {
         };
         lab.clear_mac_bindings()?;
         node.insert_rows(Network::DEFAULT, flows)?;
-        if is_fanned_out {
+        if initial_rows == InitialRows::AllRouters {
             for network in PODS.into_iter().skip(1).map(Network) {
+                // Each UDN contacts one host per second, so it needs at most this many rows.
                 node.insert_rows(network, MAX_SECONDS)?;
             }
         }
@@ -96,6 +107,7 @@ impl<'a> BusyNode<'a> {
         Ok(node)
     }
 
+    /// Gives the network's router a MAC binding for each of the first `count` hosts.
     fn insert_rows(&self, network: Network, count: u32) -> Result<()> {
         let port = network.external_port();
         let bindings = self.lab.with_database(Daemon::Southbound, |southbound| {
@@ -166,12 +178,13 @@ impl<'a> BusyNode<'a> {
     }
 
     fn cost_during(&self, phase: impl FnOnce() -> Result<()>) -> Result<PhaseCost> {
-        let revalidations = self.lab.coverage("rev_flow_table")?;
-        let cpu = self.lab.cpu(Daemon::Vswitchd)?;
+        let revalidations_before = self.lab.coverage("rev_flow_table")?;
+        let cpu_before = self.lab.cpu(Daemon::Vswitchd)?;
         phase()?;
         Ok(PhaseCost {
-            revalidations: (self.lab.coverage("rev_flow_table")? - revalidations).try_into()?,
-            cpu: self.lab.cpu(Daemon::Vswitchd)?.saturating_sub(cpu),
+            revalidations: (self.lab.coverage("rev_flow_table")? - revalidations_before)
+                .try_into()?,
+            cpu: self.lab.cpu(Daemon::Vswitchd)?.saturating_sub(cpu_before),
         })
     }
 }
@@ -182,21 +195,26 @@ impl<'a> BusyNode<'a> {
 /// # Panics
 /// If there are too many revalidations or a lab operation fails.
 pub fn assert_few_revalidations(builder: Builder) {
-    let builder = builder.release(Release::LATEST).udns(5).pods(PODS);
-    let rig = Rig::on(builder.start().unwrap());
+    let builder = builder
+        .release(Release::LATEST)
+        .udns(5)
+        .pods_on_networks(PODS);
+    let rig = Rig::from_lab(builder.start().unwrap());
     let services: Vec<_> = (1..=100).map(|host| [172, 18, 200, host].into()).collect();
     rig.lab.set_flows_with_service(&services).unwrap();
-    let node = BusyNode::new(&rig.lab, 100, false).unwrap();
+    let live_flows = 100;
+    let node = BusyNode::new(&rig.lab, live_flows, InitialRows::SourceOnly).unwrap();
     let agent = rig.agent(&STEER);
     rig.wait_for_bridge("the flows for services", |bridge| {
         bridge["service_addresses"] == 100
     });
     rig.wait_for_lookup(BRIDGE, "active");
 
-    let phases = node.measure(20).unwrap();
+    let phase_seconds = 20;
+    let phases = node.measure(phase_seconds).unwrap();
     println!("{phases:?}");
-    // The limits allow for manager syncs. Each sync tries and fails to delete our flows, which
-    // still registers as a flow table change.
+    // The limits allow for OVN-Kubernetes' periodic flow syncs. Each tries and fails to delete our
+    // flows, which still registers as a flow table change.
     assert!(
         phases.steady.revalidations <= 3,
         "{phases:?}\n{}",
@@ -208,6 +226,7 @@ pub fn assert_few_revalidations(builder: Builder) {
         agent.log()
     );
 
+    // With the shared lookup, UDN routers use the default network's rows and need no copies.
     let rows = rig.lab.all_mac_bindings().unwrap();
     let is_copy = |row: &&MacBinding| {
         row.ip.starts_with("172.18.64.") && row.logical_port != Network::DEFAULT.external_port()

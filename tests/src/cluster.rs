@@ -98,7 +98,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the transfer times out.
-    pub fn transfer(&self) -> Result<(usize, usize), DatabaseError> {
+    pub fn transfer_leadership(&self) -> Result<(usize, usize), DatabaseError> {
         let old_leader = self.leader()?;
         self.members[old_leader].control(&["cluster/failure-test", "transfer-leadership"])?;
         self.wait_for_status(old_leader, |status| !status.contains("Role: leader"))?;
@@ -114,7 +114,7 @@ impl Cluster {
             if self.leader()? == member {
                 return Ok(());
             }
-            let (_, new_leader) = self.transfer()?;
+            let (_, new_leader) = self.transfer_leadership()?;
             if new_leader == member {
                 return Ok(());
             }

@@ -29,7 +29,7 @@ pub fn wait_for_refill() {
 ///
 /// # Errors
 /// If OVN does not apply the policy.
-pub fn set(lab: &Lab, rate: u32) -> anyhow::Result<()> {
+pub fn set_rate_limit(lab: &Lab, rate: u32) -> anyhow::Result<()> {
     let meters = PROTOCOLS.map(|name| json!([name, name]));
     let mut operations = vec![
         insert(

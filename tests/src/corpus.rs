@@ -62,6 +62,7 @@ pub enum CorpusError {
     },
 }
 
+/// The JSON form of an [`Entry`].
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -141,7 +142,8 @@ fn read(path: &Path) -> Result<Entry, CorpusError> {
             .and_then(|digits| u16::from_str_radix(digits, 16).ok())
             .ok_or_else(|| invalid(text, "16-bit number in hex"))
     };
-    let decision = |name: &str| Decision::from_name(name).ok_or_else(|| invalid(name, "decision"));
+    let parse_decision =
+        |name: &str| Decision::from_name(name).ok_or_else(|| invalid(name, "decision"));
 
     let mut frame = Vec::new();
     for line in &file.frame {
@@ -176,11 +178,14 @@ fn read(path: &Path) -> Result<Entry, CorpusError> {
         verdict: Verdict {
             kind: Kind::from_name(&file.verdict.kind)
                 .ok_or_else(|| invalid(&file.verdict.kind, "kind"))?,
-            decision: decision(&file.verdict.decision)?,
+            decision: parse_decision(&file.verdict.decision)?,
             notes,
         },
         userspace: match &file.userspace {
-            Some(userspace) => Some((decision(&userspace.decision)?, userspace.reason.clone())),
+            Some(userspace) => Some((
+                parse_decision(&userspace.decision)?,
+                userspace.reason.clone(),
+            )),
             None => None,
         },
     })

@@ -41,21 +41,23 @@ pub struct DatabaseServer {
 #[derive(Debug)]
 pub struct ServerBuilder {
     schema: PathBuf,
-    model: Model,
+    model: ServiceModel,
+    /// The directory for the database file, if not the temporary one.
     data: Option<PathBuf>,
+    /// The path of a network namespace, and the address to listen on there.
     namespace: Option<(PathBuf, IpAddr)>,
     tls: Option<TlsFiles>,
 }
 
 #[derive(Debug)]
-enum Model {
+enum ServiceModel {
     Standalone,
     /// The first member of a cluster.
-    First,
+    FirstMember,
     /// A member that joins an existing cluster.
     Joining {
         database: String,
-        raft: PathBuf,
+        peer_socket: PathBuf,
     },
 }
 
@@ -64,7 +66,7 @@ impl ServerBuilder {
     /// recent transactions.
     #[must_use]
     pub fn clustered(mut self) -> Self {
-        self.model = Model::First;
+        self.model = ServiceModel::FirstMember;
         self
     }
 
@@ -72,9 +74,9 @@ impl ServerBuilder {
     /// database.
     #[must_use]
     pub fn joining(mut self, member: &DatabaseServer, database: &str) -> Self {
-        self.model = Model::Joining {
+        self.model = ServiceModel::Joining {
             database: database.to_owned(),
-            raft: member.raft(),
+            peer_socket: member.raft_socket(),
         };
         self
     }
@@ -114,24 +116,24 @@ impl ServerBuilder {
             .unwrap_or_else(|| directory.path().to_owned())
             .join("database");
 
-        let raft = |directory: &Path| format!("unix:{}", directory.join("raft").display());
+        let raft_address = |directory: &Path| format!("unix:{}", directory.join("raft").display());
         let mut create = Command::new("ovsdb-tool");
         match self.model {
-            Model::Standalone => create.arg("create").arg(&data).arg(&self.schema),
-            Model::First => create
+            ServiceModel::Standalone => create.arg("create").arg(&data).arg(&self.schema),
+            ServiceModel::FirstMember => create
                 .arg("create-cluster")
                 .arg(&data)
                 .arg(&self.schema)
-                .arg(raft(directory.path())),
-            Model::Joining {
+                .arg(raft_address(directory.path())),
+            ServiceModel::Joining {
                 database,
-                raft: first,
+                peer_socket,
             } => create
                 .arg("join-cluster")
                 .arg(&data)
                 .arg(database)
-                .arg(raft(directory.path()))
-                .arg(format!("unix:{}", first.display())),
+                .arg(raft_address(directory.path()))
+                .arg(format!("unix:{}", peer_socket.display())),
         };
         run_tool("ovsdb-tool", &mut create)?;
 
@@ -234,14 +236,14 @@ impl DatabaseServer {
     pub fn builder(schema: impl AsRef<Path>) -> ServerBuilder {
         ServerBuilder {
             schema: schema.as_ref().to_owned(),
-            model: Model::Standalone,
+            model: ServiceModel::Standalone,
             data: None,
             namespace: None,
             tls: None,
         }
     }
 
-    /// Restarts the server with its existing data.
+    /// Spawns the server on the existing database file, initially or after [`Self::kill`].
     ///
     /// # Errors
     /// If the server does not start listening before the timeout.
@@ -257,7 +259,8 @@ impl DatabaseServer {
                 command
             }
         };
-        let kind = match &self.tls {
+        // The `p` stands for passive: the server listens.
+        let scheme = match &self.tls {
             None => "ptcp",
             Some(files) => {
                 command
@@ -270,7 +273,7 @@ impl DatabaseServer {
         let mut process = command
             .arg(&self.data)
             .arg(format!("--remote=punix:{}", self.socket().display()))
-            .arg(format!("--remote={kind}:{}:{}", self.port, self.host))
+            .arg(format!("--remote={scheme}:{}:{}", self.port, self.host))
             .arg(format!("--unixctl={}", directory.join("ctl").display()))
             // Write whole columns to work around an OVS 3.1 bug. After a restart it misapplies
             // diffs against a non-empty default set, so changing [0] to [-1] yields [-1, 0].
@@ -281,7 +284,8 @@ impl DatabaseServer {
             .spawn()
             .map_err(io_error("run ovsdb-server"))?;
 
-        let startup = wait_until(START_TIMEOUT, "ovsdb-server to listen or exit", || {
+        // Yields `true` once the server listens, and `false` if it has exited.
+        let is_listening = wait_until(START_TIMEOUT, "ovsdb-server to listen or exit", || {
             let control = self.directory.path().join("ctl");
             if UnixStream::connect(control).is_ok() {
                 return Ok(true);
@@ -291,7 +295,7 @@ impl DatabaseServer {
                 Ok(Some(_)) | Err(_) => Ok(false),
             }
         });
-        if !matches!(startup, Ok(true)) {
+        if !matches!(is_listening, Ok(true)) {
             let _already_gone = process.kill();
             return Err(DatabaseError::Tool {
                 tool: "ovsdb-server",
@@ -395,7 +399,7 @@ impl DatabaseServer {
     }
 
     /// The path of this member's Raft socket.
-    fn raft(&self) -> PathBuf {
+    fn raft_socket(&self) -> PathBuf {
         self.directory.path().join("raft")
     }
 }

@@ -75,6 +75,7 @@ impl DummySwitch {
         Self::start_with(&[], settings)
     }
 
+    /// `settings` are `ovs-vsctl set` arguments for the `Open_vSwitch` table.
     fn start_with(
         device_flags: &'static [&'static str],
         settings: &[&str],
@@ -123,6 +124,7 @@ impl DummySwitch {
             }
             result => result?,
         };
+        // A limit of 0 means as many tags as Open vSwitch supports.
         switch.vsctl(&["set", "Open_vSwitch", ".", "other_config:vlan-limit=0"])?;
         Ok(Some(switch))
     }

@@ -1,5 +1,7 @@
 //! Simulates a host flooding the mirror with thousands of forged addresses. Measures memory growth
 //! and how much the flood delays legitimate neighbours.
+//!
+//! The mirror copies the `MAC_Binding` rows of one router (the source) to the others (followers).
 
 use anyhow::Context as _;
 use neighsteer::{
@@ -11,18 +13,18 @@ use neighsteer::{
 use crate::{
     database::DatabaseServer,
     lab::memory_bytes,
-    mirroring::{Mirroring, SOURCE, Turn, group},
+    mirroring::{LoopEvent, Mirroring, SOURCE, group},
     southbound::{self, NEIGHBOUR_MAC, now},
 };
 
 /// Age threshold in seconds, high enough that no row expires during the test.
-const AGE: &str = "3600";
+const AGE_THRESHOLD: &str = "3600";
 /// Number of source rows inserted per transaction.
 const BATCH_SIZE: usize = 1_000;
 
 /// The results of a flood.
 #[derive(Debug)]
-pub struct Flood {
+pub struct FloodReport {
     /// Final row count across all routers.
     pub rows: usize,
     /// Neighbours that were not mirrored.
@@ -31,11 +33,12 @@ pub struct Flood {
     pub growth: [u64; 2],
     /// Maximum number of forged rows written while a legitimate neighbour was waiting to be
     /// mirrored.
-    pub before_honest: usize,
+    pub max_forged_rows_ahead: usize,
 }
 
 struct FloodedMirror {
     agent: Mirroring,
+    /// The source router's datapath.
     datapath: Uuid,
     followers: usize,
 }
@@ -45,7 +48,7 @@ impl FloodedMirror {
         self.agent.status().context("nothing is mirrored")
     }
 
-    fn row(&self, ip: &str, mac: &str) -> Operation {
+    fn source_row_insert(&self, ip: &str, mac: &str) -> Operation {
         Operation::insert(MAC_BINDING)
             .set("logical_port", SOURCE)
             .set("datapath", self.datapath)
@@ -58,27 +61,27 @@ impl FloodedMirror {
     /// Waits until every follower has a row for `ip`. Returns the number of other rows written
     /// after the mirror first saw that address.
     async fn wait_for_copies(&mut self, ip: &str) -> anyhow::Result<usize> {
-        let is_honest = |change: &Change| {
+        let is_legitimate = |change: &Change| {
             let row = change.new.as_ref();
             row.and_then(|row| row.string("ip").ok()).as_deref() == Some(ip)
         };
         let mut seen = false;
-        let mut honest_rows = 0;
+        let mut legitimate_rows = 0;
         let mut other_rows = 0;
-        while honest_rows < self.followers {
-            match self.agent.turn().await? {
-                Turn::Changes(batch) if batch.changes.iter().any(is_honest) => {
+        while legitimate_rows < self.followers {
+            match self.agent.handle_next_event().await? {
+                LoopEvent::Changes(batch) if batch.changes.iter().any(is_legitimate) => {
                     seen = true;
                 }
-                Turn::Written(operations, result) => {
+                LoopEvent::Written(operations, result) => {
                     result?;
-                    let honest = operations
+                    let legitimate = operations
                         .iter()
                         .filter(|operation| operation.ip.to_string() == ip)
                         .count();
-                    honest_rows += honest;
+                    legitimate_rows += legitimate;
                     if seen {
-                        other_rows += operations.len() - honest;
+                        other_rows += operations.len() - legitimate;
                     }
                 }
                 _ => {}
@@ -89,7 +92,7 @@ impl FloodedMirror {
     }
 }
 
-/// Inserts source rows for `forged` neighbours sharing one MAC, then for `honest` legitimate
+/// Inserts source rows for `forged` neighbours sharing one MAC, then for `legitimate` real
 /// neighbours one at a time. Returns once the mirror has finished writing.
 ///
 /// # Errors
@@ -97,20 +100,22 @@ impl FloodedMirror {
 pub async fn flood(
     followers: usize,
     forged: usize,
-    honest: u8,
+    legitimate: u8,
     settings: Settings,
     mode: MirrorTo,
-) -> anyhow::Result<Flood> {
+) -> anyhow::Result<FloodReport> {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND)?;
     let writer = southbound::writer(server.remote()).await?;
     let datapaths = southbound::datapaths(&writer, followers + 1).await?;
-    let group = group(&datapaths, AGE)?;
+    let group = group(&datapaths, AGE_THRESHOLD)?;
     let remotes = vec![server.remote()];
     let clock = Clock::start();
     let mut agent =
         Mirroring::start(None, remotes, &group, clock, settings, |options| options).await?;
     // Disable packet-ins in `all` mode, since otherwise no packet would have to wait for a copy.
-    agent.set_mode(mode, mode != MirrorTo::All);
+    let has_packet_ins = mode != MirrorTo::All;
+    agent.set_mode(mode, has_packet_ins);
+    // Pods use only the legitimate neighbours, which are in the documentation range 192.0.2.0/24.
     agent.is_used = |ip| matches!(ip, std::net::IpAddr::V4(ip) if ip.is_documentation());
     let mut mirror = FloodedMirror {
         agent,
@@ -119,7 +124,8 @@ pub async fn flood(
     };
 
     let memory_before = memory_bytes(std::process::id(), "RssAnon")?;
-    let ips: Vec<String> = (0..forged)
+    // Number the addresses in base 250.
+    let forged_ips: Vec<String> = (0..forged)
         .map(|number| {
             format!(
                 "10.{}.{}.{}",
@@ -129,42 +135,46 @@ pub async fn flood(
             )
         })
         .collect();
-    for ips in ips.chunks(BATCH_SIZE) {
-        let rows: Vec<Operation> = ips.iter().map(|ip| mirror.row(ip, NEIGHBOUR_MAC)).collect();
+    for ips in forged_ips.chunks(BATCH_SIZE) {
+        let rows: Vec<Operation> = ips
+            .iter()
+            .map(|ip| mirror.source_row_insert(ip, NEIGHBOUR_MAC))
+            .collect();
         writer.transact(&rows).await?;
     }
     // There is no status until the server has acknowledged the new monitor condition.
     let has_all_bindings = |status: Status| status.bindings >= forged;
     while !mirror.agent.status().is_some_and(has_all_bindings) {
-        mirror.agent.turn().await?;
+        mirror.agent.handle_next_event().await?;
     }
     let memory_queued = memory_bytes(std::process::id(), "RssAnon")?;
 
-    let mut before_honest = 0;
-    for number in 0..honest {
+    let mut max_forged_rows_ahead = 0;
+    for number in 0..legitimate {
         let ip = format!("192.0.2.{number}");
-        let row = mirror.row(&ip, &format!("02:00:00:00:01:{number:02x}"));
+        let row = mirror.source_row_insert(&ip, &format!("02:00:00:00:01:{number:02x}"));
         writer.transact(&[row]).await?;
-        before_honest = before_honest.max(mirror.wait_for_copies(&ip).await?);
+        max_forged_rows_ahead = max_forged_rows_ahead.max(mirror.wait_for_copies(&ip).await?);
     }
 
     let is_done = |status: &Status| {
         let mirrored = match mode {
             MirrorTo::All => status.bindings - status.left_out,
-            _ => honest.into(),
+            _ => legitimate.into(),
         };
+        // Expect one source row per neighbour, and one copy per mirrored neighbour and follower.
         status.in_flight == 0 && status.rows == status.bindings + mirrored * followers
     };
     // Check `is_idle` first, because computing the status scans every neighbour.
     while !(mirror.agent.is_idle() && is_done(&mirror.status()?)) {
-        mirror.agent.turn().await?;
+        mirror.agent.handle_next_event().await?;
     }
     let status = mirror.status()?;
-    Ok(Flood {
+    Ok(FloodReport {
         rows: status.rows,
         left_out: status.left_out,
         growth: [memory_queued, memory_bytes(std::process::id(), "RssAnon")?]
             .map(|bytes| bytes.saturating_sub(memory_before)),
-        before_honest,
+        max_forged_rows_ahead,
     })
 }

@@ -13,7 +13,7 @@ use crate::lab::Lab;
 
 /// An error from the flow monitor.
 #[derive(Debug, thiserror::Error)]
-pub enum GapsError {
+pub enum GapMonitorError {
     /// The Tokio runtime could not be created.
     #[error("cannot start the watch's runtime")]
     Runtime(#[from] io::Error),
@@ -27,9 +27,9 @@ pub enum GapsError {
 
 /// A flow monitor that is independent of the agent's.
 #[derive(Debug)]
-pub struct Gaps {
+pub struct GapMonitor {
     stop: oneshot::Sender<()>,
-    thread: JoinHandle<Result<Report, GapsError>>,
+    thread: JoinHandle<Result<Report, GapMonitorError>>,
 }
 
 /// Summary of the observed changes to the agent's flows.
@@ -43,12 +43,12 @@ pub struct Report {
     pub replaced: usize,
 }
 
-impl Gaps {
+impl GapMonitor {
     /// Starts monitoring a lab bridge on a background thread.
     ///
     /// # Errors
     /// If the bridge cannot be watched.
-    pub fn watch(lab: &Lab, bridge: &'static str) -> Result<Self, GapsError> {
+    pub fn start(lab: &Lab, bridge: &'static str) -> Result<Self, GapMonitorError> {
         let directory = lab.directory().to_owned();
         let (stop, stop_rx) = oneshot::channel();
         let (ready_tx, ready_rx) = mpsc::channel();
@@ -61,7 +61,7 @@ impl Gaps {
                 let (_, flows) = switch.watch_flows(bridge, &[]).await?;
                 // The receiver may have been dropped if the test has already failed.
                 let _ = ready_tx.send(());
-                Ok(collect(flows, stop_rx).await?)
+                Ok(count_gaps(flows, stop_rx).await?)
             })
         });
         let gaps = Self { stop, thread };
@@ -70,7 +70,7 @@ impl Gaps {
             Err(_) => {
                 // The thread exited early. Prefer its own error, if it has one.
                 gaps.finish()?;
-                Err(GapsError::Ended)
+                Err(GapMonitorError::Ended)
             }
         }
     }
@@ -79,14 +79,14 @@ impl Gaps {
     ///
     /// # Errors
     /// If the monitor failed while running.
-    pub fn finish(self) -> Result<Report, GapsError> {
+    pub fn finish(self) -> Result<Report, GapMonitorError> {
         // If the thread has already exited, `join` returns its error.
         let _ = self.stop.send(());
-        self.thread.join().unwrap_or(Err(GapsError::Ended))
+        self.thread.join().unwrap_or(Err(GapMonitorError::Ended))
     }
 }
 
-async fn collect(
+async fn count_gaps(
     mut flows: FlowWatch,
     mut stop_rx: oneshot::Receiver<()>,
 ) -> Result<Report, SwitchError> {

@@ -36,6 +36,8 @@ pub fn healing_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     rig.wait_until_status("healing", |status| {
         status["healing"][BRIDGE]["state"] == "active" && status["settled"] == true
     });
+    // An agent that mirrors must also have set up the shared lookup, through which UDNs use the
+    // default network's MAC bindings.
     if flags.contains(&"--steer") && rig.status()["mirror"][BRIDGE].is_object() {
         rig.wait_for_lookup(BRIDGE, "active");
     }
@@ -50,6 +52,7 @@ pub fn status(rig: &Rig) -> Value {
 /// Asserts that all streams recover in time.
 #[track_caller]
 pub fn assert_recovered(rig: &Rig, streams: &[Stream], fault_time: Instant) {
+    // An outage of `None` means that the stream did not recover within the limit.
     let outages: Vec<_> = streams
         .iter()
         .map(|stream| stream.outage(fault_time, MAX_OUTAGE))
@@ -62,7 +65,8 @@ pub fn assert_recovered(rig: &Rig, streams: &[Stream], fault_time: Instant) {
 /// `network`, and asserts that the traffic recovers.
 pub fn move_host(rig: &Rig, network: Network) {
     let pod = rig.lab.pod_netns(network);
-    let mut host = MovingHost::start(&rig.lab, 20, &pod, &Kind::TWO_WAY).unwrap();
+    let host_number = 20;
+    let mut host = MovingHost::start(&rig.lab, host_number, &pod, &Kind::TWO_WAY).unwrap();
     let outages = host.change_mac(MAX_OUTAGE).unwrap();
     println!("outages: {outages:?}");
     assert!(!outages.contains(&None), "{outages:?}, {}", status(rig));
@@ -96,7 +100,8 @@ pub fn set_gateway_mac(rig: &Rig, mac: Mac) -> Instant {
 pub fn move_gateway(rig: &Rig, network: Network) {
     let streams = routed_streams(rig, network);
     let mac = Mac([2, 0xaa, 0, 0, 0, 1]);
-    assert_recovered(rig, &streams, set_gateway_mac(rig, mac));
+    let fault_time = set_gateway_mac(rig, mac);
+    assert_recovered(rig, &streams, fault_time);
     eventually("all routers to have the new MAC", || {
         let rows = rig.lab.mac_bindings(GATEWAY_IPV4.into()).unwrap();
         if rows.iter().all(|row| row.mac == mac.to_string()) {
@@ -128,7 +133,7 @@ pub fn add_egress_ips(rig: &Rig) {
 }
 
 /// Poisons the gateway's neighbour cache by mapping [`EGRESS_IPS`] to [`OTHER_MAC`] with a
-/// four-hour lifetime.
+/// four-hour lifetime. Returns the time of the change.
 pub fn misdirect_egress_ips(rig: &Rig) -> Instant {
     let outside = rig.lab.external_netns();
     for (family, address) in ["ipv4", "ipv6"].into_iter().zip(EGRESS_IPS) {
@@ -149,5 +154,6 @@ pub fn heal_each_fault(rig: &Rig) {
     move_host(rig, Network(1));
     move_gateway(rig, Network(1));
     let streams = routed_streams(rig, Network::DEFAULT);
-    assert_recovered(rig, &streams, misdirect_egress_ips(rig));
+    let fault_time = misdirect_egress_ips(rig);
+    assert_recovered(rig, &streams, fault_time);
 }

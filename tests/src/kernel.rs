@@ -71,7 +71,7 @@ pub fn unsupported_reason() -> Option<String> {
 pub struct Programs(Ebpf);
 
 impl Programs {
-    /// Reads an object and creates its maps.
+    /// Reads an object and creates its maps. `tag` is the base of the mark set on frames.
     ///
     /// # Errors
     /// If aya or the kernel rejects the object.
@@ -89,8 +89,9 @@ impl Programs {
     /// If aya or the kernel rejects the object.
     pub fn open_with(name: &str, settings: &Settings) -> anyhow::Result<Self> {
         let path = object(name);
+        let must_exist = true;
         let ebpf = EbpfLoader::new()
-            .override_global(abi::SETTINGS, settings, true)
+            .override_global(abi::SETTINGS, settings, must_exist)
             .load_file(&path)
             .with_context(|| format!("cannot load {}", path.display()))?;
         Ok(Self(ebpf))
@@ -115,6 +116,7 @@ impl Programs {
             mask: reachability::address((u128::MAX << host_bits).to_be_bytes()),
         };
         let scope = reachability::Scope {
+            // Any non-zero hash seed enables tracking.
             seed: 1,
             has_neighbours: 1,
             ipv4: subnet(ipv4.to_ipv6_mapped(), 16),
@@ -124,7 +126,7 @@ impl Programs {
             .0
             .map_mut(reachability::PATH_SCOPE)
             .context("missing PATH_SCOPE map")?;
-        Ok(Array::try_from(map)?.set(0, scope, 0)?)
+        Ok(Array::try_from(map)?.set(0, scope, /* flags */ 0)?)
     }
 
     /// Loads a tc program.
@@ -161,7 +163,7 @@ impl Programs {
         let program = self.0.program(name).with_context(|| no_program(name))?;
         let program: &SchedClassifier = program.try_into()?;
         let mut frame_out = vec![0; frame.len()];
-        let mut context = [0; SK_BUFF_LEN];
+        let mut context_out = [0; SK_BUFF_LEN];
         // Mark the frame as received on the loopback interface, which the kernel uses for test
         // runs.
         let mut context_in = [0; SK_BUFF_LEN];
@@ -171,7 +173,7 @@ impl Programs {
                 data_in: Some(frame),
                 data_out: Some(&mut frame_out),
                 ctx_in: Some(&context_in),
-                ctx_out: Some(&mut context),
+                ctx_out: Some(&mut context_out),
                 ..TestRunOptions::default()
             })
             .with_context(|| format!("{name} cannot run on {} bytes", frame.len()))?;
@@ -182,7 +184,7 @@ impl Programs {
         );
         Ok(RunResult {
             returned: result.return_value,
-            mark: context[MARK].try_into().map_or(0, u32::from_ne_bytes),
+            mark: context_out[MARK].try_into().map_or(0, u32::from_ne_bytes),
         })
     }
 
@@ -251,7 +253,8 @@ impl Programs {
         Ok(sum)
     }
 
-    fn observed(&self) -> anyhow::Result<ObservedVerdict> {
+    /// Reads the verdict that a [`BENCH`] program recorded for the latest frame.
+    fn last_observation(&self) -> anyhow::Result<ObservedVerdict> {
         let map = self.0.map("OBSERVED").context("no map OBSERVED")?;
         Ok(Array::<_, ObservedVerdict>::try_from(map)?.get(&0, 0)?)
     }
@@ -357,21 +360,21 @@ impl ObservedVeth {
     /// # Errors
     /// If sending fails, the frame does not arrive in time, or an unrelated frame also arrives.
     pub fn verdict(&self, frame: &[u8]) -> anyhow::Result<(Verdict, u32)> {
-        let before = self.programs.observed()?.frames;
+        let frames_before = self.programs.last_observation()?.frames;
         self.socket.send(frame)?;
         let observation = wait_until(Duration::from_secs(5), "the frame", || {
             let observation = self
                 .programs
-                .observed()
+                .last_observation()
                 .map_err(|error| error.to_string())?;
-            if observation.frames > before {
+            if observation.frames > frames_before {
                 Ok(observation)
             } else {
                 Err(format!("{} frames seen", observation.frames))
             }
         })?;
         ensure!(
-            observation.frames == before + 1,
+            observation.frames == frames_before + 1,
             "received an unexpected extra frame: {observation:?}"
         );
         let verdict = Verdict::unpack(observation.verdict)

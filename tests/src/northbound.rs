@@ -11,7 +11,7 @@ use neighsteer::{
     },
 };
 
-use crate::{mirroring::follower_port, southbound::synced};
+use crate::{mirroring::follower_port, southbound::wait_for_snapshot};
 
 /// The gateway router for a user-defined network.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
     let no_rows = MonitorCondition::AnyOf(Vec::new());
     let (client, mut monitor, driver) = Client::connect(options(vec![remote], no_rows));
     tokio::spawn(driver.run());
-    synced(&mut monitor).await?;
+    wait_for_snapshot(&mut monitor).await?;
     Ok(client)
 }
 

@@ -21,7 +21,7 @@ pub fn command(test: &str) -> Command {
 /// Returns `true` in the parent once the child has passed. Returns `false` in the child, where the
 /// caller should run the test body.
 #[must_use]
-pub fn run(test: &str) -> bool {
+pub fn passed_in_child(test: &str) -> bool {
     if env::var_os(CHILD_ENV_VAR).is_some() {
         return false;
     }

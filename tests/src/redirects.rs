@@ -1,5 +1,8 @@
 //! Helpers for testing redirects. They simulate MAC failovers while ovn-controller is suspended, so
 //! any change in a packet's destination must be caused by a redirect.
+//!
+//! A *redirect* is a temporary flow with which the agent sends packets to a neighbour's new MAC
+//! until OVN has applied the updated binding.
 
 use std::{
     cell::Cell,
@@ -35,7 +38,8 @@ pub struct Failovers<'a> {
     lab: &'a Lab,
     vlan: Option<u8>,
     capture: Capture,
-    datagrams: AtomicU64,
+    datagrams_sent: AtomicU64,
+    /// The `ovsdb-client` process that holds the mirror's lock while ovn-controller is suspended.
     lock_holder: Cell<Option<Child>>,
 }
 
@@ -59,13 +63,13 @@ impl<'a> Failovers<'a> {
             lab,
             vlan,
             capture: lab.capture_outside()?,
-            datagrams: AtomicU64::new(0),
+            datagrams_sent: AtomicU64::new(0),
             lock_holder: Cell::new(None),
         })
     }
 
     /// Suspends ovn-controller until `self` is dropped, and steals the mirror's lock so that the
-    /// rows are not updated either.
+    /// agent cannot update `MAC_Binding` rows either.
     ///
     /// Pods must already have resolved their routers, and the agent must be running with
     /// [`crate::rig::LONG_GRACE`].
@@ -87,6 +91,7 @@ impl<'a> Failovers<'a> {
             .context("ovsdb-client has no output")?;
         // The first byte of output shows that the server has replied.
         let lock_result = output.read_exact(&mut [0]);
+        // Store the process before returning an error, so that it is still killed on drop.
         self.lock_holder.set(Some(holder));
         lock_result?;
         Ok(self
@@ -115,8 +120,8 @@ impl<'a> Failovers<'a> {
     ///
     /// # Errors
     /// If a lab operation fails.
-    pub fn announce(&self, owners: &[(IpAddr, Mac)]) -> Result<()> {
-        let mut frames: Vec<_> = owners
+    pub fn announce(&self, announcements: &[(IpAddr, Mac)]) -> Result<()> {
+        let mut frames: Vec<_> = announcements
             .iter()
             .flat_map(|&(ip, mac)| match ip {
                 IpAddr::V4(ip) => {
@@ -140,7 +145,7 @@ impl<'a> Failovers<'a> {
     /// # Errors
     /// If the frame is not captured in time.
     pub fn frame(&self, from: &Namespace, to: IpAddr) -> Result<Vec<u8>> {
-        let number = self.datagrams.fetch_add(1, Ordering::Relaxed);
+        let number = self.datagrams_sent.fetch_add(1, Ordering::Relaxed);
         let payload = format!("datagram {number:020}");
         let bind_address = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         from.enter(|| {
@@ -158,14 +163,14 @@ impl<'a> Failovers<'a> {
     /// Sends a datagram from the pod to each address in `expected`, retrying until they all have
     /// the expected destination MAC in a single pass.
     ///
-    /// Re-announces `owners` before each datagram, so that redirects do not expire if the machine
+    /// Re-announces `announcements` before each datagram, so that redirects do not expire if the machine
     /// stalls.
     ///
     /// # Errors
     /// If no pass succeeds before the timeout.
     pub fn expect(
         &self,
-        owners: &[(IpAddr, Mac)],
+        announcements: &[(IpAddr, Mac)],
         from: Network,
         expected: &[(IpAddr, Mac)],
     ) -> Result<()> {
@@ -175,7 +180,7 @@ impl<'a> Failovers<'a> {
             format_args!("datagrams from {from:?} to {expected:?}"),
             || {
                 for (ip, mac) in expected {
-                    self.announce(owners)?;
+                    self.announce(announcements)?;
                     let frame = self.frame(&pod, *ip)?;
                     let actual_mac = Mac(*frame.first_chunk().context("the frame is empty")?);
                     ensure!(
@@ -204,7 +209,7 @@ impl<'a> Failovers<'a> {
 
 impl Drop for Failovers<'_> {
     fn drop(&mut self) {
-        drop(self.resume_controller());
+        let _ = self.resume_controller();
     }
 }
 

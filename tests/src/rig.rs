@@ -1,5 +1,11 @@
 //! The shared fixture for tests that run an agent in a lab. Its helpers start agents, run CLI
 //! commands and wait for state changes, and they fail the test by panicking on any error.
+//!
+//! The *source* is the default network's gateway router, which receives the steered ARP and NDP.
+//! The *followers* are the UDNs' routers, to which the agent mirrors the source's MAC bindings.
+//! A *lease* is a flow that expires unless a running agent renews it. *Lasting* flows survive
+//! when the bridge's *manager*, `ovnkube-node`, replaces all flows. The *shared lookup* lets
+//! followers use the source's bindings without rows of their own.
 
 use std::{
     fmt::Display,
@@ -63,8 +69,8 @@ pub fn is_steered(status: &Value, bridge: &Value) -> bool {
     bridge["converged"] == true && (bridge["flows"] == FLOWS || is_old_version)
 }
 
-/// A lab with a private directory for BPF pins. Every constructor except [`Rig::on`] starts the lab
-/// without fan-out flows.
+/// A lab with a private directory for BPF pins. Every constructor except [`Rig::from_lab`] starts
+/// the lab without fan-out flows.
 pub struct Rig {
     /// The underlying lab.
     pub lab: Lab,
@@ -81,25 +87,18 @@ impl Drop for Rig {
 }
 
 impl Rig {
-    /// Starts a lab with the default settings.
-    pub fn start(udns: u16, pods: &[u16]) -> Self {
-        Self::build(Lab::builder(), udns, pods)
+    /// Starts a lab with `udns` UDNs, no pods and otherwise the default settings.
+    pub fn with_udns(udns: u16) -> Self {
+        Self::new(Lab::builder().udns(udns))
     }
 
-    /// Starts a lab without a flow manager, for tests that count writes or inspect flows that no
-    /// agent restores.
-    pub fn unmanaged(udns: u16, pods: &[u16]) -> Self {
-        Self::build(Lab::builder().manager(false), udns, pods)
-    }
-
-    /// Starts a lab from `builder`, with `udns` UDNs and a pod on each network listed in `pods`.
-    pub fn build(builder: Builder, udns: u16, pods: &[u16]) -> Self {
-        let builder = builder.udns(udns).pods(pods.iter().copied());
-        Self::on(builder.flows(FlowSet::Base).start().unwrap())
+    /// Starts a lab from `builder`, with [`FlowSet::Base`] on the external bridge.
+    pub fn new(builder: Builder) -> Self {
+        Self::from_lab(builder.flows(FlowSet::Base).start().unwrap())
     }
 
     /// Wraps a running lab without changing its flows.
-    pub fn on(lab: Lab) -> Self {
+    pub fn from_lab(lab: Lab) -> Self {
         let bpffs = Path::new(DEFAULT_BPFFS);
         bpffs::ensure(bpffs).unwrap();
         let bpffs = bpffs.join(format!("neighsteer-test-{}", lab.state().id));
@@ -324,11 +323,11 @@ impl Rig {
             ],
             _ => &["--ovs-db", "--ovn-nb", "--ovn-sb", "--ovs-rundir"],
         };
-        for pair in flags
+        for flag_and_value in flags
             .chunks(2)
             .filter(|pair| supported_flags.contains(&pair[0].as_str()))
         {
-            command.args(pair);
+            command.args(flag_and_value);
         }
         if ["agent", "doctor", "cleanup"].contains(&subcommand) {
             command.args(self.bpffs_flags());
@@ -360,7 +359,7 @@ impl Rig {
 
     /// Deletes the OVN-Kubernetes flows from br-ex. Adds a `NORMAL` flow first, because the agent
     /// waits for OVN-Kubernetes if it finds only its own flows on the bridge.
-    pub fn remove_manager(&self) {
+    pub fn remove_ovnkube_flows(&self) {
         let normal_flow = ["priority=1,actions=NORMAL"];
         self.lab
             .ofctl_on("br-ex", &["add-flow"], &normal_flow)
@@ -375,18 +374,29 @@ impl Rig {
     /// to an agent.
     pub fn has_lease(&self) -> bool {
         let flows = self.lab.flows("br-ex").unwrap();
+        // Table 54 holds the resolver's lease.
         flows.iter().any(|flow| flow.contains(" table=54,"))
     }
 
-    /// Waits for the resolver's lease to be installed or removed, then syncs the datapath. Returns
-    /// the time spent waiting, excluding the sync.
-    pub fn wait_for_lease(&self, is_held: bool) -> Duration {
+    /// Waits for the resolver's lease to be installed, then syncs the datapath. Returns the time
+    /// spent waiting, excluding the sync.
+    pub fn wait_for_lease(&self) -> Duration {
+        self.wait_for_lease_state(true)
+    }
+
+    /// Like [`Rig::wait_for_lease`], but waits for the lease to be removed.
+    pub fn wait_for_lease_removal(&self) -> Duration {
+        self.wait_for_lease_state(false)
+    }
+
+    fn wait_for_lease_state(&self, should_be_held: bool) -> Duration {
         let start = Instant::now();
         let check_lease = || {
-            if self.has_lease() == is_held {
+            let has_lease = self.has_lease();
+            if has_lease == should_be_held {
                 Ok(())
             } else {
-                Err(!is_held)
+                Err(has_lease)
             }
         };
         eventually("the lease to be added or removed", check_lease);
@@ -399,7 +409,7 @@ impl Rig {
     /// to ten times per second. Asserts that no connection needs a retry and that the agent loses
     /// no flows.
     pub fn connect_under_churn(&self, networks: &[Network], count: usize) {
-        self.wait_for_lease(true);
+        self.wait_for_lease();
         let churn = self.lab.churn(10).unwrap();
         std::thread::scope(|scope| {
             for family in Family::ALL {
@@ -423,10 +433,10 @@ impl Rig {
         });
     }
 
-    /// Returns the agent's planned flows on br-ex.
+    /// Returns the flows on br-ex that carry the agent's [`COOKIE`].
     pub fn our_flows(&self) -> Vec<String> {
         self.lab
-            .whole_flows("br-ex")
+            .merged_flows("br-ex")
             .unwrap()
             .into_iter()
             .filter(|flow| is_planned(flow))
@@ -442,11 +452,11 @@ impl LockHolder {
     /// Requests the lock. `method` is either `lock` to queue for it or `steal` to take it
     /// immediately.
     pub fn start(rig: &Rig, method: &str) -> Self {
-        Self::on(&rig.lab, method)
+        Self::for_lab(&rig.lab, method)
     }
 
     /// Like [`LockHolder::start`], but takes a bare lab.
-    pub fn on(lab: &Lab, method: &str) -> Self {
+    pub fn for_lab(lab: &Lab, method: &str) -> Self {
         let child = lab
             .tool("ovsdb-client")
             .args([method, &lab.southbound_remote()])
@@ -507,11 +517,11 @@ pub fn gateway_reply() -> Vec<u8> {
 /// VLAN-tagged.
 pub fn is_request(frame: &[u8], ip: IpAddr) -> bool {
     let source_mac = &frame[6..12];
-    source_mac == BRIDGE_MAC.0 && is_request_of_any_mac(frame, ip)
+    source_mac == BRIDGE_MAC.0 && is_request_from_any_mac(frame, ip)
 }
 
 /// Like [`is_request`], but accepts any source MAC.
-pub fn is_request_of_any_mac(frame: &[u8], ip: IpAddr) -> bool {
+pub fn is_request_from_any_mac(frame: &[u8], ip: IpAddr) -> bool {
     let is_tagged = frame[12..14] == [0x81, 0];
     let ethertype_offset = if is_tagged { 16 } else { 12 };
     let (ethertype, body) = frame[ethertype_offset..].split_at(2);

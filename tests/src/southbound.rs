@@ -37,7 +37,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// If no server sends a snapshot.
-pub async fn synced(monitor: &mut Monitor) -> anyhow::Result<usize> {
+pub async fn wait_for_snapshot(monitor: &mut Monitor) -> anyhow::Result<usize> {
     let mut last_error = None;
     let snapshot = timeout(TIMEOUT, async {
         loop {
@@ -63,7 +63,7 @@ pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
     let no_rows = MonitorCondition::AnyOf(Vec::new());
     let (client, mut monitor, driver) = Client::connect(options(remote, no_rows));
     tokio::spawn(driver.run());
-    synced(&mut monitor).await?;
+    wait_for_snapshot(&mut monitor).await?;
     Ok(client)
 }
 

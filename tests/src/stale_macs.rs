@@ -49,12 +49,12 @@ impl Kind {
 /// Background traffic from a client to a server. Stops on drop.
 #[derive(Debug)]
 pub struct Stream {
-    shared: Arc<Shared>,
+    shared: Arc<StreamState>,
     thread: Option<JoinHandle<Result<()>>>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct StreamState {
     stop: AtomicBool,
     /// Start and end times of each successful exchange.
     exchanges: Mutex<Vec<(Instant, Instant)>>,
@@ -73,7 +73,7 @@ impl Stream {
     ) -> Result<Self> {
         let sockets = server.enter(|| Sockets::bind(address))?;
         let mut sockets = sockets.map_err(LabError::io("listen on", address))?;
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(StreamState::default());
         let client = client.clone();
         let state = Arc::clone(&shared);
         let thread = thread::spawn(move || {
@@ -120,29 +120,32 @@ impl Stream {
         })
     }
 
-    /// Returns how long after `fault` a newly started exchange first succeeded, or `None` if that
+    /// Returns how long after `fault_time` a newly started exchange first succeeded, or `None` if that
     /// took longer than `limit`.
     #[must_use]
-    pub fn outage(&self, fault: Instant, limit: Duration) -> Option<Duration> {
+    pub fn outage(&self, fault_time: Instant, limit: Duration) -> Option<Duration> {
         let end = wait_until(
-            limit.saturating_sub(fault.elapsed()),
+            limit.saturating_sub(fault_time.elapsed()),
             "a stream to recover",
             || {
                 self.exchanges()
                     .into_iter()
-                    .find(|(start, _)| *start > fault)
+                    .find(|(start, _)| *start > fault_time)
                     .map(|(_, end)| end)
                     .ok_or("no exchange")
             },
         );
-        Some(end.ok()? - fault).filter(|outage| *outage <= limit)
+        let outage = end.ok()? - fault_time;
+        if outage <= limit { Some(outage) } else { None }
     }
 }
 
 impl Drop for Stream {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
-        drop(self.thread.take().map(JoinHandle::join));
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
     }
 }
 
@@ -150,14 +153,15 @@ impl Drop for Stream {
 /// where it was created.
 struct Sockets {
     listener: TcpListener,
-    server: UdpSocket,
+    udp_server: UdpSocket,
+    /// The client and server ends for [`Kind::OpenConnection`].
     connection: Option<(TcpStream, TcpStream)>,
 }
 
 impl Sockets {
     fn bind(address: IpAddr) -> io::Result<Self> {
-        let server = UdpSocket::bind((address, 0))?;
-        server.set_read_timeout(Some(INTERVAL))?;
+        let udp_server = UdpSocket::bind((address, 0))?;
+        udp_server.set_read_timeout(Some(INTERVAL))?;
         let listener = TcpListener::bind((address, 0))?;
         // Set a timeout for `accept`. Accepted sockets inherit it.
         setsockopt(
@@ -167,7 +171,7 @@ impl Sockets {
         )?;
         Ok(Self {
             listener,
-            server,
+            udp_server,
             connection: None,
         })
     }
@@ -192,19 +196,19 @@ impl Sockets {
                 server.read(&mut buffer).map(drop)
             }
             Kind::Queries | Kind::OneWay => {
-                let address = self.server.local_addr()?;
+                let address = self.udp_server.local_addr()?;
                 let client = udp_socket_for(address)?;
                 client.set_read_timeout(Some(INTERVAL))?;
                 client.send_to(b"x", address)?;
-                let (_, mut sender) = self.server.recv_from(&mut buffer)?;
-                // OVN may have buffered earlier packets.
-                self.server.set_nonblocking(true)?;
-                while let Ok((_, later)) = self.server.recv_from(&mut buffer) {
+                let (_, mut sender) = self.udp_server.recv_from(&mut buffer)?;
+                // OVN may have buffered earlier packets, so drain them and keep the last sender.
+                self.udp_server.set_nonblocking(true)?;
+                while let Ok((_, later)) = self.udp_server.recv_from(&mut buffer) {
                     sender = later;
                 }
-                self.server.set_nonblocking(false)?;
+                self.udp_server.set_nonblocking(false)?;
                 if kind == Kind::Queries {
-                    self.server.send_to(b"y", sender)?;
+                    self.udp_server.send_to(b"y", sender)?;
                     client.recv(&mut buffer)?;
                 }
                 Ok(())
@@ -270,11 +274,11 @@ impl MovingHost {
     pub fn change_mac(&mut self, limit: Duration) -> Result<Vec<Option<Duration>>> {
         let Mac([a, b, c, d, e, f]) = self.peer.mac();
         self.peer.set_mac(Mac([a, b, c, d, e.wrapping_add(1), f]))?;
-        let fault = Instant::now();
+        let fault_time = Instant::now();
         Ok(self
             .streams
             .iter()
-            .map(|(_, stream)| stream.outage(fault, limit))
+            .map(|(_, stream)| stream.outage(fault_time, limit))
             .collect())
     }
 }

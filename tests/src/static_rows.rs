@@ -11,7 +11,7 @@ use neighsteer::{
 };
 use tokio::task::JoinHandle;
 
-use crate::{mirroring::due, northbound, southbound::synced};
+use crate::{mirroring::sleep_until, northbound, southbound::wait_for_snapshot};
 
 /// Wraps [`StaticRows`] with a database connection and an event loop that mimics the agent's.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl StaticWriter {
         };
         let (client, mut monitor, driver) = Client::connect(options);
         let driver = tokio::spawn(driver.run());
-        synced(&mut monitor).await?;
+        wait_for_snapshot(&mut monitor).await?;
         let lock = client.lock(lock)?;
         let state = StateFile::open(state_directory)?;
         Ok(Self {
@@ -66,7 +66,7 @@ impl StaticWriter {
     ///
     /// # Errors
     /// If the client has shut down.
-    pub async fn turn(&mut self) -> anyhow::Result<Option<Arc<SessionError>>> {
+    pub async fn handle_next_event(&mut self) -> anyhow::Result<Option<Arc<SessionError>>> {
         let deadline = self.rows.next_deadline();
         let mut session_error = None;
         tokio::select! {
@@ -75,17 +75,17 @@ impl StaticWriter {
                 Event::Changes(batch) => self.rows.apply(&batch.changes, batch.conditions),
                 Event::Synced(batch) => {
                     self.rows.apply(&batch.changes, batch.conditions);
-                    self.rows.synced();
+                    self.rows.on_synced();
                 }
                 Event::Disconnected { error } => {
-                    self.rows.disconnected();
+                    self.rows.on_disconnected();
                     session_error = Some(error);
                 }
             },
-            done = self.rows.finished() => self.rows.settle(done),
-            () = due(deadline) => {}
+            write_event = self.rows.next_write_event() => self.rows.on_write_event(write_event),
+            () = sleep_until(deadline) => {}
         }
-        self.rows.pump();
+        self.rows.send_due_writes();
         Ok(session_error)
     }
 }

@@ -20,7 +20,7 @@ pub fn kernel() -> Option<String> {
 pub fn skip_outside_vm() -> bool {
     let outside_vm = kernel().is_none();
     if outside_vm {
-        crate::skip("it takes a kernel with Open vSwitch: cargo xtask vm run");
+        crate::skip("it needs a kernel with Open vSwitch: cargo xtask vm run");
     }
     outside_vm
 }
@@ -46,6 +46,6 @@ pub fn cases(default: u32) -> u32 {
 
 /// Returns the pause between frames in a VM. Elsewhere, frames are sent at full speed.
 #[must_use]
-pub fn pause() -> Option<Duration> {
+pub fn frame_interval() -> Option<Duration> {
     kernel().map(|_| Duration::from_millis(1))
 }

@@ -21,12 +21,13 @@ fn expand(path: &str) -> PathBuf {
 
 #[test]
 fn documented_paths_exist() {
-    let quoted = PAGE
+    // Every second part lies between a pair of backticks.
+    let code_spans = PAGE
         .lines()
         .flat_map(|line| line.split('`').skip(1).step_by(2));
     // Anything with a leading slash is an HTTP route rather than a file.
     let is_path = |text: &&str| text.ends_with(".rs") || text.find('/').is_some_and(|at| at > 0);
-    let paths: Vec<_> = quoted.filter(is_path).collect();
+    let paths: Vec<_> = code_spans.filter(is_path).collect();
     assert!(paths.contains(&"ovn/model/constants.rs"), "{paths:?}");
     let missing: Vec<_> = paths.iter().filter(|path| !expand(path).exists()).collect();
     assert!(
@@ -37,7 +38,7 @@ fn documented_paths_exist() {
 
 #[test]
 fn ovn_layers_only_depend_on_lower_layers() {
-    let order = [
+    let layers = [
         "base",
         "model",
         "steering",
@@ -46,12 +47,14 @@ fn ovn_layers_only_depend_on_lower_layers() {
         "healing",
         "diagnosis",
     ];
-    for next in 1..order.len() {
-        let layer = order[next - 1];
-        let above = order[next..].join("|");
+    for next in 1..layers.len() {
+        let layer = layers[next - 1];
+        let above = layers[next..].join("|");
+        // Search for paths into a higher layer, ignoring comments.
         let mut grep = Command::new("grep");
         grep.args(["-rnE", &format!(r"^[^/]*\b({above})::")]);
         let found = grep.arg(expand(&format!("ovn/{layer}"))).output().unwrap();
+        // grep exits with 1 if nothing matches.
         assert_eq!(found.status.code(), Some(1), "{found:?}");
     }
 }

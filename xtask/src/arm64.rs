@@ -41,16 +41,16 @@ pub(crate) struct Args {
 
 /// Runs the subcommand.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    build_ebpf::ensure(workspace)?;
+    build_ebpf::rebuild_if_stale(workspace)?;
     let compiler = ensure_compiler()?;
     let mut cargo = cargo(workspace, &compiler, "build");
     cargo.args(["--package=neighsteer", "--bin", "neighsteer"]);
     if args.release {
-        crates::hide_source_folders(workspace, &mut cargo)?;
+        crates::remap_source_paths(workspace, &mut cargo)?;
         cargo.arg("--release");
     }
     let message = format!("building the agent for arm64 with {}", compiler.origin);
-    exec::step(message, &mut cargo)?;
+    exec::run_step(message, &mut cargo)?;
     let profile = if args.release { "release" } else { "debug" };
     let binary = target_dir(workspace).join(format!("{TARGET}/{profile}/neighsteer"));
     let relative_path = binary.strip_prefix(&workspace.root).unwrap_or(&binary);
@@ -73,10 +73,10 @@ pub(crate) fn build_for_tests(workspace: &Workspace) -> anyhow::Result<()> {
     let origin = &compiler.origin;
     let step = progress::step(format!("checking arm64-specific code with {origin}"));
     let mut check = cargo(workspace, &compiler, "check");
-    exec::with_progress(check.arg("--package=neighsteer-datapath"), &step)?;
+    exec::run_with_progress(check.arg("--package=neighsteer-datapath"), &step)?;
     let mut build = cargo(workspace, &compiler, "build");
     build.args(["--package=neighsteer-common", "--example", "judge"]);
-    exec::with_progress(&mut build, &step)?;
+    exec::run_with_progress(&mut build, &step)?;
     step.done();
     Ok(())
 }
@@ -99,7 +99,7 @@ fn find_compiler() -> Option<Compiler> {
     let has_library = |compiler: &Compiler| {
         let mut rustc = Command::new(&compiler.rustc);
         rustc.args(["--print=target-libdir", "--target", TARGET]);
-        let dir = exec::stdout(&mut rustc).unwrap_or_default();
+        let dir = exec::capture(&mut rustc).unwrap_or_default();
         let mut files = files::list(Path::new(dir.trim()));
         files.any(|file| files::name(&file).starts_with("libstd-"))
     };

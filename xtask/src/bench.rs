@@ -25,7 +25,7 @@ pub(crate) struct Args {
 
 impl Args {
     /// Returns `true` if `flag` was passed, with or without `=value`.
-    fn has(&self, flag: &str) -> bool {
+    fn has_flag(&self, flag: &str) -> bool {
         self.arguments
             .iter()
             .filter_map(|argument| argument.to_str())
@@ -37,17 +37,17 @@ impl Args {
 /// Returns only on an error.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let binary = workspace.target.join(PROFILE).join(BINARY);
-    let wants_help = args.has("--help") || args.has("-h");
+    let wants_help = args.has_flag("--help") || args.has_flag("-h");
     if wants_help && !binary.exists() {
         eprintln!("the suite prints its own help, so it is built first");
     }
-    if !(wants_help && binary.exists()) {
+    if !wants_help || !binary.exists() {
         build(workspace)?;
     }
 
     // `--from` reads a saved run, which needs neither OVN nor clang.
-    if !wants_help && !args.has("--from") {
-        if args.has("--ovn") {
+    if !wants_help && !args.has_flag("--from") {
+        if args.has_flag("--ovn") {
             lab::fetch_selected_ovn(workspace, &args.arguments)?;
         } else {
             trees::ensure_ovn(workspace, "newest")?;
@@ -67,7 +67,7 @@ fn build(workspace: &Workspace) -> anyhow::Result<()> {
     cargo.args(["build", "--locked", "--profile", PROFILE]);
     cargo.args(["--package", "neighsteer", "--package", "neighsteer-tests"]);
     cargo.args(["--bin", "neighsteer", "--bin", BINARY]);
-    exec::step("building neighsteer and its benchmarks", &mut cargo)
+    exec::run_step("building neighsteer and its benchmarks", &mut cargo)
 }
 
 #[cfg(test)]
@@ -94,6 +94,6 @@ mod tests {
     #[test]
     fn finds_flags_with_inline_or_separate_values() {
         let args = Cli::parse_from(["xtask", "--ovn=25.03", "--from", "run.json"]).args;
-        assert!(args.has("--ovn") && args.has("--from") && !args.has("--help"));
+        assert!(args.has_flag("--ovn") && args.has_flag("--from") && !args.has_flag("--help"));
     }
 }

@@ -21,7 +21,7 @@ pub(crate) struct Compiler {
     /// The path of `rustc`.
     pub(crate) rustc: PathBuf,
     /// The major version of its LLVM.
-    pub(crate) llvm: u32,
+    pub(crate) llvm_major: u32,
     /// The source directory of the standard library.
     pub(crate) library: PathBuf,
 }
@@ -33,7 +33,7 @@ impl Compiler {
     }
 
     /// Returns whether a program was installed with this compiler.
-    pub(crate) fn has(&self, program: &str) -> bool {
+    pub(crate) fn has_program(&self, program: &str) -> bool {
         self.rustc.with_file_name(program).is_file()
     }
 
@@ -63,7 +63,7 @@ impl Compiler {
 /// Returns the compilers that can build the eBPF crate, best first: rustup toolchains with
 /// `rust-src` (nightly ones first), then the distribution's.
 pub(crate) fn find() -> Vec<Compiler> {
-    let output = exec::stdout(Command::new("rustup").args(["toolchain", "list", "-v"]));
+    let output = exec::capture(Command::new("rustup").args(["toolchain", "list", "-v"]));
     let mut candidates = rustup_toolchains(&output.unwrap_or_default());
     candidates.push((
         "the distribution's rustc".to_owned(),
@@ -88,18 +88,19 @@ fn rustup_toolchains(output: &str) -> Vec<(String, PathBuf)> {
     candidates
 }
 
+/// Queries `rustc`, and returns `None` unless it can build the eBPF crate.
 fn inspect(origin: String, rustc: PathBuf) -> Option<Compiler> {
-    let query = |argument| exec::stdout(Command::new(&rustc).arg(argument)).ok();
+    let query = |argument| exec::capture(Command::new(&rustc).arg(argument)).ok();
     let library = Path::new(query("--print=sysroot")?.trim()).join("lib/rustlib/src/rust/library");
     let compiler = Compiler {
         origin,
-        llvm: llvm_major(&query("-vV")?)?,
+        llvm_major: llvm_major(&query("-vV")?)?,
         rustc,
         library,
     };
     let is_usable = compiler.library.join("core").is_dir()
-        && compiler.has("cargo")
-        && LINKABLE_LLVM.contains(&compiler.llvm);
+        && compiler.has_program("cargo")
+        && LINKABLE_LLVM.contains(&compiler.llvm_major);
     if is_usable { Some(compiler) } else { None }
 }
 

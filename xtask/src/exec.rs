@@ -29,7 +29,7 @@ pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
 ///
 /// # Errors
 /// Fails if the program cannot be started or exits unsuccessfully. The error includes its stderr.
-pub(crate) fn stdout(command: &mut Command) -> anyhow::Result<String> {
+pub(crate) fn capture(command: &mut Command) -> anyhow::Result<String> {
     let output = command
         .stdin(Stdio::null())
         .output()
@@ -48,7 +48,7 @@ pub(crate) fn stdout(command: &mut Command) -> anyhow::Result<String> {
 }
 
 /// Runs a program with inherited stdin, stdout and stderr.
-pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
+pub(crate) fn run(command: &mut Command) -> anyhow::Result<()> {
     let status = command
         .status()
         .with_context(|| format!("cannot run {}", command_line(command)))?;
@@ -60,19 +60,19 @@ pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
 /// # Errors
 /// Fails if the program cannot be started or exits unsuccessfully. The error includes its last
 /// output lines.
-pub(crate) fn with_progress(command: &mut Command, step: &Step) -> anyhow::Result<()> {
+pub(crate) fn run_with_progress(command: &mut Command, step: &Step) -> anyhow::Result<()> {
     let mut output = String::new();
-    let status = each_line(command, |line| {
+    let status = for_each_line(command, |line| {
         step.detail(line);
         output.extend([line, "\n"]);
     })?;
     ensure_success(command, status, &output)
 }
 
-/// Like [`with_progress`], but creates a new progress step.
-pub(crate) fn step(text: impl Into<String>, command: &mut Command) -> anyhow::Result<()> {
+/// Like [`run_with_progress`], but creates a new progress step.
+pub(crate) fn run_step(text: impl Into<String>, command: &mut Command) -> anyhow::Result<()> {
     let step = progress::step(text);
-    with_progress(command, &step)?;
+    run_with_progress(command, &step)?;
     step.done();
     Ok(())
 }
@@ -82,7 +82,7 @@ pub(crate) fn step(text: impl Into<String>, command: &mut Command) -> anyhow::Re
 /// # Errors
 /// Fails if the program cannot be started or its output cannot be read. The caller must check the
 /// exit status.
-pub(crate) fn each_line(
+pub(crate) fn for_each_line(
     command: &mut Command,
     mut on_line: impl FnMut(&str),
 ) -> anyhow::Result<ExitStatus> {

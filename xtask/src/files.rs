@@ -37,14 +37,14 @@ fn create_parent(path: &Path) -> io::Result<()> {
 }
 
 /// Writes an executable file.
-pub(crate) fn write_program(file: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
+pub(crate) fn write_executable(file: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
     write(file, content)?;
     fs::set_permissions(file, Permissions::from_mode(0o755))
         .with_context(|| format!("cannot write {}", file.display()))
 }
 
 /// Creates a directory and its parents.
-pub(crate) fn make_folder(dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn create_dir(dir: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))
 }
 
@@ -56,16 +56,16 @@ pub(crate) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 }
 
 /// Copies a directory recursively, preserving links, ownership and timestamps.
-pub(crate) fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
-    exec::stdout(Command::new("cp").arg("-a").args([from, to])).map(drop)
+pub(crate) fn copy_dir(from: &Path, to: &Path) -> anyhow::Result<()> {
+    exec::capture(Command::new("cp").arg("-a").args([from, to])).map(drop)
 }
 
 /// Writes a stripped copy of a binary or library, creating parent directories as needed.
 pub(crate) fn copy_stripped(strip: &str, from: &Path, to: &Path) -> anyhow::Result<()> {
     if let Some(parent) = to.parent() {
-        make_folder(parent)?;
+        create_dir(parent)?;
     }
-    exec::stdout(Command::new(strip).arg("-o").args([to, from])).map(drop)
+    exec::capture(Command::new(strip).arg("-o").args([to, from])).map(drop)
 }
 
 /// Moves a file or a directory, and creates the parent directories.
@@ -76,7 +76,7 @@ pub(crate) fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
 }
 
 /// Removes a directory if it exists.
-pub(crate) fn remove(dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn remove_dir(dir: &Path) -> anyhow::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             Err(error).with_context(|| format!("cannot remove {}", dir.display()))
@@ -108,6 +108,6 @@ pub(crate) fn lock(file: &Path) -> anyhow::Result<File> {
 
 /// Returns the SHA-256 of a file, in hex.
 pub(crate) fn sha256(file: &Path) -> anyhow::Result<String> {
-    let output = exec::stdout(Command::new("sha256sum").arg(file))?;
+    let output = exec::capture(Command::new("sha256sum").arg(file))?;
     Ok(output.split(' ').next().unwrap_or_default().to_owned())
 }

@@ -70,7 +70,7 @@ fn targets(workspace: &Workspace) -> Vec<String> {
 
 /// Lists the missing tools, each with its install command.
 fn missing_tools() -> Vec<String> {
-    let toolchains = exec::stdout(Command::new("rustup").args(["toolchain", "list"]));
+    let toolchains = exec::capture(Command::new("rustup").args(["toolchain", "list"]));
     let is_nightly = |line: &str| line.starts_with(TOOLCHAIN);
     let mut missing = Vec::new();
     if !toolchains.is_ok_and(|list| list.lines().any(is_nightly)) {
@@ -92,7 +92,7 @@ fn run_target(workspace: &Workspace, name: &str, minutes: u32) -> anyhow::Result
     let new_inputs = fuzz.join("corpus").join(name);
     let artifacts = fuzz.join("artifacts").join(name);
     for dir in [&new_inputs, &artifacts] {
-        files::make_folder(dir)?;
+        files::create_dir(dir)?;
     }
     let mut command = Command::new("rustup");
     command
@@ -111,5 +111,5 @@ fn run_target(workspace: &Workspace, name: &str, minutes: u32) -> anyhow::Result
     for variable in ["RUSTUP_TOOLCHAIN", "CARGO", "RUSTC", "RUSTDOC", "RUSTFLAGS"] {
         command.env_remove(variable);
     }
-    exec::inherit(&mut command)
+    exec::run(&mut command)
 }

@@ -65,9 +65,9 @@ fn ovn_option(arguments: &[OsString]) -> Option<String> {
 
 /// Downloads the default lab tools and rebuilds the eBPF objects if they are stale.
 pub(crate) fn prepare(workspace: &Workspace) -> anyhow::Result<()> {
-    trees::LAB.ensure(workspace)?;
-    trees::NEWER.ensure(workspace)?;
-    build_ebpf::ensure(workspace)
+    trees::LAB_TOOLS.ensure(workspace)?;
+    trees::OVN_TRIXIE.ensure(workspace)?;
+    build_ebpf::rebuild_if_stale(workspace)
 }
 
 /// Builds all binaries with the same features as the tests, so the artifacts can be reused.
@@ -77,7 +77,7 @@ pub(crate) fn build(workspace: &Workspace) -> anyhow::Result<()> {
     // `--examples` turns on the features of the dev-dependencies. Without these, the tests would
     // compile tokio and everything that depends on it a second time.
     cargo.args(["build", "--locked", "--workspace", "--bins", "--examples"]);
-    exec::step("building neighsteer, its plugin and its lab", &mut cargo)
+    exec::run_step("building neighsteer, its plugin and its lab", &mut cargo)
 }
 
 #[cfg(test)]

@@ -89,16 +89,16 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
         let name = format!("{check:?}").to_lowercase();
         eprintln!("… {name}");
         let result = match check {
-            Check::Fmt => fmt(workspace),
-            Check::Paths => paths(workspace),
-            Check::Objects => objects(workspace),
+            Check::Fmt => check_fmt(workspace),
+            Check::Paths => check_paths(workspace),
+            Check::Objects => check_objects(workspace),
             Check::Links => links::check(workspace),
             Check::Chart => chart::check(workspace),
-            Check::Workflows => workflows(workspace),
-            Check::Deny => deny(workspace),
-            Check::Ebpf => ebpf(workspace),
-            Check::Clippy => clippy(workspace),
-            Check::Docs => docs(workspace),
+            Check::Workflows => check_workflows(workspace),
+            Check::Deny => check_dependencies(workspace),
+            Check::Ebpf => run_clippy_on_ebpf(workspace),
+            Check::Clippy => run_clippy(workspace),
+            Check::Docs => check_docs(workspace),
             Check::Api => api::check(workspace),
         };
         if let Err(error) = result {
@@ -109,26 +109,26 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
     failed
 }
 
-fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
+fn check_fmt(workspace: &Workspace) -> anyhow::Result<()> {
     require_component("cargo-fmt", "rustfmt")?;
-    exec::inherit(workspace.cargo().args(["fmt", "--all", "--check"]))?;
+    exec::run(workspace.cargo().args(["fmt", "--all", "--check"]))?;
     for dir in ["ebpf", "fuzz"] {
         let mut cargo = workspace.cargo();
         cargo.args(["fmt", "--check", "--manifest-path"]);
-        exec::inherit(cargo.arg(workspace.manifest(dir)))?;
+        exec::run(cargo.arg(workspace.manifest(dir)))?;
     }
     Ok(())
 }
 
 /// Lints all targets with the `log` feature, then the crates as shipped.
-fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
+fn run_clippy(workspace: &Workspace) -> anyhow::Result<()> {
     let mut all = cargo_with_clippy(workspace, "check")?;
     // Nothing is executed, so the shipped object can replace the one with logging.
-    let object = build_ebpf::object(workspace, build_ebpf::SHIPPED);
+    let object = build_ebpf::object_path(workspace, build_ebpf::AGENT_OBJECT);
     all.args(["--all-targets", "--features=neighsteer/log"])
         .env("NEIGHSTEER_BPF_OBJECT", object);
-    exec::inherit(&mut all)?;
-    exec::inherit(&mut cargo_with_clippy(workspace, "check")?)
+    exec::run(&mut all)?;
+    exec::run(&mut cargo_with_clippy(workspace, "check")?)
 }
 
 /// Builds a workspace-wide cargo command with clippy as the rustc wrapper, like `cargo clippy`.
@@ -143,7 +143,7 @@ fn cargo_with_clippy(workspace: &Workspace, subcommand: &str) -> anyhow::Result<
     Ok(cargo)
 }
 
-fn ebpf(workspace: &Workspace) -> anyhow::Result<()> {
+fn run_clippy_on_ebpf(workspace: &Workspace) -> anyhow::Result<()> {
     // Lints differ between versions, so use the compiler that built the committed objects.
     let toolchain = match build_ebpf::stamped_toolchain(workspace) {
         Ok(toolchain) => toolchain,
@@ -155,21 +155,21 @@ fn ebpf(workspace: &Workspace) -> anyhow::Result<()> {
     let clippy = setup::clippy(&toolchain.compiler)?;
     let mut ebpf = build_ebpf::cargo(workspace, &toolchain, clippy)?;
     ebpf.args(["--bins", "--all-features", "--", "--deny=warnings"]);
-    exec::inherit(&mut ebpf)
+    exec::run(&mut ebpf)
 }
 
-fn docs(workspace: &Workspace) -> anyhow::Result<()> {
+fn check_docs(workspace: &Workspace) -> anyhow::Result<()> {
     let mut cargo = cargo_with_clippy(workspace, "doc")?;
     cargo
         .args(["--no-deps", "--document-private-items"])
         .env("RUSTDOCFLAGS", "--deny=warnings");
-    exec::inherit(&mut cargo)
+    exec::run(&mut cargo)
 }
 
 /// Checks the objects' stamp against the sources. `cargo xtask build-ebpf --check` also compares
 /// the bytes.
-fn objects(workspace: &Workspace) -> anyhow::Result<()> {
-    let changed = build_ebpf::changed(workspace)?;
+fn check_objects(workspace: &Workspace) -> anyhow::Result<()> {
+    let changed = build_ebpf::stale_reasons(workspace)?;
     ensure!(
         changed.is_empty(),
         "{}\nrun `cargo xtask build-ebpf`, and commit what it writes",
@@ -179,7 +179,7 @@ fn objects(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 /// Checks that no tracked or new file contains a machine-specific path.
-fn paths(workspace: &Workspace) -> anyhow::Result<()> {
+fn check_paths(workspace: &Workspace) -> anyhow::Result<()> {
     // Also reject paths in the clone's parent directory.
     let parent_folder = workspace
         .root
@@ -208,15 +208,15 @@ fn paths(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 /// Runs actionlint with external linters disabled, so results don't depend on what is in `PATH`.
-fn workflows(workspace: &Workspace) -> anyhow::Result<()> {
+fn check_workflows(workspace: &Workspace) -> anyhow::Result<()> {
     let mut actionlint = Command::new(setup::conda::ACTIONLINT.ensure(workspace)?);
     actionlint.args(["-shellcheck=", "-pyflakes="]);
-    exec::inherit(actionlint.args(files::list(&workspace.root.join(".github/workflows"))))
+    exec::run(actionlint.args(files::list(&workspace.root.join(".github/workflows"))))
 }
 
 /// Checks all dependencies against deny.toml, including those of the eBPF crate and the fuzz
 /// targets.
-fn deny(workspace: &Workspace) -> anyhow::Result<()> {
+fn check_dependencies(workspace: &Workspace) -> anyhow::Result<()> {
     let program = tools::cargo_deny(workspace)?;
     let deny = || {
         let mut deny = Command::new(&program);
@@ -225,22 +225,26 @@ fn deny(workspace: &Workspace) -> anyhow::Result<()> {
         deny
     };
     let mut checks = vec!["bans", "licenses", "sources"];
-    match exec::stdout(deny().args(["fetch", "db"])) {
+    match exec::capture(deny().args(["fetch", "db"])) {
         Ok(_) => checks.push("advisories"),
         Err(_) => eprintln!(
             "advisories are NOT checked: the RustSec database cannot be fetched from here"
         ),
     }
-    for manifest in ["", "ebpf", "fuzz"].map(|dir| workspace.manifest(dir)) {
+    for manifest in [
+        workspace.root_manifest(),
+        workspace.manifest("ebpf"),
+        workspace.manifest("fuzz"),
+    ] {
         let mut deny = deny();
         deny.arg("--manifest-path").arg(manifest).arg("check");
-        exec::inherit(deny.args(&checks))?;
+        exec::run(deny.args(&checks))?;
     }
     Ok(())
 }
 
 fn require_component(program: &str, component: &str) -> anyhow::Result<()> {
-    let found = exec::stdout(Command::new(program).arg("--version"));
+    let found = exec::capture(Command::new(program).arg("--version"));
     found
         .map(drop)
         .with_context(|| format!("missing: {component}; rustup component add {component}"))

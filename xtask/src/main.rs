@@ -63,7 +63,7 @@ enum Subcommand {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Play histories on labs with and without the agent, and compare them
+    /// Replay the same network events on labs with and without the agent, and compare the results
     #[command(disable_help_flag = true)]
     Twins {
         /// For example --seeds 0..200 --ovn 25.03,26.03; --help lists them all

@@ -43,9 +43,9 @@ pub(crate) struct Args {
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     // Clean up first, so a failed run doesn't leave stale artifacts behind.
     let dir = workspace.target.join("release-files");
-    files::remove(&dir)?;
+    files::remove_dir(&dir)?;
     for format in Format::ALL {
-        format.check()?;
+        format.check_host_support()?;
     }
     ensure!(
         args.profile != "release" || git(workspace, &["status", "--porcelain"])?.is_empty(),
@@ -58,28 +58,25 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         "the first section of CHANGELOG.md is not `## {VERSION}`"
     );
     ensure!(
-        build_ebpf::changed(workspace)?.is_empty(),
+        build_ebpf::stale_reasons(workspace)?.is_empty(),
         "the eBPF objects are out of date: run `cargo xtask build-ebpf`, and \
          commit what it writes"
     );
     chart::check(workspace)?;
 
     let mut artifacts = plugin::write(workspace, &args.profile, &args.plugin_target)?;
-    let host_agent = package::build(workspace, &args.profile, false)?;
-    for program in [
-        &host_agent,
-        &host_agent.with_file_name("kubectl-neighsteer"),
-    ] {
-        // `--plugin-target` may have replaced this machine's plugin.
-        if program == &host_agent || args.plugin_target.is_empty() {
-            check_version_output(workspace, program)?;
-        }
+    let with_lab = false;
+    let host_agent = package::build(workspace, &args.profile, with_lab)?;
+    check_version_output(workspace, &host_agent)?;
+    // `--plugin-target` may have replaced this machine's plugin.
+    if args.plugin_target.is_empty() {
+        check_version_output(workspace, &host_agent.with_file_name("kubectl-neighsteer"))?;
     }
 
-    let mut agents = vec![Agent::read(host_agent.clone())?];
+    let mut agents = vec![Agent::from_path(host_agent.clone())?];
     if args.arm64 {
         arm64::run(workspace, &arm64::Args { release: true })?;
-        agents.push(Agent::arm64(workspace)?);
+        agents.push(Agent::from_arm64_build(workspace)?);
     }
     for agent in &agents {
         artifacts.extend(package::pack(
@@ -91,7 +88,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         )?);
     }
 
-    files::make_folder(&dir)?;
+    files::create_dir(&dir)?;
     for file in artifacts {
         files::copy(&file, &dir.join(files::name(&file)))?;
     }
@@ -102,7 +99,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     helm.package(&source, &dir)?;
     let chart_archive = dir.join(format!("neighsteer-{VERSION}.tgz"));
     ensure!(
-        helm.template(&chart_archive, &[], "")? == helm.template(&source, &[], "")?,
+        helm.render(&chart_archive, &[])? == helm.render(&source, &[])?,
         "the packaged chart renders differently from its source"
     );
     write_checksums(&dir)?;
@@ -112,8 +109,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 /// Copies the chart and sets its default image repository. This patches the template, because a
 /// default in `values.yaml` would override `global.image`.
 fn copy_chart(workspace: &Workspace, to: &Path, repository: Option<&str>) -> anyhow::Result<()> {
-    files::remove(to)?;
-    files::copy_folder(&workspace.root.join(chart::PATH), to)?;
+    files::remove_dir(to)?;
+    files::copy_dir(&workspace.root.join(chart::PATH), to)?;
     let Some(repository) = repository else {
         return Ok(());
     };
@@ -137,7 +134,7 @@ fn newest_version(changelog: &str) -> Option<&str> {
 fn check_version_output(workspace: &Workspace, program: &Path) -> anyhow::Result<()> {
     let head = git(workspace, &["rev-parse", "HEAD"])?;
     let wanted = format!("{VERSION} (commit {head:.12})");
-    let version_output = exec::stdout(Command::new(program).arg("--version"))?;
+    let version_output = exec::capture(Command::new(program).arg("--version"))?;
     ensure!(
         version_output.contains(&wanted),
         "{} prints {version_output:?}, not {wanted}",
@@ -162,7 +159,7 @@ fn write_checksums(dir: &Path) -> anyhow::Result<()> {
 
 fn git(workspace: &Workspace, arguments: &[&str]) -> anyhow::Result<String> {
     let mut git = Command::new("git");
-    let output = exec::stdout(git.current_dir(&workspace.root).args(arguments));
+    let output = exec::capture(git.current_dir(&workspace.root).args(arguments));
     output.context("releases must be built from a git checkout")
 }
 

@@ -85,30 +85,34 @@ impl Workspace {
         })
     }
 
-    /// Returns the manifest path for a subdirectory, or for the root if given `""`. `ebpf` and
-    /// `fuzz` are separate workspaces.
+    /// Returns the path of the top-level `Cargo.toml`.
+    pub(crate) fn root_manifest(&self) -> PathBuf {
+        self.root.join("Cargo.toml")
+    }
+
+    /// Returns the manifest path for a subdirectory. `ebpf` and `fuzz` are separate workspaces.
     pub(crate) fn manifest(&self, dir: &str) -> PathBuf {
         self.root.join(dir).join("Cargo.toml")
     }
 
     /// Extracts `commit` into `dir`, replacing its contents. Files use the commit's timestamp,
     /// so cargo doesn't rebuild them each time.
-    pub(crate) fn unpack(&self, commit: &str, dir: &Path) -> anyhow::Result<()> {
-        files::remove(dir)?;
-        files::make_folder(dir)?;
+    pub(crate) fn extract_commit(&self, commit: &str, dir: &Path) -> anyhow::Result<()> {
+        files::remove_dir(dir)?;
+        files::create_dir(dir)?;
         let archive = dir.join("source.tar");
         let mut git = Command::new("git");
         git.current_dir(&self.root).args(["archive", "--output"]);
-        exec::stdout(git.arg(&archive).arg(commit)).with_context(|| {
+        exec::capture(git.arg(&archive).arg(commit)).with_context(|| {
             format!("cannot read commit {commit}; a shallow clone needs `git fetch --unshallow`")
         })?;
         let mut tar = Command::new("tar");
-        exec::stdout(tar.arg("-xf").arg(&archive).arg("-C").arg(dir)).map(drop)
+        exec::capture(tar.arg("-xf").arg(&archive).arg("-C").arg(dir)).map(drop)
     }
 
     /// Returns a `cargo` command that uses the current toolchain and runs in the repository root.
     pub(crate) fn cargo(&self) -> Command {
-        let mut cargo = Command::new(cargo());
+        let mut cargo = Command::new(cargo_program());
         cargo.current_dir(&self.root);
         // Remove the variables that `cargo run` has set for xtask. Build scripts such as ring's
         // watch them, so each switch between `cargo xtask test` and `cargo test` would cause a
@@ -125,15 +129,15 @@ impl Workspace {
 
 /// Runs `cargo metadata` on a manifest.
 pub(crate) fn metadata(manifest: &Path, arguments: &[&str]) -> anyhow::Result<Metadata> {
-    let mut command = Command::new(cargo());
+    let mut command = Command::new(cargo_program());
     command
         .args(["metadata", "--format-version", "1", "--manifest-path"])
         .arg(manifest)
         .args(arguments);
-    let text = exec::stdout(&mut command)?;
+    let text = exec::capture(&mut command)?;
     serde_json::from_str(&text).context("cargo metadata printed invalid output")
 }
 
-fn cargo() -> OsString {
+fn cargo_program() -> OsString {
     env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
 }

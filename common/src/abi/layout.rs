@@ -8,8 +8,8 @@
 use core::mem::{align_of, offset_of, size_of};
 
 use super::{
-    AddressKey, Answered, Attempts, COUNTERS_MAX_ENTRIES, CheckCounts, CheckKey, CounterKey,
-    CounterValue, EVENT_BYTES, EVENTS_BYTES, Expected, FrameEvent, KEYS_PER_INTERFACE,
+    AddressKey, AnsweredService, Attempts, COUNTERS_MAX_ENTRIES, CheckCounts, CheckKey, CounterKey,
+    CounterValue, EVENT_BYTES, EVENTS_BYTES, ExpectedAnswers, FrameEvent, KEYS_PER_INTERFACE,
     MAC_CHANGES_BYTES, NeighbourCounts, NeighbourKey, ObservedVerdict, RequestCounts, RequestKey,
     Settings,
 };
@@ -42,7 +42,7 @@ const _: () = {
     assert!(size_of::<NeighbourCounts>() == 48);
     assert!(size_of::<RequestKey>() == 24 && size_of::<RequestCounts>() == 16);
     assert!(size_of::<Attempts>() == 48);
-    assert!(size_of::<Expected>() == 40 && size_of::<Answered>() == 16);
+    assert!(size_of::<ExpectedAnswers>() == 40 && size_of::<AnsweredService>() == 16);
     assert!(size_of::<AddressKey>() == 18 && MAC_CHANGES_BYTES.is_power_of_two());
     assert!(size_of::<FrameEvent>() == 32 + EVENT_BYTES && align_of::<FrameEvent>() == 8);
     assert!(EVENTS_BYTES.is_power_of_two() && EVENT_BYTES.is_power_of_two());
@@ -84,4 +84,4 @@ unsafe impl aya::Pod for RequestCounts {}
 unsafe impl aya::Pod for Attempts {}
 #[cfg(feature = "user")]
 // SAFETY: `repr(C)`, integers only, no padding (asserted above).
-unsafe impl aya::Pod for Expected {}
+unsafe impl aya::Pod for ExpectedAnswers {}

@@ -1,9 +1,15 @@
 //! The ABI between the eBPF programs and the agent: map keys, map values and load-time settings.
 //! All types are `repr(C)` with no padding. Bump [`VERSION`] when changing a layout, name or
 //! number. Adding a map needs no bump, since readers open maps by name.
+//!
+//! An "attempt" is a TCP SYN or echo request that this node sends, and a "service" is the TCP port
+//! or ICMP echo responder that it targets. Unanswered attempts suggest that a neighbour is
+//! unreachable.
 
 mod layout;
 
+#[cfg(not(without_released))]
+pub use crate::released::abi::*;
 use crate::{Check, Decision, Kind, NodeAddresses, Notes, Policy, Validate};
 
 /// The ABI version, which is also part of the bpffs pin path.
@@ -31,10 +37,10 @@ pub const ATTEMPT_PAUSE_NS: u64 = 15_000_000_000;
 pub const SILENT: &str = "SILENT";
 /// Number of slots in [`SILENT`].
 pub const SILENT_SLOTS: usize = 8_192;
-/// Name of the [`Expected`] array, indexed by [`attempts_slot`].
+/// Name of the [`ExpectedAnswers`] array, indexed by [`attempts_slot`].
 #[doc(hidden)]
 pub const EXPECTED: &str = "EXPECTED";
-/// Name of the [`Answered`] array, indexed by [`answered_slot`].
+/// Name of the [`AnsweredService`] array, indexed by [`answered_slot`].
 #[doc(hidden)]
 pub const ANSWERED: &str = "ANSWERED";
 /// Number of slots in [`ANSWERED`].
@@ -61,7 +67,7 @@ pub const EVENTS: &str = "EVENTS";
 /// Size of [`EVENTS`] in bytes, enough for about 1,500 frames.
 pub const EVENTS_BYTES: usize = 256 << 10;
 /// Frames per second that each CPU may write to [`EVENTS`]. Further frames are counted as lost.
-pub const EVENTS_A_SECOND: u32 = 250;
+pub const EVENTS_PER_SECOND: u32 = 250;
 /// Capture length of a [`FrameEvent`] in bytes, enough for any ARP frame and typical NDP.
 pub const EVENT_BYTES: usize = 128;
 /// Capacity of [`NEIGHBOURS`], in entries. A new neighbour evicts the least recently seen one.
@@ -351,7 +357,7 @@ pub struct Attempts {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
-pub struct Expected {
+pub struct ExpectedAnswers {
     /// Number of unanswered TCP SYNs and echo requests to services (a port, or ICMP echo) that have
     /// answered before.
     pub count: u32,
@@ -374,11 +380,11 @@ pub struct Expected {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
-pub struct Answered {
+pub struct AnsweredService {
     /// [`Service::id`](crate::data::Service::id).
     pub id: u64,
-    /// Time of the second attempt since the service's last answer, in ns since boot. 0 before the
-    /// first attempt, and 1 before the second.
+    /// Tracks the attempts since the service's last answer: 0 if there were none, 1 if there was
+    /// one, and otherwise the time of the second, in ns since boot.
     pub unanswered_ns: u64,
 }
 

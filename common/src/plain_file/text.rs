@@ -63,6 +63,7 @@ impl Encoding {
             [b'B', b'Z', b'h', b'1'..=b'9', ..] => Err(TextError::Compressed("bzip2")),
             [b'P', b'K', 3, 4, ..] => Err(TextError::Compressed("zip")),
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(TextError::Utf32),
+            // A byte order mark, or two ASCII characters that are each padded with a zero byte.
             [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] => Ok(Self::Utf16Le),
             [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => Ok(Self::Utf16Be),
             _ => Ok(Self::Bytes),
@@ -74,11 +75,12 @@ impl Encoding {
         let text = match (self, bytes.as_chunks()) {
             (Self::Bytes, _) => {
                 let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-                let windows = |_| bytes.iter().copied().map(windows_1252).collect();
-                str::from_utf8(bytes).map_or_else(windows, Cow::Borrowed)
+                let decode_windows_1252 = |_| bytes.iter().copied().map(windows_1252).collect();
+                str::from_utf8(bytes).map_or_else(decode_windows_1252, Cow::Borrowed)
             }
+            // UTF-16, with no odd byte left over.
             (_, (units, [])) => {
-                let units = units.iter().map(|unit| self.unit(*unit));
+                let units = units.iter().map(|unit| self.code_unit(*unit));
                 let text = char::decode_utf16(units.skip_while(|unit| *unit == BYTE_ORDER_MARK));
                 let text: Result<_, _> = text.collect();
                 text.map_err(|_| TextError::InvalidUtf16)?
@@ -92,7 +94,7 @@ impl Encoding {
         }
     }
 
-    const fn unit(self, bytes: [u8; 2]) -> u16 {
+    const fn code_unit(self, bytes: [u8; 2]) -> u16 {
         match self {
             Self::Utf16Be => u16::from_be_bytes(bytes),
             Self::Utf16Le | Self::Bytes => u16::from_le_bytes(bytes),
@@ -101,8 +103,8 @@ impl Encoding {
 }
 
 fn windows_1252(byte: u8) -> char {
-    let special = byte.checked_sub(0x80).filter(|index| *index < 0x20);
-    let special = special.and_then(|index| WINDOWS_1252.chars().nth(index.into()));
+    let table_index = byte.checked_sub(0x80).filter(|index| *index < 0x20);
+    let special = table_index.and_then(|index| WINDOWS_1252.chars().nth(index.into()));
     special.unwrap_or(byte.into())
 }
 
@@ -134,6 +136,7 @@ pub struct Lines<R> {
     input: R,
     encoding: Encoding,
     max_units: usize,
+    /// Whether the previous character was CR, so that an LF now only completes a CRLF.
     after_cr: bool,
 }
 
@@ -155,7 +158,11 @@ impl<R: BufRead> Lines<R> {
     /// If the input cannot be read, or is not text ([`io::ErrorKind::InvalidData`]).
     pub fn next_line(&mut self) -> io::Result<Option<Line>> {
         // A code unit is one byte, or two in UTF-16.
-        let width = 1 + usize::from(self.encoding != Encoding::Bytes);
+        let width = if self.encoding == Encoding::Bytes {
+            1
+        } else {
+            2
+        };
         let mut line = Vec::new();
         let mut units = 0_usize;
         loop {
@@ -166,20 +173,21 @@ impl<R: BufRead> Lines<R> {
                 break;
             }
             let mut unit = [0; 2];
-            let bytes = unit.split_at_mut(width).0;
+            let (bytes, _) = unit.split_at_mut(width);
             match self.input.read_exact(bytes) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     return Err(TextError::InvalidUtf16.into());
                 }
-                read => read?,
+                result => result?,
             }
-            let character = self.encoding.unit(unit);
+            let character = self.encoding.code_unit(unit);
             let after_cr = std::mem::replace(&mut self.after_cr, character == CR);
             match character {
                 LF if after_cr => continue,
                 LF | CR => break,
                 0 => return Err(TextError::Binary.into()),
                 _ if units < self.max_units => line.extend_from_slice(unit.split_at(width).0),
+                // The rest of an overlong line is counted, but not stored.
                 _ => {}
             }
             units = units.saturating_add(1);
@@ -198,16 +206,17 @@ mod tests {
 
     const TEXT: &str = "a = 1\n\n# café – 5 €\n";
 
+    /// Returns `text` in every supported combination of encoding and line ending.
     fn encodings(text: &str) -> Vec<Vec<u8>> {
         let mut encodings = Vec::new();
         for end in ["\n", "\r\n", "\r"] {
             let text = text.replace('\n', end);
-            let windows = |character| {
+            let to_windows_1252 = |character| {
                 (0..=255)
                     .find(|byte| windows_1252(*byte) == character)
                     .unwrap()
             };
-            encodings.push(text.chars().map(windows).collect());
+            encodings.push(text.chars().map(to_windows_1252).collect());
             for text in [format!("\u{feff}{text}"), text] {
                 encodings.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
                 encodings.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());

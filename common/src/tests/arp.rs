@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn arp(destination: [u8; 6], body: &[u8]) -> Verdict {
+fn classify_arp(destination: [u8; 6], body: &[u8]) -> Verdict {
     verdict_of(&join(&[&destination, &SENDER, ARP_TYPE, body]))
 }
 
@@ -18,10 +18,11 @@ fn opcode_and_addresses_determine_kind() {
         (REQUEST, other, other, Kind::ArpAnnouncement),
         (REPLY, other, other, Kind::ArpAnnouncement),
         (REPLY, [0; 4], [0; 4], Kind::ArpReply),
+        // Unknown opcodes.
         (3, other, node, Kind::ArpOther),
         (0x0101, other, node, Kind::ArpOther),
     ] {
-        let verdict = arp(BRIDGE, &arp_body(operation, sender, target));
+        let verdict = classify_arp(BRIDGE, &arp_body(operation, sender, target));
         assert_eq!(verdict.kind, kind, "{operation} {sender:?} {target:?}");
         assert_eq!(verdict.decision, Decision::SteerArp);
         assert!(verdict.notes.is_empty());
@@ -30,16 +31,25 @@ fn opcode_and_addresses_determine_kind() {
 
 #[test]
 fn only_unicast_to_the_bridge_is_steered() {
-    assert_eq!(arp(BROADCAST, &arp_reply()).decision, Decision::Flood);
-    assert_eq!(arp(ALL_NODES, &arp_reply()).decision, Decision::Flood);
-    assert_eq!(arp(SENDER, &arp_reply()).decision, Decision::Normal);
+    assert_eq!(
+        classify_arp(BROADCAST, &arp_reply()).decision,
+        Decision::Flood
+    );
+    assert_eq!(
+        classify_arp(ALL_NODES, &arp_reply()).decision,
+        Decision::Flood
+    );
+    assert_eq!(
+        classify_arp(SENDER, &arp_reply()).decision,
+        Decision::Normal
+    );
 }
 
 #[test]
 fn truncated_or_malformed_body_is_still_arp() {
     let body = arp_reply();
     for end in 0..body.len() {
-        let verdict = arp(BRIDGE, &body[..end]);
+        let verdict = classify_arp(BRIDGE, &body[..end]);
         assert_eq!(verdict.kind, Kind::ArpOther, "{end}");
         assert_eq!(verdict.decision, Decision::SteerArp, "{end}");
         assert_eq!(verdict.notes, Notes::TRUNCATED, "{end}");
@@ -48,11 +58,11 @@ fn truncated_or_malformed_body_is_still_arp() {
     for (index, value) in [(1, 6), (2, 9), (4, 8), (5, 16)] {
         let mut body = body.clone();
         body[index] = value;
-        let verdict = arp(BRIDGE, &body);
+        let verdict = classify_arp(BRIDGE, &body);
         assert_eq!(verdict.kind, Kind::ArpOther);
         assert_eq!(verdict.decision, Decision::SteerArp);
         assert_eq!(verdict.notes, Notes::ODD_ARP_SIZES);
-        let verdict = arp(BRIDGE, &body[..20]);
+        let verdict = classify_arp(BRIDGE, &body[..20]);
         assert_eq!(verdict.notes, Notes::ODD_ARP_SIZES | Notes::TRUNCATED);
     }
 }
@@ -62,16 +72,17 @@ fn suspicious_senders_are_flagged() {
     let mut body = arp_reply();
     // Bytes 8..14 hold the sender MAC.
     body[8] = 0x54;
-    assert_eq!(arp(BRIDGE, &body).notes, Notes::SENDER_MAC_DIFFERS);
+    assert_eq!(classify_arp(BRIDGE, &body).notes, Notes::SENDER_MAC_DIFFERS);
     body[8..14].fill(0);
     let expected = Notes::SENDER_MAC_DIFFERS | Notes::ODD_SENDER;
-    assert_eq!(arp(BRIDGE, &body).notes, expected);
+    assert_eq!(classify_arp(BRIDGE, &body).notes, expected);
     let frame = join(&[&BRIDGE, &[0; 6], ARP_TYPE, &arp_reply()]);
     assert_eq!(verdict_of(&frame).notes, expected);
 }
 
 #[test]
 fn llc_snap_arp_is_arp() {
+    // An 802.3 length precedes the header: DSAP, SSAP, control, a 3-byte OUI and the EtherType.
     let snap =
         |header: &[u8]| verdict_of(&join(&[&BRIDGE, &SENDER, &[0, 36], header, &arp_reply()]));
     let verdict = snap(&[0xaa, 0xaa, 3, 0, 0, 0, 8, 6]);
@@ -79,6 +90,7 @@ fn llc_snap_arp_is_arp() {
     assert_eq!(verdict.decision, Decision::SteerArp);
     // The kernel's parser does not look at the control byte.
     assert_eq!(snap(&[0xaa, 0xaa, 0, 0, 0, 0, 8, 6]).kind, Kind::ArpReply);
+    // A different SAP or a non-zero OUI means that the frame is not ARP.
     for header in [
         [0xaa, 0xab, 3, 0, 0, 0, 8, 6],
         [0xab, 0xaa, 3, 0, 0, 0, 8, 6],

@@ -5,17 +5,20 @@ use crate::abi::CheckCounts;
 
 const NODE_IPV4: [u8; 4] = [172, 18, 0, 3];
 const NODE_IPV6: [u8; 16] = [0xfd, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3];
+const SECOND_NODE_IPV6: [u8; 16] = [0xfd; 16];
+const FOREIGN_IPV6: [u8; 16] = [0xfc; 16];
 
-fn ndp(packet: &[u8]) -> Verdict {
+fn classify_ipv6(packet: &[u8]) -> Verdict {
     verdict_of(&join(&[&BRIDGE, &SENDER, IPV6_TYPE, packet]))
 }
 
 /// Neighbor Advertisement or Solicitation with a target and options.
 fn ndp_message(kind: u8, target: [u8; 16], options: &[u8]) -> Vec<u8> {
+    // Type, code, checksum, and the Solicited and Override flags.
     join(&[&[kind, 0, 0, 0, 0x60, 0, 0, 0], &target, options])
 }
 
-fn check_of(note: Notes) -> Check {
+fn check_for_note(note: Notes) -> Check {
     Check::ALL
         .into_iter()
         .find(|check| check.note() == note)
@@ -24,21 +27,22 @@ fn check_of(note: Notes) -> Check {
 
 #[test]
 fn each_check_has_unique_note_and_one_severity() {
-    let mut all = Notes::default();
+    let mut all_notes = Notes::default();
     for check in Check::ALL {
-        assert!(!all.intersects(check.note()), "{check}");
-        all |= check.note();
+        assert!(!all_notes.intersects(check.note()), "{check}");
+        all_notes |= check.note();
         let suspicious = Notes::SUSPICIOUS.contains(check.note());
-        assert_eq!(check.is_of_invalid_frames(), !suspicious, "{check}");
+        assert_eq!(check.failure_invalidates_frame(), !suspicious, "{check}");
     }
-    assert_eq!(all, Notes::INVALID | Notes::SUSPICIOUS);
+    assert_eq!(all_notes, Notes::INVALID | Notes::SUSPICIOUS);
 }
 
 #[test]
 fn each_note_increments_only_its_own_counter() {
     for (note, name) in Notes::ALL {
         let mut counts = CheckCounts::default();
-        counts.count(note, false);
+        let is_dropped = false;
+        counts.count(note, is_dropped);
         for check in Check::ALL {
             let expected = u64::from(check.note() == note);
             assert_eq!(counts.failed(check), expected, "{name} {check}");
@@ -46,72 +50,100 @@ fn each_note_increments_only_its_own_counter() {
         assert_eq!(counts.dropped, 0);
     }
     let mut counts = CheckCounts::default();
-    counts.count(Notes::TOO_SHORT | Notes::ODD_SENDER, true);
+    let is_dropped = true;
+    counts.count(Notes::TOO_SHORT | Notes::ODD_SENDER, is_dropped);
+    // Adding a copy doubles every count.
     counts.add(&counts.clone());
-    assert_eq!(counts.failed(check_of(Notes::TOO_SHORT)), 2);
-    assert_eq!(counts.failed(check_of(Notes::ODD_SENDER)), 2);
+    assert_eq!(counts.failed(check_for_note(Notes::TOO_SHORT)), 2);
+    assert_eq!(counts.failed(check_for_note(Notes::ODD_SENDER)), 2);
     assert_eq!(counts.dropped, 2);
 }
 
 #[test]
 fn multicast_target_is_invalid_in_ns_and_na() {
-    let mut group = NODE_IPV6;
-    group[0] = 0xff;
+    let mut multicast_target = NODE_IPV6;
+    multicast_target[0] = 0xff;
     for kind in [NS, NA] {
-        let verdict = ndp(&ipv6_packet(ICMPV6, &ndp_message(kind, group, &[])));
+        let verdict = classify_ipv6(&ipv6_packet(
+            ICMPV6,
+            &ndp_message(kind, multicast_target, &[]),
+        ));
         assert_eq!(verdict.notes, Notes::MULTICAST_TARGET, "{kind}");
         assert!(verdict.is_invalid());
-        let verdict = ndp(&ipv6_packet(ICMPV6, &ndp_message(kind, NODE_IPV6, &[])));
+        let verdict = classify_ipv6(&ipv6_packet(ICMPV6, &ndp_message(kind, NODE_IPV6, &[])));
         assert!(verdict.notes.is_empty(), "{kind}");
         // The target of a message that is too short is not checked.
-        let verdict = ndp(&ipv6_packet(ICMPV6, &ndp_message(kind, group, &[])[..23]));
+        let verdict = classify_ipv6(&ipv6_packet(
+            ICMPV6,
+            &ndp_message(kind, multicast_target, &[])[..23],
+        ));
         assert_eq!(verdict.notes, Notes::TOO_SHORT, "{kind}");
     }
     // At that offset, an RA has its reachable time, and a Redirect has a target with other rules.
     for kind in [RA, REDIRECT] {
-        let verdict = ndp(&ipv6_packet(ICMPV6, &ndp_message(kind, group, &[0; 16])));
+        let verdict = classify_ipv6(&ipv6_packet(
+            ICMPV6,
+            &ndp_message(kind, multicast_target, &[0; 16]),
+        ));
         assert!(verdict.notes.is_empty(), "{kind}");
     }
 }
 
 #[test]
 fn only_first_and_atomic_ndp_fragments_are_invalid() {
-    let fragment = |next, offset_and_flags: u16, rest: &[u8]| {
+    // Values of the fragment header's offset-and-flags field.
+    const ATOMIC: u16 = 0;
+    const MORE_FRAGMENTS: u16 = 1;
+    const RESERVED_BITS: u16 = 6;
+    const OFFSET_8: u16 = 8;
+    const MAX_OFFSET: u16 = 0xfff8;
+
+    let classify_fragment = |next, offset_and_flags: u16, rest: &[u8]| {
         let [high, low] = offset_and_flags.to_be_bytes();
+        // The fragment header ends with an arbitrary identification.
         let payload = join(&[&[next, 0, high, low, 0, 0, 0, 7], rest]);
-        ndp(&ipv6_packet(wire::NEXT_FRAGMENT, &payload))
+        classify_ipv6(&ipv6_packet(wire::NEXT_FRAGMENT, &payload))
     };
     let ndp_inside = Notes::FRAGMENTED | Notes::FRAGMENTED_NDP;
     for kind in RS..=REDIRECT {
-        for offset_and_flags in [0, 1, 6] {
-            let verdict = fragment(ICMPV6, offset_and_flags, &icmpv6(kind, 24));
+        for offset_and_flags in [ATOMIC, MORE_FRAGMENTS, RESERVED_BITS] {
+            let verdict = classify_fragment(ICMPV6, offset_and_flags, &icmpv6(kind, 24));
             assert_eq!(verdict.notes, ndp_inside, "{kind} {offset_and_flags:#x}");
             assert_eq!(verdict.kind, Kind::NotNeighbour, "not NDP for the flows");
             assert!(verdict.is_invalid());
         }
-        assert_eq!(fragment(ICMPV6, 0, &[kind]).notes, ndp_inside, "one byte");
-        for offset_and_flags in [8, 9, 0xfff8] {
-            let verdict = fragment(ICMPV6, offset_and_flags, &icmpv6(kind, 24));
+        assert_eq!(
+            classify_fragment(ICMPV6, ATOMIC, &[kind]).notes,
+            ndp_inside,
+            "one byte"
+        );
+        for offset_and_flags in [OFFSET_8, OFFSET_8 | MORE_FRAGMENTS, MAX_OFFSET] {
+            let verdict = classify_fragment(ICMPV6, offset_and_flags, &icmpv6(kind, 24));
             assert_eq!(verdict.notes, Notes::FRAGMENTED, "{offset_and_flags:#x}");
         }
     }
-    for (next, rest) in [
-        (ICMPV6, 128),
-        (ICMPV6, 132),
-        (ICMPV6, 138),
+
+    // Other ICMPv6 types are not NDP, nor are other protocols whose first byte looks like NDP.
+    for (next, first_byte) in [
+        (ICMPV6, ICMPV6_ECHO_REQUEST),
+        (ICMPV6, RS - 1),
+        (ICMPV6, REDIRECT + 1),
         (TCP, NA),
         (UDP, NA),
     ] {
-        let verdict = fragment(next, 1, &icmpv6(rest, 24));
-        assert_eq!(verdict.notes, Notes::FRAGMENTED, "{next} {rest}");
+        let verdict = classify_fragment(next, MORE_FRAGMENTS, &icmpv6(first_byte, 24));
+        assert_eq!(verdict.notes, Notes::FRAGMENTED, "{next} {first_byte}");
     }
+
+    // NDP is also found after further extension headers.
+    // This Destination Options header holds only padding.
     let options = join(&[&[ICMPV6, 0, 1, 4, 0, 0, 0, 0], &icmpv6(NA, 24)]);
-    let verdict = fragment(wire::NEXT_DESTINATION, 1, &options);
+    let verdict = classify_fragment(wire::NEXT_DESTINATION, MORE_FRAGMENTS, &options);
     assert_eq!(verdict.notes, ndp_inside, "behind options");
     let nested_fragment = join(&[&[ICMPV6, 0, 0, 1, 0, 0, 0, 8], &icmpv6(NA, 24)]);
-    let verdict = fragment(wire::NEXT_FRAGMENT, 0, &nested_fragment);
+    let verdict = classify_fragment(wire::NEXT_FRAGMENT, ATOMIC, &nested_fragment);
     assert_eq!(verdict.notes, ndp_inside, "two fragment headers");
-    let verdict = fragment(wire::NEXT_DESTINATION, 1, &options[..1]);
+    let verdict = classify_fragment(wire::NEXT_DESTINATION, MORE_FRAGMENTS, &options[..1]);
     assert_eq!(verdict.notes, Notes::FRAGMENTED, "truncated header");
 }
 
@@ -119,18 +151,21 @@ fn only_first_and_atomic_ndp_fragments_are_invalid() {
 fn padding_is_not_mistaken_for_fragmented_ndp() {
     let mut packet = ipv6_packet(wire::NEXT_FRAGMENT, &[ICMPV6, 0, 0, 0, 0, 0, 0, 7]);
     packet.extend([NA; 24]);
-    assert_eq!(ndp(&packet).notes, Notes::FRAGMENTED);
+    assert_eq!(classify_ipv6(&packet).notes, Notes::FRAGMENTED);
 }
 
 /// Returns a policy with the node's addresses configured.
 fn policy_with_addresses(gateway_vlan: Option<u16>) -> Policy {
     Policy {
-        node_addresses: NodeAddresses::new(NODE_IPV4.into(), [[0xfd; 16].into(), NODE_IPV6.into()]),
+        node_addresses: NodeAddresses::new(
+            NODE_IPV4.into(),
+            [SECOND_NODE_IPV6.into(), NODE_IPV6.into()],
+        ),
         ..policy(gateway_vlan)
     }
 }
 
-fn is_announced(frame: &[u8], policy: &Policy) -> bool {
+fn is_flagged_as_foreign_claim(frame: &[u8], policy: &Policy) -> bool {
     let verdict = classify(&Bytes::from(frame), Some(policy));
     assert!(!verdict.is_invalid(), "frame should not be invalid");
     verdict.notes.contains(Notes::NODE_ADDRESS_ANNOUNCED)
@@ -145,7 +180,7 @@ fn foreign_arp_for_node_address_is_flagged() {
             let body = arp_body(operation, sender, target);
             join(&[&destination, &SENDER, ARP_TYPE, &body])
         };
-        for (operation, sender, target, expected) in [
+        for (operation, sender, target, should_be_flagged) in [
             (REQUEST, NODE_IPV4, other, true),
             (REQUEST, NODE_IPV4, NODE_IPV4, true),
             (REPLY, NODE_IPV4, other, true),
@@ -155,14 +190,27 @@ fn foreign_arp_for_node_address_is_flagged() {
             (REQUEST, [0; 4], NODE_IPV4, false),
         ] {
             let frame = arp(operation, sender, target);
-            assert_eq!(is_announced(&frame, &node_policy), expected, "{frame:02x?}");
-            assert!(!is_announced(&frame, &policy(None)), "no address is known");
+            assert_eq!(
+                is_flagged_as_foreign_claim(&frame, &node_policy),
+                should_be_flagged,
+                "{frame:02x?}"
+            );
+            assert!(
+                !is_flagged_as_foreign_claim(&frame, &policy(None)),
+                "no address is known"
+            );
         }
-        let mut ours = arp(REPLY, NODE_IPV4, other);
-        ours[22..28].copy_from_slice(&BRIDGE); // ARP sender MAC
-        assert!(!is_announced(&ours, &node_policy), "the bridge itself");
+        let mut from_bridge_mac = arp(REPLY, NODE_IPV4, other);
+        from_bridge_mac[22..28].copy_from_slice(&BRIDGE); // ARP sender MAC
+        assert!(
+            !is_flagged_as_foreign_claim(&from_bridge_mac, &node_policy),
+            "the bridge itself"
+        );
         let empty_policy = policy(None);
-        assert!(!is_announced(&arp(REPLY, [0; 4], other), &empty_policy));
+        assert!(!is_flagged_as_foreign_claim(
+            &arp(REPLY, [0; 4], other),
+            &empty_policy
+        ));
     }
 }
 
@@ -173,25 +221,29 @@ fn foreign_na_for_node_address_is_flagged() {
         let packet = ipv6_packet(ICMPV6, &ndp_message(NA, target, options));
         join(&[&ALL_NODES, &source, IPV6_TYPE, &packet])
     };
-    let option = |mac: [u8; 6]| join(&[&[2, 1], &mac]);
-    for (source, target, options, expected) in [
+    let option = |mac: [u8; 6]| join(&[&[wire::NDP_TARGET_LINK_LAYER, 1], &mac]);
+    for (source, target, options, should_be_flagged) in [
         (SENDER, NODE_IPV6, Vec::new(), true),
-        (SENDER, [0xfd; 16], option(SENDER), true),
-        (SENDER, [0xfc; 16], option(SENDER), false),
+        (SENDER, SECOND_NODE_IPV6, option(SENDER), true),
+        (SENDER, FOREIGN_IPV6, option(SENDER), false),
         (SENDER, [0; 16], Vec::new(), false),
         (BRIDGE, NODE_IPV6, Vec::new(), false),
         (BRIDGE, NODE_IPV6, option(BRIDGE), false),
         (BRIDGE, NODE_IPV6, option(SENDER), true),
     ] {
         let frame = advertisement(source, target, &options);
-        assert_eq!(is_announced(&frame, &node_policy), expected, "{frame:02x?}");
-        assert!(!is_announced(&frame, &policy(None)));
+        assert_eq!(
+            is_flagged_as_foreign_claim(&frame, &node_policy),
+            should_be_flagged,
+            "{frame:02x?}"
+        );
+        assert!(!is_flagged_as_foreign_claim(&frame, &policy(None)));
     }
     for kind in [RS, RA, NS, REDIRECT] {
         let packet = ipv6_packet(ICMPV6, &ndp_message(kind, NODE_IPV6, &[0; 16]));
         let frame = join(&[&ALL_NODES, &SENDER, IPV6_TYPE, &packet]);
         assert!(
-            !is_announced(&frame, &node_policy),
+            !is_flagged_as_foreign_claim(&frame, &node_policy),
             "{kind} announces no address"
         );
     }
@@ -203,13 +255,17 @@ fn foreign_na_for_node_address_is_flagged() {
         ]),
     );
     let frame = join(&[&ALL_NODES, &SENDER, IPV6_TYPE, &after_options]);
-    assert!(is_announced(&frame, &node_policy), "behind options");
+    assert!(
+        is_flagged_as_foreign_claim(&frame, &node_policy),
+        "behind options"
+    );
 }
 
 #[test]
 fn node_address_check_applies_only_to_gateway_vlan() {
     let body = arp_body(REPLY, NODE_IPV4, [172, 18, 0, 1]);
-    for (tags, without_vlan, with_vlan) in [
+    // Untagged, priority-tagged, VLAN 5, VLAN 7 inside VLAN 5, and VLAN 7.
+    for (tags, flagged_without_vlan, flagged_with_vlan_5) in [
         (&[][..], true, false),
         (&[0x81, 0, 0, 0], true, false),
         (&[0x81, 0, 0xe0, 5], false, true),
@@ -218,13 +274,13 @@ fn node_address_check_applies_only_to_gateway_vlan() {
     ] {
         let frame = join(&[&BRIDGE, &SENDER, tags, ARP_TYPE, &body]);
         assert_eq!(
-            is_announced(&frame, &policy_with_addresses(None)),
-            without_vlan,
+            is_flagged_as_foreign_claim(&frame, &policy_with_addresses(None)),
+            flagged_without_vlan,
             "{tags:?}"
         );
         assert_eq!(
-            is_announced(&frame, &policy_with_addresses(Some(5))),
-            with_vlan,
+            is_flagged_as_foreign_claim(&frame, &policy_with_addresses(Some(5))),
+            flagged_with_vlan_5,
             "{tags:?}"
         );
     }

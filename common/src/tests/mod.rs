@@ -23,6 +23,7 @@ const BROADCAST: [u8; 6] = [0xff; 6];
 const ALL_NODES: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
 
 // ICMPv6 types.
+const ICMPV6_ECHO_REQUEST: u8 = 128;
 const RS: u8 = 133;
 const RA: u8 = 134;
 const NS: u8 = 135;
@@ -62,7 +63,7 @@ fn join(parts: &[&[u8]]) -> Vec<u8> {
 /// An ARP body from `SENDER`.
 fn arp_body(operation: u16, sender_ip: [u8; 4], target_ip: [u8; 4]) -> Vec<u8> {
     join(&[
-        &[0, 1, 8, 0, 6, 4],
+        &[0, 1, 8, 0, 6, 4], // Ethernet, IPv4 and their address lengths
         &operation.to_be_bytes(),
         &SENDER,
         &sender_ip,
@@ -82,7 +83,7 @@ fn ipv6_packet(next: u8, payload: &[u8]) -> Vec<u8> {
         &[0x60, 0, 0, 0],
         &length.to_be_bytes(),
         &[next, 255],
-        &[0xfd; 32],
+        &[0xfd; 32], // Source and destination
         payload,
     ])
 }
@@ -107,7 +108,7 @@ fn other_protocols_are_forwarded_normally() {
         &BRIDGE,
         &SENDER,
         IPV6_TYPE,
-        &ipv6_packet(ICMPV6, &icmpv6(128, 8)),
+        &ipv6_packet(ICMPV6, &icmpv6(ICMPV6_ECHO_REQUEST, 8)),
     ]);
     for frame in [ipv4, rarp, tcp, echo] {
         let expected = Verdict {
@@ -153,6 +154,7 @@ fn names_and_numbers_round_trip() {
     for (note, name) in Notes::ALL {
         assert_eq!(Notes::from_name(name), Some(note));
     }
+    // The first unassigned numbers.
     assert_eq!(Kind::from_number(11), None);
     assert_eq!(Decision::from_number(7), None);
     let both = Notes::TRUNCATED | Notes::ODD_SENDER;
@@ -181,7 +183,8 @@ fn policy_round_trips_through_settings() {
             ),
             ..policy(gateway_vlan)
         };
-        let settings = Settings::new(Direction::Ingress, Some(&policy), Some(7), Validate::Drop);
+        let mark_base = Some(7);
+        let settings = Settings::new(Direction::Ingress, Some(&policy), mark_base, Validate::Drop);
         assert_eq!(settings.policy(), Some(policy));
         assert_eq!(settings.validate, Validate::Drop as u8);
     }

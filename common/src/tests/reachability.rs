@@ -3,12 +3,26 @@
 
 use crate::reachability::PathSet;
 
-const ID: u32 = 7;
+const PATH: u32 = 7;
+const UNTRACKED_PATH: u32 = 9;
+
+/// Records an outgoing data packet. Returns `true` if the path is reported as unanswered.
+fn send_data(set: &mut PathSet, path: u32, now: u32) -> bool {
+    let is_attempt = false;
+    set.note_sent(path, is_attempt, now)
+}
+
+/// Like [`send_data`], for a TCP SYN.
+fn send_syn(set: &mut PathSet, path: u32, now: u32) -> bool {
+    let is_attempt = true;
+    set.note_sent(path, is_attempt, now)
+}
 
 #[test]
 fn unanswered_stream_is_reported_about_once_per_second() {
     let mut set = PathSet::default();
-    let reports = (100..140).filter(|now| set.note_sent(ID, false, *now));
+    let reports = (100..140).filter(|now| send_data(&mut set, PATH, *now));
+    // The first report comes after 8 ticks, and the others every 14 ticks.
     assert!(reports.eq([108, 122, 136]));
 }
 
@@ -16,22 +30,22 @@ fn unanswered_stream_is_reported_about_once_per_second() {
 fn final_ack_is_not_treated_as_unanswered() {
     let mut set = PathSet::default();
     for start in [100, 200, 300] {
-        assert!(!set.note_sent(ID, false, start));
-        set.note_received(ID, start);
-        assert!(!set.note_sent(ID, false, start + 3));
+        assert!(!send_data(&mut set, PATH, start));
+        set.note_received(PATH, start);
+        assert!(!send_data(&mut set, PATH, start + 3));
     }
 }
 
 #[test]
 fn slot_is_written_once_per_tick_and_direction() {
     let mut set = PathSet::default();
-    set.note_sent(ID, false, 100);
-    set.note_received(ID, 100);
+    send_data(&mut set, PATH, 100);
+    set.note_received(PATH, 100);
     let before = set;
-    set.note_sent(ID, false, 100);
+    send_data(&mut set, PATH, 100);
     assert_eq!(set, before);
-    set.note_received(ID, 100);
-    set.note_received(ID + 2, 100);
+    set.note_received(PATH, 100);
+    set.note_received(UNTRACKED_PATH, 100);
     assert_eq!(set, before);
 }
 
@@ -40,18 +54,21 @@ fn scan_does_not_evict_active_path() {
     let mut set = PathSet::default();
     for now in 100..1_000 {
         if now % 20 == 0 {
-            set.note_sent(ID, false, now);
+            send_data(&mut set, PATH, now);
         }
-        set.note_sent(now, false, now);
+        // The scan uses a new path on every tick.
+        let scanned_path = now;
+        send_data(&mut set, scanned_path, now);
     }
-    assert_eq!(set.find(ID).unwrap().silent_since, 100);
+    assert_eq!(set.find(PATH).unwrap().silent_since, 100);
 }
 
 #[test]
 fn syn_after_reply_is_reported_on_first_retransmit() {
     let mut set = PathSet::default();
-    set.note_sent(ID, true, 100);
-    set.note_received(ID, 100);
-    assert!(!set.note_sent(ID, true, 101));
-    assert!(set.note_sent(ID, true, 116));
+    send_syn(&mut set, PATH, 100);
+    set.note_received(PATH, 100);
+    assert!(!send_syn(&mut set, PATH, 101));
+    // TCP retransmits after one second, which is 15 ticks.
+    assert!(send_syn(&mut set, PATH, 116));
 }

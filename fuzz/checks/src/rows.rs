@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use neighsteer::{
-    agent::databases::{MAC_BINDING, MAC_BINDING_COLUMNS, request as monitored},
+    agent::databases::{MAC_BINDING, MAC_BINDING_COLUMNS, request as agent_request},
     cli::bindings::{OtherSources, Watch, report},
     mirror::{BindingRow, GroupMembers, Millis, Now, Settings, recompute},
     ovsdb::{Change, MonitorRequest, TableRequest, Uuid, cache::Cache, wire::schema::layouts},
@@ -29,7 +29,7 @@ pub(super) fn request() -> MonitorRequest {
     ];
     let tables = databases
         .into_iter()
-        .flat_map(|database| monitored(database, "node").tables);
+        .flat_map(|database| agent_request(database, "node").tables);
     tables
         .fold(MonitorRequest::new(), MonitorRequest::table)
         .table(TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS))
@@ -88,6 +88,7 @@ fn table(name: &str) -> Table {
         .expect("monitored")
 }
 
+/// Applies a change twice, to check that doing so is idempotent.
 fn apply_row(change: &Change, rows: &mut Rows) {
     let table = table(&change.table);
     let first = rows.apply(table, change.uuid, change.new.as_ref());
@@ -122,6 +123,7 @@ fn build_topology(rows: &Rows) -> Topology {
     topology
 }
 
+/// Feeds the rows to the mirror and to the `bindings` report and watch, mainly to detect panics.
 fn check_mirroring(topology: &Topology, rows: &[BindingRow]) {
     let settings = Settings::default();
     let now = Now {
@@ -137,11 +139,11 @@ fn check_mirroring(topology: &Topology, rows: &[BindingRow]) {
         .groups
         .iter()
         .map(|group| {
-            let members = GroupMembers::of(group, Arc::default());
+            let members = GroupMembers::for_group(group, Arc::default());
             (Arc::clone(&group.bridge), members)
         })
         .collect();
-    let references: Vec<&BindingRow> = rows.iter().collect();
+    let row_refs: Vec<&BindingRow> = rows.iter().collect();
     for (bridge, members) in &groups {
         let _ = recompute(rows, members, &settings, now);
         let others: Vec<_> = groups
@@ -149,8 +151,8 @@ fn check_mirroring(topology: &Topology, rows: &[BindingRow]) {
             .filter(|(other, _)| *other != bridge)
             .filter_map(|(other, members)| Some((&**other, members.source.as_ref()?)))
             .collect();
-        let others = OtherSources::of(&others, &references);
-        let report = report(bridge, members, &references, &others, &settings, now);
+        let others = OtherSources::new(&others, &row_refs);
+        let report = report(bridge, members, &row_refs, &others, &settings, now);
         assert_eq!(report.followers.len(), members.followers.len());
     }
 

@@ -29,6 +29,7 @@ const SCHEMA: &str = r#"{"tables": {
         "weights": {"type": {"key": "integer", "value": "real", "min": 0, "max": 4}}}},
     "U": {"columns": {"name": {"type": "string"}}}}}"#;
 
+/// A copy of the cache built only from the reported changes, keyed by table and row UUID.
 type Shadow = HashMap<(Arc<str>, Uuid), Row>;
 
 fn tables() -> Vec<Layout> {
@@ -51,6 +52,7 @@ pub(super) fn run(data: &[u8]) {
     let mut changes = Vec::new();
     let reply_result = cache.monitor_reply(first, &mut changes);
     apply_and_compare(&cache, changes, &mut shadow);
+    // A reply that starts with `false` is a full snapshot rather than a delta.
     if reply_result.is_ok() && first.trim_ascii_start().starts_with(b"[false") {
         let mut changes = Vec::new();
         assert!(cache.monitor_reply(first, &mut changes).is_ok());

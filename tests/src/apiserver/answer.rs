@@ -10,25 +10,28 @@ use tokio::{
 };
 
 use super::{
-    http::{Request, send_chunk, send_head, send_json, wait_for_disconnect},
-    state::{Fault, Recorded, Shared, Verb},
+    http::{Connection, Request, send_chunk, send_head, send_json, wait_for_disconnect},
+    state::{Fault, RecordedRequest, Shared, Verb},
     store::{EVENTS, NODES, Page, UPLINK_STATES},
 };
 
 /// The status recorded for a request that gets no response.
 const NO_RESPONSE: u16 = 0;
+/// The empty chunk that ends a chunked response.
+const END_OF_BODY: &[u8] = b"";
 
 /// Serves a client until it disconnects, or until the test cuts all connections.
 pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: &Shared) {
     let epoch = shared.state().epoch;
     let _guard = CounterGuard::new(shared, |state| &mut state.connections);
     let mut changes = shared.changes.subscribe();
+    // Completes when `ApiServer::drop_connections` advances the epoch.
     let cut_signal =
         async { while shared.state().epoch == epoch && changes.changed().await.is_ok() {} };
     let mut stream = BufReader::new(stream);
     let request_loop = async {
         while let Some(request) = Request::read(&mut stream).await? {
-            if !answer(&request, stream.get_mut(), shared).await? {
+            if answer(&request, stream.get_mut(), shared).await? == Connection::Close {
                 break;
             }
         }
@@ -65,7 +68,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     request: &Request,
     stream: &mut S,
     shared: &Shared,
-) -> io::Result<bool> {
+) -> io::Result<Connection> {
     let cluster = shared.state().cluster.clone();
     if let Some(cluster) = cluster {
         let token = format!("Bearer {}", shared.state().token);
@@ -80,6 +83,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         shared.state().events.push(event);
         return send_json(stream, 201, &json!({})).await;
     }
+    // Objects that clients create themselves are kept apart from the watchable store.
     let response = shared.state().objects.answer(request);
     if let Some((status, body)) = response {
         return send_json(stream, status, &body).await;
@@ -89,6 +93,8 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         Some("true" | "1") => Verb::Watch,
         _ => Verb::List,
     };
+
+    // Consume the first matching fault, choose the status and record the request.
     let (fault, status) = {
         let mut state = shared.state();
         let matches_request = |(path, fault_verb, _): &(&str, Verb, Fault)| {
@@ -116,7 +122,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
                 _ => 200,
             }
         };
-        state.recorded.push(Recorded {
+        state.recorded.push(RecordedRequest {
             method: request.method.clone(),
             path: request.path.clone(),
             query: request.query.clone(),
@@ -127,7 +133,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
 
     match (status, fault) {
         (NO_RESPONSE, Some(Fault::Silence)) => wait_for_disconnect(stream).await,
-        (NO_RESPONSE, _) => Ok(false),
+        (NO_RESPONSE, _) => Ok(Connection::Close),
         (200, fault) if verb == Verb::Watch => watch(request, stream, shared, fault).await,
         (200, fault) => list(request, stream, shared, fault).await,
         (_, Some(Fault::RetryAfter(seconds))) => {
@@ -135,18 +141,19 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
             let response = format!("{head} {seconds}\r\n\r\n");
             stream.write_all(response.as_bytes()).await?;
             stream.flush().await?;
-            Ok(true)
+            Ok(Connection::KeepAlive)
         }
         (status, _) => send_json(stream, status, &error_status(status)).await,
     }
 }
 
+/// Responds to a list request with one page of objects.
 async fn list<S: AsyncRead + AsyncWrite + Unpin>(
     request: &Request,
     stream: &mut S,
     shared: &Shared,
     fault: Option<Fault>,
-) -> io::Result<bool> {
+) -> io::Result<Connection> {
     let limit = request
         .parameter("limit")
         .and_then(|limit| limit.parse().ok());
@@ -177,7 +184,7 @@ async fn list<S: AsyncRead + AsyncWrite + Unpin>(
         Some(Fault::Truncate) => {
             stream.write_all(&body[..body.len() / 2]).await?;
             stream.flush().await?;
-            return Ok(false);
+            return Ok(Connection::Close);
         }
         Some(Fault::Trickle(size)) => {
             for piece in body.chunks(size) {
@@ -190,15 +197,16 @@ async fn list<S: AsyncRead + AsyncWrite + Unpin>(
         _ => stream.write_all(body).await?,
     }
     stream.flush().await?;
-    Ok(true)
+    Ok(Connection::KeepAlive)
 }
 
+/// Streams events until the watch times out or expires, or the client disconnects.
 async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
     request: &Request,
     stream: &mut S,
     shared: &Shared,
     fault: Option<Fault>,
-) -> io::Result<bool> {
+) -> io::Result<Connection> {
     let number = |name| {
         request
             .parameter(name)
@@ -211,6 +219,7 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
     let mut changes = shared.changes.subscribe();
     let mut next_bookmark = shared.state().store.bookmark_count();
 
+    // A response without a content length is chunked.
     send_head(stream, 200, None).await?;
     let _guard = CounterGuard::new(shared, |state| &mut state.watches);
     if fault == Some(Fault::SilentWatch) {
@@ -220,6 +229,7 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
         send_chunk(stream, format!("{line}\n").as_bytes()).await?;
     }
     loop {
+        // Mark all changes so far as seen, so that only a later one wakes the `select!` below.
         changes.borrow_and_update();
         let (events, is_served) = {
             let state = shared.state();
@@ -242,7 +252,7 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
             let line = line.as_bytes();
             if fault == Some(Fault::Truncate) {
                 send_chunk(stream, &line[..line.len() / 2]).await?;
-                return Ok(false);
+                return Ok(Connection::Close);
             }
             match fault {
                 Some(Fault::Trickle(size)) => {
@@ -256,26 +266,26 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
             }
             version = version.max(event_version);
             if event["type"] == "ERROR" {
-                send_chunk(stream, b"").await?;
-                return Ok(true);
+                send_chunk(stream, END_OF_BODY).await?;
+                return Ok(Connection::KeepAlive);
             }
         }
         if !is_served {
-            send_chunk(stream, b"").await?;
-            return Ok(true);
+            send_chunk(stream, END_OF_BODY).await?;
+            return Ok(Connection::KeepAlive);
         }
 
         let mut byte = [0];
         tokio::select! {
             changed = changes.changed() => if changed.is_err() {
-                return Ok(false);
+                return Ok(Connection::Close);
             },
             () = sleep_until(deadline) => {
-                send_chunk(stream, b"").await?;
-                return Ok(true);
+                send_chunk(stream, END_OF_BODY).await?;
+                return Ok(Connection::KeepAlive);
             }
             // A client sends nothing during a watch, so the read returns only on disconnect.
-            _ = stream.read(&mut byte) => return Ok(false),
+            _ = stream.read(&mut byte) => return Ok(Connection::Close),
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio::{
 use super::{
     exec::Exec,
     forward,
-    http::{Request, refuse, send_json},
+    http::{Connection, Request, send_error, send_json},
 };
 
 type ExecHandler = dyn Fn(&str, &[&str]) -> Exec + Send + Sync;
@@ -21,7 +21,7 @@ type PortForwardHandler = dyn Fn(&str, u16, &str) -> Option<String> + Send + Syn
 pub struct Cluster {
     /// The objects, keyed by the URL path of their list.
     objects: BTreeMap<String, Vec<Value>>,
-    commands: Arc<ExecHandler>,
+    exec_handler: Arc<ExecHandler>,
     /// Handles port-forward requests. Called with the pod name, port and request, and may block.
     /// Returning `None` simulates a closed port.
     pub ports: Arc<PortForwardHandler>,
@@ -47,12 +47,12 @@ impl fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// Creates an empty cluster. `commands` handles exec requests: it receives the pod's name and
-    /// the command line, and may block.
-    pub fn new(commands: impl Fn(&str, &[&str]) -> Exec + Send + Sync + 'static) -> Self {
+    /// Creates an empty cluster. `exec_handler` handles exec requests: it receives the pod's name
+    /// and the command line, and may block.
+    pub fn new(exec_handler: impl Fn(&str, &[&str]) -> Exec + Send + Sync + 'static) -> Self {
         Self {
             objects: BTreeMap::new(),
-            commands: Arc::new(commands),
+            exec_handler: Arc::new(exec_handler),
             ports: Arc::new(|_, _, _| None),
             rights: None,
         }
@@ -89,7 +89,7 @@ impl Cluster {
         &self,
         request: &Request,
         stream: &mut S,
-    ) -> io::Result<bool> {
+    ) -> io::Result<Connection> {
         let parts: Vec<_> = request.path.split('/').skip(1).collect();
         let is_core = parts.first() == Some(&"api");
         // Skip `api/VERSION` or `apis/GROUP/VERSION`.
@@ -104,7 +104,7 @@ impl Cluster {
             ["pods", _, "exec"] => (&["get", "create"][..], "pods/exec"),
             ["pods", _, "portforward"] => (&["get", "create"][..], "pods/portforward"),
             _ => {
-                return refuse(
+                return send_error(
                     stream,
                     404,
                     "the server could not find the requested resource",
@@ -123,13 +123,13 @@ impl Cluster {
                  API group \"\" {}",
                 scope.as_deref().unwrap_or("at the cluster scope")
             );
-            return refuse(stream, 403, &message).await;
+            return send_error(stream, 403, &message).await;
         }
 
         let query: Vec<_> = form_urlencoded::parse(request.query.as_bytes())
             .into_owned()
             .collect();
-        let values = |name: &str| {
+        let query_values = |name: &str| {
             query
                 .iter()
                 .filter(|(key, _)| key == name)
@@ -138,31 +138,40 @@ impl Cluster {
         };
         match parts {
             [_, pod, "portforward"] => {
-                let ports = Arc::clone(&self.ports);
+                let forward_handler = Arc::clone(&self.ports);
                 let pod = (*pod).to_owned();
-                let port = values("ports").concat().parse().map_err(io::Error::other)?;
-                forward::serve(stream, port, move |request| ports(&pod, port, request)).await
+                let port = query_values("ports")
+                    .concat()
+                    .parse()
+                    .map_err(io::Error::other)?;
+                forward::serve(stream, port, move |request| {
+                    forward_handler(&pod, port, request)
+                })
+                .await
             }
-            [_, pod, _] => {
-                let commands = Arc::clone(&self.commands);
+            [_, pod, _exec] => {
+                let exec_handler = Arc::clone(&self.exec_handler);
                 let pod = (*pod).to_owned();
-                let argv = values("command");
+                let argv = query_values("command");
                 let run = move || {
                     let argv: Vec<_> = argv.iter().map(String::as_str).collect();
-                    commands(&pod, &argv)
+                    exec_handler(&pod, &argv)
                 };
                 spawn_blocking(run).await?.serve(stream).await
             }
             [_, name] => {
-                let (list, _) = request.path.rsplit_once('/').unwrap_or_default();
-                let mut objects = self.objects.get(list).into_iter().flatten();
+                let (list_path, _) = request.path.rsplit_once('/').unwrap_or_default();
+                let mut objects = self.objects.get(list_path).into_iter().flatten();
                 match objects.find(|object| object["metadata"]["name"] == *name) {
                     Some(object) => send_json(stream, 200, object).await,
-                    None => refuse(stream, 404, &format!("{resource} \"{name}\" not found")).await,
+                    None => {
+                        send_error(stream, 404, &format!("{resource} \"{name}\" not found")).await
+                    }
                 }
             }
+            // A custom resource without objects stands for a CRD that is not installed.
             _ if !is_core && !self.objects.contains_key(&request.path) => {
-                refuse(
+                send_error(
                     stream,
                     404,
                     "the server could not find the requested resource",
@@ -170,10 +179,14 @@ impl Cluster {
                 .await
             }
             _ => {
-                let number = |name| values(name).first().and_then(|value| value.parse().ok());
+                let number = |name| {
+                    query_values(name)
+                        .first()
+                        .and_then(|value| value.parse().ok())
+                };
                 let start = number("continue").unwrap_or(0);
                 let limit = number("limit");
-                let selector = values("labelSelector").concat();
+                let selector = query_values("labelSelector").concat();
                 let page = self.page(&request.path, &selector, start, limit.unwrap_or(usize::MAX));
                 send_json(stream, 200, &page).await
             }

@@ -14,7 +14,7 @@ use tokio_tungstenite::{
     tungstenite::protocol::{Message, Role},
 };
 
-use super::http::{refuse, wait_for_disconnect};
+use super::http::{Connection, send_error, wait_for_disconnect};
 
 /// Maximum size of a kubelet message.
 const CHUNK: usize = 32 * 1024;
@@ -53,14 +53,14 @@ impl Exec {
     pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         mut self,
         stream: &mut S,
-    ) -> io::Result<bool> {
+    ) -> io::Result<Connection> {
         while let Self::After(delay, then) = self {
             sleep(delay).await;
             self = *then;
         }
         match &self {
             Self::Hangs => return wait_for_disconnect(stream).await,
-            Self::Refused(code, message) => return refuse(stream, *code, message).await,
+            Self::Refused(code, message) => return send_error(stream, *code, message).await,
             _ => {}
         }
 
@@ -100,6 +100,6 @@ impl Exec {
             },
             _ => {}
         }
-        Ok(false)
+        Ok(Connection::Close)
     }
 }

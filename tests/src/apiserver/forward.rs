@@ -13,6 +13,8 @@ use tokio_tungstenite::{
     tungstenite::protocol::{Message, Role},
 };
 
+use super::http::Connection;
+
 const DATA_CHANNEL: u8 = 0;
 const ERROR_CHANNEL: u8 = 1;
 
@@ -22,7 +24,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     port: u16,
     answer: impl FnOnce(&str) -> Option<String> + Send + 'static,
-) -> io::Result<bool> {
+) -> io::Result<Connection> {
     let head = "HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: Upgrade\r\n\
                 sec-websocket-protocol: v4.channel.k8s.io\r\n\r\n";
     stream.write_all(head.as_bytes()).await?;
@@ -38,7 +40,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     }
 
     let Some(Ok(Message::Binary(request))) = socket.next().await else {
-        return Ok(false);
+        return Ok(Connection::Close);
     };
     let request = String::from_utf8_lossy(&request[1..]).into_owned();
     let (channel, payload) = match spawn_blocking(move || answer(&request)).await? {
@@ -56,5 +58,5 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     }
     // Wait for the client to close the connection.
     socket.next().await;
-    Ok(false)
+    Ok(Connection::Close)
 }

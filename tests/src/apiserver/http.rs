@@ -7,6 +7,13 @@ use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
 };
 
+/// What to do with the connection after a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Connection {
+    KeepAlive,
+    Close,
+}
+
 /// A parsed HTTP request.
 #[derive(Debug, Default)]
 pub(super) struct Request {
@@ -102,26 +109,28 @@ pub(super) async fn send_json<S: AsyncWrite + Unpin>(
     stream: &mut S,
     status: u16,
     body: &Value,
-) -> io::Result<bool> {
+) -> io::Result<Connection> {
     let body = body.to_string();
     send_head(stream, status, Some(body.len())).await?;
     stream.write_all(body.as_bytes()).await?;
     stream.flush().await?;
-    Ok(true)
+    Ok(Connection::KeepAlive)
 }
 
 /// Waits until the client disconnects.
-pub(super) async fn wait_for_disconnect<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<bool> {
+pub(super) async fn wait_for_disconnect<S: AsyncRead + Unpin>(
+    stream: &mut S,
+) -> io::Result<Connection> {
     let mut byte = [0];
     while stream.read(&mut byte).await? > 0 {}
-    Ok(false)
+    Ok(Connection::Close)
 }
 
-pub(super) async fn refuse<S: AsyncWrite + Unpin>(
+pub(super) async fn send_error<S: AsyncWrite + Unpin>(
     stream: &mut S,
     code: u16,
     message: &str,
-) -> io::Result<bool> {
+) -> io::Result<Connection> {
     let status = json!({"kind": "Status", "status": "Failure", "message": message, "code": code});
     send_json(stream, code, &status).await
 }

@@ -30,9 +30,12 @@ use tokio_rustls::TlsAcceptor;
 
 pub use cluster::{Cluster, Right};
 pub use exec::Exec;
-pub use state::{Fault, Recorded, Verb};
+pub use state::{Fault, RecordedRequest, Verb};
 use state::{Shared, State};
 pub use store::{NODES, UPLINK_STATES};
+
+/// The bearer token that is accepted until a test rotates it.
+const INITIAL_TOKEN: &str = "first";
 
 /// An API server on a loopback address. Dropping it stops the server.
 #[derive(Debug)]
@@ -44,6 +47,7 @@ pub struct ApiServer {
     accept_task: Option<JoinHandle<()>>,
 }
 
+/// Wraps `TlsAcceptor` to implement `Debug`.
 #[derive(Clone)]
 struct Acceptor(TlsAcceptor);
 
@@ -65,7 +69,7 @@ impl ApiServer {
         let acceptor = Acceptor(tls::acceptor(&directory.path().join("ca.pem"))?);
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let state = State {
-            token: "first".to_owned(),
+            token: INITIAL_TOKEN.to_owned(),
             ..State::default()
         };
         let mut server = Self {
@@ -78,7 +82,7 @@ impl ApiServer {
             }),
             accept_task: None,
         };
-        server.write_token("first")?;
+        server.write_token(INITIAL_TOKEN)?;
         server.write_kubeconfig()?;
         server.listen(listener);
         Ok(server)
@@ -112,7 +116,7 @@ impl ApiServer {
         if let Some(accept_task) = self.accept_task.take() {
             accept_task.abort();
         }
-        self.cut();
+        self.drop_connections();
     }
 
     /// Resumes listening on the same address.
@@ -126,8 +130,9 @@ impl ApiServer {
     }
 
     /// Drops all open connections.
-    pub fn cut(&self) {
-        self.change(|state| state.epoch += 1);
+    pub fn drop_connections(&self) {
+        // Each connection closes when it sees a new epoch.
+        self.update_state(|state| state.epoch += 1);
     }
 
     /// Creates or updates an object, keyed by its `metadata.name`.
@@ -135,7 +140,7 @@ impl ApiServer {
     /// # Panics
     /// If the object has no name.
     pub fn put(&self, path: &'static str, object: Value) {
-        self.change(|state| state.store.put(path, object));
+        self.update_state(|state| state.store.put(path, object));
     }
 
     /// Deletes an object.
@@ -143,42 +148,47 @@ impl ApiServer {
     /// # Panics
     /// If the object does not exist.
     pub fn remove(&self, path: &'static str, name: &str) {
-        self.change(|state| state.store.remove(path, name));
+        self.update_state(|state| state.store.remove(path, name));
     }
 
     /// Deletes an object without a watch event, as if the clients had missed it.
-    pub fn forget(&self, path: &'static str, name: &str) {
-        self.change(|state| state.store.forget(path, name));
+    pub fn remove_without_event(&self, path: &'static str, name: &str) {
+        self.update_state(|state| state.store.remove_without_event(path, name));
     }
 
     /// Sends a bookmark to every watcher that requested bookmarks.
-    pub fn bookmark(&self) {
-        self.change(|state| state.store.bookmark());
+    pub fn send_bookmark(&self) {
+        self.update_state(|state| state.store.send_bookmark());
     }
 
     /// Discards the event history. A client that resumes from an older version gets 410 Gone.
     pub fn compact(&self) {
-        self.change(|state| state.store.compact());
+        self.update_state(|state| state.store.compact());
     }
 
     /// Routes all subsequent requests to `cluster`.
     pub fn serve_cluster(&self, cluster: Cluster) {
-        self.change(|state| state.cluster = Some(Arc::new(cluster)));
+        self.update_state(|state| state.cluster = Some(Arc::new(cluster)));
     }
 
-    /// Enables or disables the resource at `path`.
-    pub fn serve(&self, path: &'static str, serves: bool) {
-        self.change(|state| state.store.serve(path, serves));
+    /// Starts serving the resource at `path`, as if its CRD had been installed.
+    pub fn enable_resource(&self, path: &'static str) {
+        self.update_state(|state| state.store.set_served(path, true));
+    }
+
+    /// Ends the watches on `path`, and responds to further requests for it with 404.
+    pub fn disable_resource(&self, path: &'static str) {
+        self.update_state(|state| state.store.set_served(path, false));
     }
 
     /// Injects a fault into the next matching request. Several faults apply in order.
-    pub fn fail(&self, path: &'static str, verb: Verb, fault: Fault) {
-        self.change(|state| state.faults.push((path, verb, fault)));
+    pub fn inject_fault(&self, path: &'static str, verb: Verb, fault: Fault) {
+        self.update_state(|state| state.faults.push((path, verb, fault)));
     }
 
     /// Changes the accepted token. The client's token file keeps the old one.
     pub fn rotate_token(&self, token: &str) {
-        self.change(|state| token.clone_into(&mut state.token));
+        self.update_state(|state| token.clone_into(&mut state.token));
     }
 
     /// Writes the token that the client sends.
@@ -191,7 +201,7 @@ impl ApiServer {
 
     /// Returns all list and watch requests so far.
     #[must_use]
-    pub fn recorded(&self) -> Vec<Recorded> {
+    pub fn recorded_requests(&self) -> Vec<RecordedRequest> {
         self.state().recorded.clone()
     }
 
@@ -203,8 +213,8 @@ impl ApiServer {
 
     /// Returns the paths of the objects that clients have created and not deleted.
     #[must_use]
-    pub fn created(&self) -> Vec<String> {
-        self.state().objects.0.keys().cloned().collect()
+    pub fn created_paths(&self) -> Vec<String> {
+        self.state().objects.by_path.keys().cloned().collect()
     }
 
     /// Returns the number of pending faults.
@@ -273,7 +283,8 @@ impl ApiServer {
         self.shared.state()
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    /// Modifies the state and wakes all connections.
+    fn update_state(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.state());
         self.shared.changes.send_modify(|changes| *changes += 1);
     }

@@ -6,21 +6,52 @@ use serde_json::{Value, json};
 
 use super::http::Request;
 
-/// The kinds that the chart renders: API group and version, resource name, kind, and whether it is
-/// namespaced.
-const KINDS: [(&str, &str, &str, bool); 12] = [
-    ("v1", "configmaps", "ConfigMap", true),
-    ("v1", "serviceaccounts", "ServiceAccount", true),
-    ("v1", "services", "Service", true),
-    ("apps/v1", "daemonsets", "DaemonSet", true),
-    (RBAC, "clusterroles", "ClusterRole", false),
-    (RBAC, "clusterrolebindings", "ClusterRoleBinding", false),
-    (RBAC, "roles", "Role", true),
-    (RBAC, "rolebindings", "RoleBinding", true),
-    (NETWORKING, "networkpolicies", "NetworkPolicy", true),
-    (SCHEDULING, "priorityclasses", "PriorityClass", false),
-    (PROMETHEUS, "prometheusrules", "PrometheusRule", true),
-    (PROMETHEUS, "servicemonitors", "ServiceMonitor", true),
+/// A resource type, as API discovery describes it.
+struct Resource {
+    group_version: &'static str,
+    plural: &'static str,
+    kind: &'static str,
+    is_namespaced: bool,
+}
+
+const fn namespaced(
+    group_version: &'static str,
+    plural: &'static str,
+    kind: &'static str,
+) -> Resource {
+    Resource {
+        group_version,
+        plural,
+        kind,
+        is_namespaced: true,
+    }
+}
+
+const fn cluster_wide(
+    group_version: &'static str,
+    plural: &'static str,
+    kind: &'static str,
+) -> Resource {
+    Resource {
+        is_namespaced: false,
+        ..namespaced(group_version, plural, kind)
+    }
+}
+
+/// The resource types that the chart renders.
+const RESOURCES: [Resource; 12] = [
+    namespaced("v1", "configmaps", "ConfigMap"),
+    namespaced("v1", "serviceaccounts", "ServiceAccount"),
+    namespaced("v1", "services", "Service"),
+    namespaced("apps/v1", "daemonsets", "DaemonSet"),
+    cluster_wide(RBAC, "clusterroles", "ClusterRole"),
+    cluster_wide(RBAC, "clusterrolebindings", "ClusterRoleBinding"),
+    namespaced(RBAC, "roles", "Role"),
+    namespaced(RBAC, "rolebindings", "RoleBinding"),
+    namespaced(NETWORKING, "networkpolicies", "NetworkPolicy"),
+    cluster_wide(SCHEDULING, "priorityclasses", "PriorityClass"),
+    namespaced(PROMETHEUS, "prometheusrules", "PrometheusRule"),
+    namespaced(PROMETHEUS, "servicemonitors", "ServiceMonitor"),
 ];
 const RBAC: &str = "rbac.authorization.k8s.io/v1";
 const NETWORKING: &str = "networking.k8s.io/v1";
@@ -29,7 +60,9 @@ const PROMETHEUS: &str = "monitoring.coreos.com/v1";
 
 /// The stored objects, keyed by URL path.
 #[derive(Debug, Default)]
-pub(super) struct Objects(pub(super) BTreeMap<String, Value>);
+pub(super) struct Objects {
+    pub(super) by_path: BTreeMap<String, Value>,
+}
 
 impl Objects {
     /// Returns the status and body of the response, or `None` if the request is not for this store.
@@ -37,32 +70,35 @@ impl Objects {
         let path = &*request.path;
         match &*request.method {
             "GET" => self
-                .0
+                .by_path
                 .get(path)
                 .cloned()
                 .or_else(|| discovery(path))
                 .map(|body| (200, body)),
             "POST" => {
-                let is_served = KINDS.iter().any(|(group, name, _, is_namespaced)| {
-                    let rest = path.strip_prefix(&root(group));
-                    let rest = rest.and_then(|rest| rest.strip_suffix(name));
-                    rest.is_some_and(|rest| rest.starts_with("/namespaces/") == *is_namespaced)
+                let is_served = RESOURCES.iter().any(|resource| {
+                    let rest = path.strip_prefix(&url_prefix(resource.group_version));
+                    let rest = rest.and_then(|rest| rest.strip_suffix(resource.plural));
+                    rest.is_some_and(|rest| {
+                        rest.starts_with("/namespaces/") == resource.is_namespaced
+                    })
                 });
                 if !is_served {
                     return None;
                 }
                 let object: Value = serde_json::from_slice(&request.body).ok()?;
                 let name = object["metadata"]["name"].as_str()?;
-                self.0.insert(format!("{path}/{name}"), object.clone());
+                self.by_path
+                    .insert(format!("{path}/{name}"), object.clone());
                 Some((201, object))
             }
-            "DELETE" => self.0.remove(path).map(|object| (200, object)),
+            "DELETE" => self.by_path.remove(path).map(|object| (200, object)),
             _ => None,
         }
     }
 }
 
-fn root(group: &str) -> String {
+fn url_prefix(group: &str) -> String {
     if group.contains('/') {
         format!("/apis/{group}")
     } else {
@@ -83,13 +119,18 @@ fn discovery(path: &str) -> Option<Value> {
         });
         return Some(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}));
     }
-    let (group, ..) = KINDS.iter().find(|(group, ..)| root(group) == path)?;
-    let resources: Vec<Value> = KINDS
+
+    let group = RESOURCES
         .iter()
-        .filter(|(kind_group, ..)| kind_group == group)
-        .map(|(_, name, kind, is_namespaced)| {
+        .map(|resource| resource.group_version)
+        .find(|group| url_prefix(group) == path)?;
+    let resources: Vec<Value> = RESOURCES
+        .iter()
+        .filter(|resource| resource.group_version == group)
+        .map(|resource| {
             json!({
-                "name": name, "singularName": "", "kind": kind, "namespaced": is_namespaced,
+                "name": resource.plural, "singularName": "", "kind": resource.kind,
+                "namespaced": resource.is_namespaced,
                 "verbs": ["create", "delete", "get"],
             })
         })

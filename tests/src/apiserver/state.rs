@@ -9,7 +9,7 @@ use super::{cluster::Cluster, objects::Objects, store::Store};
 
 /// A recorded request, with the status of its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Recorded {
+pub struct RecordedRequest {
     /// The HTTP method. The server accepts only `GET`.
     pub method: String,
     /// The URL path, without the query.
@@ -63,7 +63,7 @@ pub(super) struct Shared {
 pub(super) struct State {
     pub(super) store: Store,
     pub(super) token: String,
-    pub(super) recorded: Vec<Recorded>,
+    pub(super) recorded: Vec<RecordedRequest>,
     pub(super) events: Vec<Value>,
     pub(super) objects: Objects,
     pub(super) cluster: Option<Arc<Cluster>>,

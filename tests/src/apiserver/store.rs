@@ -26,6 +26,7 @@ pub(super) struct Store {
 
 #[derive(Debug, Default)]
 struct Collection {
+    /// Overrides the default of [`Store::serves`].
     is_served: Option<bool>,
     objects: BTreeMap<String, Value>,
     /// The watch events, each with its resource version.
@@ -48,12 +49,12 @@ impl Store {
         let name = name(&object);
         let collection = self.collections.entry(path).or_default();
         let previous = collection.objects.insert(name, object.clone());
-        let kind = if previous.is_some() {
+        let event_type = if previous.is_some() {
             "MODIFIED"
         } else {
             "ADDED"
         };
-        collection.record(self.version, kind, path, object);
+        collection.record(self.version, event_type, path, object);
     }
 
     pub(super) fn remove(&mut self, path: &'static str, name: &str) {
@@ -67,13 +68,13 @@ impl Store {
         collection.record(self.version, "DELETED", path, object);
     }
 
-    pub(super) fn forget(&mut self, path: &'static str, name: &str) {
+    pub(super) fn remove_without_event(&mut self, path: &'static str, name: &str) {
         self.version += 1;
         let collection = self.collections.entry(path).or_default();
         collection.objects.remove(name);
     }
 
-    pub(super) fn bookmark(&mut self) {
+    pub(super) fn send_bookmark(&mut self) {
         self.bookmarks.push(self.version);
     }
 
@@ -100,8 +101,8 @@ impl Store {
         }
     }
 
-    pub(super) fn serve(&mut self, path: &'static str, serves: bool) {
-        self.collections.entry(path).or_default().is_served = Some(serves);
+    pub(super) fn set_served(&mut self, path: &'static str, is_served: bool) {
+        self.collections.entry(path).or_default().is_served = Some(is_served);
     }
 
     /// Checks whether a resource is served. By default, only nodes are.
@@ -119,6 +120,7 @@ impl Store {
     /// Returns up to `limit` objects, sorted by name. `after` is the previous page's continue
     /// token.
     pub(super) fn page(&self, path: &str, limit: Option<usize>, after: Option<&str>) -> Page {
+        // A continue token is `VERSION/NAME`, naming the last object of the previous page.
         let (version, last) = match after.and_then(|token| token.split_once('/')) {
             Some((version, last)) => (version.parse().unwrap_or(0), last),
             None => (self.version.max(1), ""),
@@ -128,7 +130,7 @@ impl Store {
         }
 
         let empty = BTreeMap::new();
-        let rest: Vec<(&String, &Value)> = self
+        let remaining: Vec<(&String, &Value)> = self
             .collections
             .get(path)
             .map(|collection| &collection.objects)
@@ -137,13 +139,16 @@ impl Store {
             .filter(|(name, _)| last.is_empty() || name.as_str() > last)
             .collect();
 
-        let page_len = limit.unwrap_or(usize::MAX).min(rest.len());
+        let page_len = limit.unwrap_or(usize::MAX).min(remaining.len());
         let mut metadata = json!({"resourceVersion": version.to_string()});
-        if page_len < rest.len() {
-            let (last_name, _) = rest[page_len - 1];
+        if page_len < remaining.len() {
+            let (last_name, _) = remaining[page_len - 1];
             metadata["continue"] = json!(format!("{version}/{last_name}"));
         }
-        let items: Vec<&Value> = rest[..page_len].iter().map(|(_, object)| *object).collect();
+        let items: Vec<&Value> = remaining[..page_len]
+            .iter()
+            .map(|(_, object)| *object)
+            .collect();
         let (api, kind) = api_version_and_kind(path);
         Page::Found(json!({
             "kind": format!("{kind}List"), "apiVersion": api, "metadata": metadata, "items": items,

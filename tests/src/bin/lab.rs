@@ -27,14 +27,14 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum LabCommand {
     /// Start a lab and leave it running until `down`
-    Up(Up),
+    Up(UpArgs),
     /// Stop a lab, and clean up any labs whose owning process was killed
-    Down(Down),
+    Down(DownArgs),
     /// List the labs on this machine
     Status,
     /// Demonstrate the effect of steering in a temporary lab
     #[command(override_usage = "cargo xtask demo [OPTIONS]")]
-    Demo(Demo),
+    Demo(DemoArgs),
     /// Replay event histories on labs with and without the agent, and compare the results
     #[command(override_usage = "cargo xtask twins [OPTIONS]")]
     Twins(neighsteer_tests::twins::Options),
@@ -42,7 +42,7 @@ enum LabCommand {
     #[command(hide = true)]
     Cluster(neighsteer_tests::kubernetes::Options),
     /// Run load on two healthy labs, one observed and one steered, and report any alarms
-    Soak(Soak),
+    Soak(SoakArgs),
     /// Install the packages in a Debian root filesystem and test them against a lab
     #[command(hide = true)]
     Installed {
@@ -50,11 +50,11 @@ enum LabCommand {
         root: PathBuf,
     },
     /// Open a shell on a lab node, with the OVS and OVN tools configured for that lab
-    Shell(Shell),
+    Shell(ShellArgs),
 }
 
 #[derive(Debug, Args)]
-struct Up {
+struct UpArgs {
     /// Number of primary UDNs, excluding the default network
     #[arg(long, default_value_t = 5)]
     udns: u16,
@@ -72,7 +72,7 @@ struct Up {
 }
 
 #[derive(Debug, Args)]
-struct Demo {
+struct DemoArgs {
     /// Number of primary UDNs, excluding the default network
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
     udns: u16,
@@ -84,7 +84,7 @@ struct Demo {
 }
 
 #[derive(Debug, Args)]
-struct Soak {
+struct SoakArgs {
     /// How long to run for
     #[arg(long, default_value_t = 30)]
     minutes: u16,
@@ -104,7 +104,7 @@ struct Versions {
 }
 
 #[derive(Debug, Args)]
-struct Down {
+struct DownArgs {
     /// Lab ID (optional if there is only one lab)
     id: Option<String>,
     /// Stop all labs that are not owned by a process
@@ -113,7 +113,7 @@ struct Down {
 }
 
 #[derive(Debug, Args)]
-struct Shell {
+struct ShellArgs {
     /// Lab ID (optional if there is only one lab)
     #[arg(long)]
     id: Option<String>,
@@ -150,9 +150,11 @@ fn main() -> ExitCode {
     })
 }
 
-fn run_soak(soak: &Soak) -> ExitCode {
+fn run_soak(soak: &SoakArgs) -> ExitCode {
     let time = Duration::from_mins(soak.minutes.into());
-    let run = |steers: bool, name: &str| {
+    // Runs one lab, and returns whether it finished without alarms.
+    let soak_lab = |steers: bool| {
+        let name = if steers { "steering" } else { "observing" };
         let report = soak::run(
             soak.versions.ovn,
             soak.versions.ovnkube,
@@ -169,23 +171,23 @@ fn run_soak(soak: &Soak) -> ExitCode {
             alarms == 0
         })
     };
-    let is_quiet = thread::scope(|scope| {
-        let observer = scope.spawn(|| run(false, "observing"));
-        let steering_quiet = run(true, "steering");
-        let observer_quiet = observer.join().unwrap_or_default();
-        steering_quiet && observer_quiet
+    let both_passed = thread::scope(|scope| {
+        let observer = scope.spawn(|| soak_lab(/* steers */ false));
+        let steering_passed = soak_lab(/* steers */ true);
+        let observer_passed = observer.join().unwrap_or_default();
+        steering_passed && observer_passed
     });
-    if is_quiet {
+    if both_passed {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     }
 }
 
-fn bring_up(up: &Up) -> Result<ExitCode, LabError> {
+fn bring_up(up: &UpArgs) -> Result<ExitCode, LabError> {
     let lab = Lab::builder()
         .udns(up.udns)
-        .pods(up.pods.iter().copied())
+        .pods_on_networks(up.pods.iter().copied())
         .age_threshold(up.age_threshold)
         .version(up.versions.ovn)
         .release(up.versions.ovnkube)
@@ -204,7 +206,7 @@ fn bring_up(up: &Up) -> Result<ExitCode, LabError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn run_demo(demo: &Demo) -> Result<ExitCode, LabError> {
+fn run_demo(demo: &DemoArgs) -> Result<ExitCode, LabError> {
     let report = demo::run(
         demo.udns,
         demo.versions.ovn,
@@ -229,17 +231,18 @@ fn run_demo(demo: &Demo) -> Result<ExitCode, LabError> {
     })
 }
 
-fn take_down(down: &Down) -> Result<ExitCode, LabError> {
+fn take_down(down: &DownArgs) -> Result<ExitCode, LabError> {
+    // First sweep away the labs whose owning process has died.
     let mut removed = lab::sweep()?;
     if down.all {
         removed.extend(remove_labs(|state| state.owner.is_none())?);
     } else {
         // The sweep may already have removed the requested lab.
-        let done = match &down.id {
+        let is_already_removed = match &down.id {
             Some(id) => removed.contains(id),
             None => !removed.is_empty(),
         };
-        if !done {
+        if !is_already_removed {
             let id = select_lab(down.id.as_deref())?;
             removed.extend(remove_labs(|state| state.id == id)?);
         }
@@ -254,7 +257,7 @@ fn take_down(down: &Down) -> Result<ExitCode, LabError> {
 fn select_lab(id: Option<&str>) -> Result<String, LabError> {
     let candidates: Vec<String> = labs()
         .into_iter()
-        .filter(|(_, _, owned)| !owned)
+        .filter(|(_, _, has_live_owner)| !has_live_owner)
         .map(|(state, ..)| state.id)
         .collect();
     match (id, candidates.as_slice()) {
@@ -276,8 +279,8 @@ fn status() {
     if labs.is_empty() {
         eprintln!("no labs on this machine; start one with `cargo xtask lab up`");
     }
-    for (state, directory, owned) in labs {
-        let owner = match (state.owner, owned) {
+    for (state, directory, has_live_owner) in labs {
+        let owner = match (state.owner, has_live_owner) {
             (None, _) => "up".to_owned(),
             (Some((pid, _)), true) => format!("owned by process {pid}"),
             (Some(_), false) => "left behind".to_owned(),
@@ -293,13 +296,13 @@ fn status() {
     }
 }
 
-fn open_shell(shell: &Shell) -> Result<ExitCode, LabError> {
+fn open_shell(shell: &ShellArgs) -> Result<ExitCode, LabError> {
     let id = select_lab(shell.id.as_deref())?;
     let lab = Lab::attach(&id)?;
-    let default = std::env::var("SHELL").unwrap_or_else(|_| "/bin/sh".to_owned());
+    let user_shell = std::env::var("SHELL").unwrap_or_else(|_| "/bin/sh".to_owned());
     let (program, arguments) = match shell.command.split_first() {
         Some((program, arguments)) => (program.clone(), arguments),
-        None => (default, &[][..]),
+        None => (user_shell, &[][..]),
     };
     if shell.command.is_empty() {
         eprintln!(

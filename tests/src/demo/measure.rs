@@ -74,9 +74,9 @@ impl Addresses {
     }
 }
 
-fn trace_from_uplink(lab: &Lab, frame: &[u8]) -> Result<Translation> {
+fn trace_from_uplink(lab: &Lab, frame: &[u8]) -> Result<TraceSummary> {
     let trace = lab.trace(&lab.uplink(), frame)?;
-    Ok(Translation {
+    Ok(TraceSummary {
         lookups: trace.lookups,
         over_limit: trace.over_limit,
         routers_that_learn: trace.learned,
@@ -87,7 +87,7 @@ fn trace_from_uplink(lab: &Lab, frame: &[u8]) -> Result<Translation> {
 ///
 /// # Errors
 /// If the trace fails.
-pub fn arp_reply(lab: &Lab, addresses: &Addresses) -> Result<Translation> {
+pub fn trace_arp_reply(lab: &Lab, addresses: &Addresses) -> Result<TraceSummary> {
     let from = addresses.host_ipv4;
     trace_from_uplink(
         lab,
@@ -96,7 +96,7 @@ pub fn arp_reply(lab: &Lab, addresses: &Addresses) -> Result<Translation> {
 }
 
 /// Traces a unicast Neighbor Advertisement from an unknown host.
-pub(crate) fn advertisement(lab: &Lab, addresses: &Addresses) -> Result<Translation> {
+pub(crate) fn trace_advertisement(lab: &Lab, addresses: &Addresses) -> Result<TraceSummary> {
     let target = addresses.host_ipv6;
     trace_from_uplink(
         lab,
@@ -128,14 +128,14 @@ pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
 
 /// Measures how long new IPv4 connections from the first UDN fail after the destination silently
 /// changes its MAC.
-pub(super) fn stale_mac(lab: &Lab, addresses: &Addresses) -> Result<Option<Duration>> {
+pub(super) fn stale_mac_outage(lab: &Lab, addresses: &Addresses) -> Result<Option<Duration>> {
     let pod = lab.pod_netns(Network(1));
     stale_macs::new_connection_outage(lab, addresses.run, &pod, MAX_OUTAGE)
 }
 
-/// The result of [`new_neighbours`].
+/// The result of [`measure_new_neighbours`].
 #[derive(Debug)]
-pub struct Neighbours {
+pub struct NewNeighbourResults {
     /// ovs-vswitchd CPU time per 1,000 frames.
     pub cpu_seconds_per_1000: f64,
     /// How many of the 50 neighbours were learnt by at least one router.
@@ -151,7 +151,7 @@ pub struct Neighbours {
 ///
 /// # Errors
 /// If OVN learns none of the neighbours.
-pub fn new_neighbours(lab: &Lab, addresses: &Addresses) -> Result<Neighbours> {
+pub fn measure_new_neighbours(lab: &Lab, addresses: &Addresses) -> Result<NewNeighbourResults> {
     let neighbours: BTreeSet<_> = (1..=FRAMES)
         .map(|number| addresses.neighbour(number))
         .map(|(_, ip)| ip.to_string())
@@ -177,15 +177,15 @@ pub fn new_neighbours(lab: &Lab, addresses: &Addresses) -> Result<Neighbours> {
         })
     })?;
     let routers = routers_by_neighbour()?;
-    Ok(Neighbours {
+    Ok(NewNeighbourResults {
         cpu_seconds_per_1000,
         known: routers.len(),
         routers: routers.into_values().max().unwrap_or_default(),
     })
 }
 
-/// Checks whether a pod can send to the first neighbour from [`new_neighbours`]. That neighbour
-/// never answers ARP requests, so success proves that the router already had its MAC.
+/// Checks whether a pod can send to the first neighbour from [`measure_new_neighbours`]. That
+/// neighbour never answers ARP requests, so success proves that the router already had its MAC.
 pub(super) fn sends_to_new_neighbour(
     lab: &Lab,
     network: Network,
@@ -194,29 +194,30 @@ pub(super) fn sends_to_new_neighbour(
     let (mac, ip) = addresses.neighbour(1);
     let capture = lab.capture_outside()?;
     // Match the IPv4 EtherType (0x0800) at offset 12.
-    let is_packet = |frame: &[u8]| {
+    let is_ipv4_to_neighbour = |frame: &[u8]| {
         frame.starts_with(&mac.0) && frame.get(12..14) == Some(&ETHERTYPE_IPV4.to_be_bytes())
     };
     let deadline = Instant::now() + PING_TIMEOUT;
     let mut was_sent = false;
     while !was_sent && Instant::now() < deadline {
         lab.ping(network, ip.into(), Duration::from_secs(1))?;
-        was_sent = capture.count(is_packet) > 0;
+        was_sent = capture.count(is_ipv4_to_neighbour) > 0;
     }
     Ok(was_sent)
 }
 
-/// Resends the frames from [`new_neighbours`], as real hosts do about once a minute. Returns
-/// ovs-vswitchd CPU seconds per 1,000 frames.
+/// Resends the frames from [`measure_new_neighbours`], as real hosts do about once a minute.
+/// Returns ovs-vswitchd CPU seconds per 1,000 frames.
 ///
 /// # Errors
 /// If a lab command fails.
-pub fn known_neighbours(lab: &Lab, addresses: &Addresses) -> Result<f64> {
+pub fn measure_known_neighbours(lab: &Lab, addresses: &Addresses) -> Result<f64> {
     // Purge the datapath flows, which would have expired after 10 s.
     lab.appctl(Daemon::Vswitchd, &["revalidator/purge"])?;
     measure_reply_cpu(lab, addresses, || Ok(()))
 }
 
+/// Sends one ARP reply per neighbour, and returns ovs-vswitchd CPU seconds per 1,000 frames.
 fn measure_reply_cpu(
     lab: &Lab,
     addresses: &Addresses,
@@ -239,15 +240,16 @@ pub fn wait_until_idle(lab: &Lab) -> Result<()> {
     let daemons = [Daemon::Vswitchd, Daemon::Controller, Daemon::Northd];
     let cpu_used =
         || -> Result<Duration> { daemons.into_iter().map(|daemon| lab.cpu(daemon)).sum() };
+    // The window restarts whenever the daemons exceed their CPU allowance.
     let mut window = (Instant::now(), cpu_used()?);
     wait_until(SETTLE_TIMEOUT, "the daemons to be idle", || {
         let (window_start, cpu_at_start) = window;
-        let now = cpu_used().map_err(|error| error.to_string())?;
-        if now.saturating_sub(cpu_at_start) > MAX_IDLE_CPU {
-            window = (Instant::now(), now);
+        let cpu_now = cpu_used().map_err(|error| error.to_string())?;
+        if cpu_now.saturating_sub(cpu_at_start) > MAX_IDLE_CPU {
+            window = (Instant::now(), cpu_now);
             return Err(format!(
                 "{:?} used in {:?}",
-                now.saturating_sub(cpu_at_start),
+                cpu_now.saturating_sub(cpu_at_start),
                 window_start.elapsed()
             ));
         }
@@ -268,7 +270,7 @@ pub(crate) fn first_ping(lab: &Lab, network: Network, host: IpAddr) -> Result<Op
 
 /// Summary of how Open vSwitch processes an inbound frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Translation {
+pub struct TraceSummary {
     /// Number of flow table lookups.
     pub lookups: usize,
     /// Whether the 4,096-resubmit limit was hit.

@@ -1,4 +1,7 @@
 //! Implements `cargo xtask demo`, which compares fan-out and steering on a single node with N UDNs.
+//!
+//! Fan-out (the legacy flows) copies each ARP or NDP frame to every network's router. Steering
+//! sends it only to the default network's, whose MAC bindings the others use: the shared lookup.
 
 mod agent;
 mod measure;
@@ -12,12 +15,13 @@ use std::time::Duration;
 use crate::lab::{Lab, LabError, Network, OvnVersion, Release, Result};
 
 pub use self::agent::wait_until_steered;
-pub use self::measure::Translation;
+pub use self::measure::TraceSummary;
 pub use self::measure::{
-    Addresses, FRAMES, Neighbours, arp_reply, known_neighbours, new_neighbours, wait_until_idle,
+    Addresses, FRAMES, NewNeighbourResults, measure_known_neighbours, measure_new_neighbours,
+    trace_arp_reply, wait_until_idle,
 };
 pub use self::progress::{Progress, report_activity};
-pub use self::report::{FirstPing, Mode, Report};
+pub use self::report::{FirstPing, PhaseResults, Report};
 
 /// Timeout for the agent to exit.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -53,7 +57,8 @@ pub fn run(
     let last_udn = Network(udns);
     let lab = Lab::builder()
         .udns(udns)
-        .pods(
+        // Pods for the simultaneous connections (the `together` module), and on the last UDN.
+        .pods_on_networks(
             together::networks(udns)
                 .map(|network| network.0)
                 .chain([udns]),
@@ -64,7 +69,7 @@ pub fn run(
         .shuffle(false)
         .start()?;
     let versions = lab.versions()?;
-    let legacy = measure_mode(
+    let legacy = measure_phase(
         &lab,
         last_udn,
         Addresses::for_run(1),
@@ -81,7 +86,7 @@ pub fn run(
     ])?;
     agent::wait_until_steered(&lab, &mut agent)?;
     agent::wait_for_shared_lookup(&lab)?;
-    let steered = measure_mode(
+    let steered = measure_phase(
         &lab,
         last_udn,
         Addresses::for_run(2),
@@ -104,24 +109,24 @@ pub fn run(
     })
 }
 
-fn measure_mode(
+fn measure_phase(
     lab: &Lab,
     last_udn: Network,
     addresses: Addresses,
     progress: &mut Progress,
     phase: Phase,
-) -> Result<Mode> {
+) -> Result<PhaseResults> {
     let name = match phase {
         Phase::Legacy => "legacy",
         Phase::Steered => "steered",
     };
     progress.step(format_args!("{name}: tracing a frame of each kind"));
-    let arp_reply = arp_reply(lab, &addresses)?;
-    let advertisement = measure::advertisement(lab, &addresses)?;
+    let arp_reply = trace_arp_reply(lab, &addresses)?;
+    let advertisement = measure::trace_advertisement(lab, &addresses)?;
     let replies_to_who_has = measure::replies_to_who_has(lab)?;
 
     progress.step(format_args!("{name}: sending frames from new neighbours"));
-    let mut neighbours = new_neighbours(lab, &addresses)?;
+    let mut neighbours = measure_new_neighbours(lab, &addresses)?;
     // Only a few networks have pods, so treat the last UDN as representative of all networks using
     // the shared lookup.
     if phase == Phase::Steered && measure::sends_to_new_neighbour(lab, last_udn, &addresses)? {
@@ -134,7 +139,7 @@ fn measure_mode(
     let together = together::measure(lab, &addresses.simultaneous_targets())?;
 
     progress.step(format_args!("{name}: a host silently changes its MAC"));
-    let outage = measure::stale_mac(lab, &addresses)?;
+    let outage = measure::stale_mac_outage(lab, &addresses)?;
 
     progress.step(format_args!("{name}: first pings from the last UDN's pod"));
     let ping = |host: IpAddr| -> Result<FirstPing> {
@@ -143,7 +148,7 @@ fn measure_mode(
             round_trip_ms: round_trip.map(|time| time.as_secs_f64() * 1e3),
         })
     };
-    Ok(Mode {
+    Ok(PhaseResults {
         arp_reply,
         advertisement,
         vswitchd_cpu_seconds_per_1000_frames: neighbours.cpu_seconds_per_1000,

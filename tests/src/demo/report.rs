@@ -5,11 +5,11 @@ use std::fmt::{self, Display};
 
 use serde::Serialize;
 
-use super::measure::{FRAMES, Translation};
+use super::measure::{FRAMES, TraceSummary};
 use super::together::{self, CONNECTIONS_PER_POD, SimultaneousConnections};
 use crate::lab::Versions;
 
-/// Maximum number of lookups that Open vSwitch performs for one frame.
+/// Maximum number of flow table lookups (resubmits) that Open vSwitch performs for one frame.
 const RESUBMIT_LIMIT: usize = 4096;
 
 /// The result of a single ping to an unresolved host.
@@ -21,11 +21,11 @@ pub struct FirstPing {
 
 /// Results for one flow configuration (fan-out or steered).
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct Mode {
+pub struct PhaseResults {
     /// A unicast ARP reply.
-    pub arp_reply: Translation,
+    pub arp_reply: TraceSummary,
     /// A unicast Neighbor Advertisement.
-    pub advertisement: Translation,
+    pub advertisement: TraceSummary,
     /// ovs-vswitchd CPU time per 1,000 ARP replies, each from a new neighbour.
     pub vswitchd_cpu_seconds_per_1000_frames: f64,
     /// How many of the 50 new neighbours were learnt by at least one gateway router.
@@ -56,9 +56,9 @@ pub struct Report {
     /// The OVN-Kubernetes release that the lab's bridge was modelled on.
     pub ovnkube: String,
     /// Results with the fan-out flows.
-    pub legacy: Mode,
+    pub legacy: PhaseResults,
     /// Results with steering and mirroring.
-    pub steered: Mode,
+    pub steered: PhaseResults,
     /// The agent's resident memory at the end.
     pub agent_resident_bytes: u64,
 }
@@ -134,87 +134,92 @@ impl Report {
         if !self.unmet_expectations().is_empty() {
             return "This run does not show all the expected improvements.".to_owned();
         }
-        let before = self.legacy.arp_reply;
-        let after = thousands(self.steered.arp_reply.lookups);
+        let legacy_trace = self.legacy.arp_reply;
+        let steered_lookups = format_thousands(self.steered.arp_reply.lookups);
         let routers = usize::from(self.udns) + 1;
-        match routers.saturating_sub(before.routers_that_learn) {
-            missed @ 1.. if before.over_limit => format!(
+        match routers.saturating_sub(legacy_trace.routers_that_learn) {
+            missed @ 1.. if legacy_trace.over_limit => format!(
                 "Without the agent, {missed} of {routers} networks never get an ARP reply; \
                  with it, no network is cut off, \
-                 and a reply takes {after} resubmits instead of more than {}.",
-                thousands(RESUBMIT_LIMIT)
+                 and a reply takes {steered_lookups} resubmits instead of more than {}.",
+                format_thousands(RESUBMIT_LIMIT)
             ),
             _ => format!(
-                "With the agent, an ARP reply takes {after} resubmits instead of {}, \
+                "With the agent, an ARP reply takes {steered_lookups} resubmits instead of {}, \
                  and adding networks no longer pushes it towards the limit of {}.",
-                thousands(before.lookups),
-                thousands(RESUBMIT_LIMIT)
+                format_thousands(legacy_trace.lookups),
+                format_thousands(RESUBMIT_LIMIT)
             ),
         }
     }
 
     /// Returns the table rows as `[label, legacy, steered]`.
     fn lines(&self) -> Vec<[String; 3]> {
-        let row = |label: &str, cell: &dyn Fn(&Mode) -> String| {
+        let row = |label: &str, cell: &dyn Fn(&PhaseResults) -> String| {
             [label.to_owned(), cell(&self.legacy), cell(&self.steered)]
         };
-        let format_lookups = |translation: Translation| {
-            if translation.over_limit {
-                format!("more than {} (limit hit)", thousands(RESUBMIT_LIMIT))
+        let format_lookups = |trace: TraceSummary| {
+            if trace.over_limit {
+                format!("more than {} (limit hit)", format_thousands(RESUBMIT_LIMIT))
             } else {
-                thousands(translation.lookups)
+                format_thousands(trace.lookups)
             }
         };
         let routers = usize::from(self.udns) + 1;
         let pods = together::networks(self.udns).count();
         vec![
-            row("OVS resubmits, unicast ARP reply", &|mode| {
-                format_lookups(mode.arp_reply)
+            row("OVS resubmits, unicast ARP reply", &|phase| {
+                format_lookups(phase.arp_reply)
             }),
-            row("OVS resubmits, unicast NA", &|mode| {
-                format_lookups(mode.advertisement)
+            row("OVS resubmits, unicast NA", &|phase| {
+                format_lookups(phase.advertisement)
             }),
-            row("copies of one ARP reply that OVN must process", &|mode| {
-                mode.arp_reply.routers_that_learn.to_string()
+            row("copies of one ARP reply that OVN must process", &|phase| {
+                phase.arp_reply.routers_that_learn.to_string()
             }),
-            row("copies of one NA that OVN must process", &|mode| {
-                mode.advertisement.routers_that_learn.to_string()
+            row("copies of one NA that OVN must process", &|phase| {
+                phase.advertisement.routers_that_learn.to_string()
             }),
-            row("neighbours learnt from a single frame", &|mode| {
-                format!("{} of {FRAMES}", mode.neighbours_known)
+            row("neighbours learnt from a single frame", &|phase| {
+                format!("{} of {FRAMES}", phase.neighbours_known)
             }),
             row(
                 "gateway routers that can send to a new neighbour",
-                &|mode| format!("{} of {routers}", mode.routers_with_binding),
+                &|phase| format!("{} of {routers}", phase.routers_with_binding),
             ),
             row(
                 "ovs-vswitchd CPU per 1,000 ARP frames, new neighbours",
-                &|mode| format!("{:.1} s", mode.vswitchd_cpu_seconds_per_1000_frames),
+                &|phase| format!("{:.1} s", phase.vswitchd_cpu_seconds_per_1000_frames),
             ),
             row(
                 "replies to one ARP request for the node's address",
-                &|mode| mode.replies_to_who_has.to_string(),
+                &|phase| phase.replies_to_who_has.to_string(),
             ),
-            row("first IPv4 ping from the last UDN's pod", &|mode| {
-                milliseconds(mode.ping_ipv4.round_trip_ms)
+            row("first IPv4 ping from the last UDN's pod", &|phase| {
+                format_latency(phase.ping_ipv4.round_trip_ms)
             }),
-            row("first IPv6 ping from the last UDN's pod", &|mode| {
-                milliseconds(mode.ping_ipv6.round_trip_ms)
+            row("first IPv6 ping from the last UDN's pod", &|phase| {
+                format_latency(phase.ping_ipv6.round_trip_ms)
             }),
             row(
                 &format!("{pods} pods × {CONNECTIONS_PER_POD} simultaneous connections: retried"),
-                &|mode| format!("{} of {}", mode.together.retried, mode.together.connections),
+                &|phase| {
+                    format!(
+                        "{} of {}",
+                        phase.together.retried, phase.together.connections
+                    )
+                },
             ),
-            row("  median response time", &|mode| {
-                milliseconds(mode.together.median_ms)
+            row("  median response time", &|phase| {
+                format_latency(phase.together.median_ms)
             }),
             row(
                 "  ARP requests on the wire, for 3 new neighbours",
-                &|mode| mode.together.requests.to_string(),
+                &|phase| phase.together.requests.to_string(),
             ),
             row(
                 "outage after a host silently changes its MAC",
-                &|mode| match mode.stale_mac_seconds {
+                &|phase| match phase.stale_mac_seconds {
                     Some(seconds) => format!("{seconds:.1} s"),
                     None => format!("over {} s", super::measure::MAX_OUTAGE.as_secs()),
                 },
@@ -248,6 +253,7 @@ impl Display for Report {
                 formatter,
                 "{label:<label_width$}   {legacy:>legacy_width$}   {steered:>steered_width$}"
             )?;
+            // Underline the header, including the two gaps of three spaces.
             if number == 0 {
                 writeln!(
                     formatter,
@@ -269,17 +275,17 @@ impl Display for Report {
     }
 }
 
-fn milliseconds(time: Option<f64>) -> String {
+fn format_latency(time: Option<f64>) -> String {
     match time {
         None => "lost".to_owned(),
         Some(time) => format!("{time:.1} ms"),
     }
 }
 
-fn thousands(number: usize) -> String {
+fn format_thousands(number: usize) -> String {
     match number {
         0..1000 => number.to_string(),
-        _ => format!("{},{:03}", thousands(number / 1000), number % 1000),
+        _ => format!("{},{:03}", format_thousands(number / 1000), number % 1000),
     }
 }
 
@@ -287,32 +293,32 @@ fn thousands(number: usize) -> String {
 mod tests {
     use super::*;
 
-    fn steered(ping_ms: Option<f64>) -> Mode {
-        let translation = Translation {
+    fn steered(ping_ms: Option<f64>) -> PhaseResults {
+        let trace = TraceSummary {
             lookups: 51,
             over_limit: false,
             routers_that_learn: 1,
         };
-        mode(translation, ping_ms)
+        phase_results(trace, ping_ms)
     }
 
     /// The resubmit limit stops each frame before it reaches the last 20 of the 101 routers.
-    fn fanned_out(ping_ms: Option<f64>) -> Mode {
-        let translation = Translation {
+    fn fanned_out(ping_ms: Option<f64>) -> PhaseResults {
+        let trace = TraceSummary {
             lookups: RESUBMIT_LIMIT + 1,
             over_limit: true,
             routers_that_learn: 81,
         };
-        mode(translation, ping_ms)
+        phase_results(trace, ping_ms)
     }
 
-    fn mode(translation: Translation, ping_ms: Option<f64>) -> Mode {
+    fn phase_results(trace: TraceSummary, ping_ms: Option<f64>) -> PhaseResults {
         let ping = FirstPing {
             round_trip_ms: ping_ms,
         };
-        Mode {
-            arp_reply: translation,
-            advertisement: translation,
+        PhaseResults {
+            arp_reply: trace,
+            advertisement: trace,
             vswitchd_cpu_seconds_per_1000_frames: 1.0,
             neighbours_known: 50,
             routers_with_binding: 101,
@@ -329,7 +335,7 @@ mod tests {
         }
     }
 
-    fn report(steered: Mode) -> Report {
+    fn report(steered: PhaseResults) -> Report {
         Report {
             udns: 100,
             versions: Versions {

@@ -48,6 +48,7 @@ impl Extension {
         bytes[1] = extra;
         if number != ROUTING {
             bytes[2] = OPTION_PADN;
+            // PadN's length excludes the two header bytes and its own type and length.
             bytes[3] = u8::try_from(length - 4).unwrap_or(u8::MAX);
         }
         Self { number, bytes }
@@ -70,6 +71,7 @@ impl Extension {
     pub fn fragment(offset: u16, more: bool) -> Self {
         // The offset fills the top 13 bits, and the M flag is the lowest bit.
         let field = (offset << 3) | u16::from(more);
+        // The last four bytes are an arbitrary fragment ID.
         let mut bytes = vec![0, 0, 0, 0, 0x12, 0x34, 0x56, 0x78];
         bytes[2..4].copy_from_slice(&field.to_be_bytes());
         Self {
@@ -131,13 +133,14 @@ impl Ipv6 {
         }
         .to_bytes()
         .to_vec();
+        // etherparse always writes version 6, so overwrite it.
         bytes[0] = (self.version << 4) | (bytes[0] & 0x0f);
 
         for (extension, next) in self.extensions.iter().zip(&next_headers[1..]) {
             let start = bytes.len();
             bytes.extend_from_slice(&extension.bytes);
-            if let Some(first) = bytes.get_mut(start) {
-                *first = *next;
+            if let Some(next_header_field) = bytes.get_mut(start) {
+                *next_header_field = *next;
             }
         }
         bytes.extend_from_slice(&self.payload);

@@ -58,7 +58,7 @@ pub fn neighbor_advertisement(
     to_mac: Mac,
     to_ip: Ipv6Addr,
 ) -> Vec<u8> {
-    Ndp::advertisement(target, true, from_mac)
+    Ndp::solicited_advertisement(target, from_mac)
         .packet(target, to_ip)
         .frame(from_mac, to_mac)
         .to_bytes()
@@ -68,7 +68,7 @@ pub fn neighbor_advertisement(
 /// 4861, 7.2.6).
 #[must_use]
 pub fn unsolicited_advertisement(from_mac: Mac, target: Ipv6Addr) -> Vec<u8> {
-    Ndp::advertisement(target, false, from_mac)
+    Ndp::unsolicited_advertisement(target, from_mac)
         .packet(target, ndp::ALL_NODES)
         .frame(from_mac, ethernet::multicast_mac(ndp::ALL_NODES))
         .to_bytes()

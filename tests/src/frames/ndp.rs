@@ -107,6 +107,18 @@ impl Ndp {
         }
     }
 
+    /// Builds a Neighbor Advertisement that answers a solicitation.
+    #[must_use]
+    pub fn solicited_advertisement(target: Ipv6Addr, mac: Mac) -> Self {
+        Self::advertisement(target, true, mac)
+    }
+
+    /// Builds a Neighbor Advertisement that announces an address unprompted.
+    #[must_use]
+    pub fn unsolicited_advertisement(target: Ipv6Addr, mac: Mac) -> Self {
+        Self::advertisement(target, false, mac)
+    }
+
     /// Builds a Router Solicitation.
     #[must_use]
     pub fn router_solicitation(source: Mac) -> Self {
@@ -151,6 +163,8 @@ impl Ndp {
         }
         let mut bytes = vec![self.kind, self.code, 0, 0];
         bytes.extend_from_slice(&rest);
+        // Fill in the checksum. etherparse counts the first four body bytes as part of the header,
+        // so a shorter message keeps a checksum of zero.
         if let Some((first, payload)) = rest.split_first_chunk::<4>() {
             let kind = Icmpv6Type::Unknown {
                 type_u8: self.kind,

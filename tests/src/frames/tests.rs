@@ -12,7 +12,11 @@ fn advertisement_has_valid_checksum_and_option() {
         panic!("{packet:?}")
     };
     assert!(icmp.is_checksum_valid(HOST_IP6.octets(), NODE_IP6.octets()));
-    assert_eq!((icmp.type_u8(), icmp.code_u8()), (136, 0));
+    assert_eq!(
+        (icmp.type_u8(), icmp.code_u8()),
+        (ndp::NEIGHBOR_ADVERTISEMENT, 0)
+    );
+    // The option: type 2 (target link-layer address), length 1, then `HOST_MAC`.
     assert_eq!(
         &frame[frame.len() - 8..],
         [2, 1, 2, 0x42, 0xac, 0x12, 0, 0x63]
@@ -54,7 +58,7 @@ fn extension_headers_are_chained() {
         .to_bytes();
     let sliced = SlicedPacket::from_ethernet(&packet).unwrap();
     assert!(
-        matches!(sliced.transport, Some(TransportSlice::Icmpv6(ref icmp)) if icmp.type_u8() == 135)
+        matches!(sliced.transport, Some(TransportSlice::Icmpv6(ref icmp)) if icmp.type_u8() == ndp::NEIGHBOR_SOLICITATION)
     );
 }
 
@@ -65,6 +69,7 @@ fn tags_are_written_outermost_first() {
         .tagged(Tag::customer(7))
         .tagged(Tag::service(5).with_priority(3))
         .to_bytes();
+    // After the MACs: the service tag, the customer tag, then the ARP EtherType.
     assert_eq!(
         &frame[12..22],
         [0x88, 0xa8, 0x60, 5, 0x81, 0, 0, 7, 0x08, 0x06]
@@ -77,5 +82,6 @@ fn snap_frame_has_length_field() {
         .frame(BROADCAST)
         .in_snap()
         .to_bytes();
+    // After the MACs: the length, the LLC header, a zero OUI, then the ARP EtherType.
     assert_eq!(&frame[12..22], [0, 36, 0xaa, 0xaa, 3, 0, 0, 0, 0x08, 0x06]);
 }

@@ -5,10 +5,14 @@ use std::net::Ipv4Addr;
 use proptest::prelude::*;
 
 use super::link::{self, Body};
-use crate::frames::{Arp, HOST_IP, NODE_IP, ethernet::ETHERTYPE_ARP};
+use crate::frames::{
+    Arp, HOST_IP, NODE_IP,
+    arp::{REPLY, REQUEST},
+    ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV4},
+};
 
 pub(super) fn body() -> impl Strategy<Value = Body> {
-    (packet(), length()).prop_map(|(arp, length)| {
+    (packet(), length_override()).prop_map(|(arp, length)| {
         let mut bytes = arp.to_bytes().to_vec();
         // Optionally truncate the packet, or pad it to Ethernet's 46-byte minimum payload.
         bytes.resize(length.unwrap_or(bytes.len()), 0);
@@ -19,7 +23,7 @@ pub(super) fn body() -> impl Strategy<Value = Body> {
     })
 }
 
-fn length() -> impl Strategy<Value = Option<usize>> {
+fn length_override() -> impl Strategy<Value = Option<usize>> {
     prop_oneof![
         6 => Just(None),
         3 => Just(Some(46)),
@@ -29,8 +33,9 @@ fn length() -> impl Strategy<Value = Option<usize>> {
 
 fn packet() -> impl Strategy<Value = Arp> {
     let operation = prop_oneof![
-        5 => Just(1u16),
-        5 => Just(2u16),
+        5 => Just(REQUEST),
+        5 => Just(REPLY),
+        // Rare or reserved opcodes, and values whose low byte alone looks valid.
         2 => prop::sample::select(vec![0, 3, 4, 8, 9, 10, 25, 0x0101, 0x0102, 0x0201]),
         1 => any::<u16>(),
     ];
@@ -65,12 +70,12 @@ fn address() -> impl Strategy<Value = Ipv4Addr> {
 /// randomising one field.
 fn address_format() -> impl Strategy<Value = (u16, u16, u8, u8)> {
     prop_oneof![
-        12 => Just((1, 0x0800, 6, 4)),
-        1 => any::<u16>().prop_map(|value| (value, 0x0800, 6, 4)),
+        12 => Just((1, ETHERTYPE_IPV4, 6, 4)),
+        1 => any::<u16>().prop_map(|value| (value, ETHERTYPE_IPV4, 6, 4)),
         1 => any::<u16>().prop_map(|value| (1, value, 6, 4)),
-        1 => any::<u8>().prop_map(|value| (1, 0x0800, value, 4)),
-        1 => any::<u8>().prop_map(|value| (1, 0x0800, 6, value)),
+        1 => any::<u8>().prop_map(|value| (1, ETHERTYPE_IPV4, value, 4)),
+        1 => any::<u8>().prop_map(|value| (1, ETHERTYPE_IPV4, 6, value)),
         // InfiniBand (RFC 4391) has 20-byte hardware addresses.
-        1 => Just((32, 0x0800, 20, 4)),
+        1 => Just((32, ETHERTYPE_IPV4, 20, 4)),
     ]
 }

@@ -16,6 +16,7 @@ pub(super) fn packet() -> impl Strategy<Value = Body> {
     let hop_limit = prop_oneof![6 => Just(255u8), 1 => Just(64), 1 => any::<u8>()];
     let protocol = prop_oneof![
         12 => Just(ipv6::ICMPV6),
+        // 17 is UDP, 135 is Mobility and 140 is Shim6.
         1 => prop::sample::select(vec![ipv6::TCP, ipv6::ESP, ipv6::NO_NEXT_HEADER, 17, 135, 140]),
         1 => any::<u8>(),
     ];
@@ -26,7 +27,7 @@ pub(super) fn packet() -> impl Strategy<Value = Body> {
         payload_length(),
         extensions().boxed(),
         protocol,
-        (message().boxed(), length()),
+        (message().boxed(), truncated_length()),
     )
         .prop_map(
             |(
@@ -36,10 +37,10 @@ pub(super) fn packet() -> impl Strategy<Value = Body> {
                 payload_length,
                 extensions,
                 protocol,
-                (message, length),
+                (message, truncate_to),
             )| {
                 let mut payload = message.to_bytes(source, destination);
-                if let Some(length) = length {
+                if let Some(length) = truncate_to {
                     payload.truncate(length);
                 }
                 Body {
@@ -69,6 +70,7 @@ fn address() -> impl Strategy<Value = Ipv6Addr> {
     ]
 }
 
+/// Occasionally overrides the payload length field. `None` keeps the correct value.
 fn payload_length() -> impl Strategy<Value = Option<u16>> {
     prop_oneof![
         16 => Just(None),
@@ -79,16 +81,17 @@ fn payload_length() -> impl Strategy<Value = Option<u16>> {
 }
 
 fn extensions() -> impl Strategy<Value = Vec<Extension>> {
-    let options = prop::sample::select(vec![
+    let header_type = prop::sample::select(vec![
         ipv6::HOP_BY_HOP,
         ipv6::ROUTING,
         ipv6::DESTINATION_OPTIONS,
     ]);
-    let units = prop_oneof![8 => 0..4u8, 1 => 4..40u8, 1 => Just(255)];
+    let extra_8_byte_units = prop_oneof![8 => 0..4u8, 1 => 4..40u8, 1 => Just(255)];
     let extension = prop_oneof![
-        8 => (options, units).prop_map(|(number, extra)| Extension::options(number, extra)),
+        8 => (header_type, extra_8_byte_units).prop_map(|(number, extra)| Extension::options(number, extra)),
         3 => (0..8u8).prop_map(Extension::authentication),
     ];
+    // As `(offset, more)`: a first fragment, an atomic fragment, or any fragment.
     let fragment = prop_oneof![
         2 => Just((0, true)),
         2 => Just((0, false)),
@@ -109,16 +112,18 @@ fn extensions() -> impl Strategy<Value = Vec<Extension>> {
 fn message() -> impl Strategy<Value = Ndp> {
     let valid = prop_oneof![
         3 => Just(Ndp::solicitation(NODE_IP6, HOST_MAC)),
-        4 => Just(Ndp::advertisement(HOST_IP6, true, HOST_MAC)),
-        1 => Just(Ndp::advertisement(NODE_IP6, false, BRIDGE_MAC)),
-        1 => Just(Ndp::advertisement(NODE_IP6, false, HOST_MAC)),
-        1 => any::<Ipv6Addr>().prop_map(|target| Ndp::advertisement(target, false, HOST_MAC)),
-        1 => Just(Ndp::advertisement(ndp::ALL_NODES, false, HOST_MAC)),
+        4 => Just(Ndp::solicited_advertisement(HOST_IP6, HOST_MAC)),
+        1 => Just(Ndp::unsolicited_advertisement(NODE_IP6, BRIDGE_MAC)),
+        1 => Just(Ndp::unsolicited_advertisement(NODE_IP6, HOST_MAC)),
+        1 => any::<Ipv6Addr>().prop_map(|ip| Ndp::unsolicited_advertisement(ip, HOST_MAC)),
+        1 => Just(Ndp::unsolicited_advertisement(ndp::ALL_NODES, HOST_MAC)),
         1 => Just(Ndp::solicitation(ndp::ALL_ROUTERS, HOST_MAC)),
         1 => Just(Ndp::router_solicitation(HOST_MAC)),
         2 => Just(Ndp::router_advertisement(HOST_MAC)),
         1 => Just(Ndp::redirect(HOST_IP6, NODE_IP6, HOST_MAC)),
     ];
+
+    // Occasionally override a field. Types 132 to 138 are those of NDP, plus one on each side.
     let kind = prop_oneof![14 => Just(None), 1 => any::<u8>().prop_map(Some), 1 => (132..139u8).prop_map(Some)];
     let code = prop_oneof![8 => Just(0u8), 1 => any::<u8>()];
     let options = prop_oneof![4 => Just(None), 1 => vec(option(), 0..4).prop_map(Some)];
@@ -140,7 +145,7 @@ fn option() -> impl Strategy<Value = NdpOption> {
 }
 
 /// Occasionally generates a length that truncates the message within its header or fixed fields.
-fn length() -> impl Strategy<Value = Option<usize>> {
+fn truncated_length() -> impl Strategy<Value = Option<usize>> {
     prop_oneof![
         10 => Just(None),
         1 => (0..10usize).prop_map(Some),

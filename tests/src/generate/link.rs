@@ -55,6 +55,7 @@ pub(super) fn header() -> impl Strategy<Value = Header> {
             ethernet::ETHERTYPE_IPV4,
             ethernet::ETHERTYPE_IPV6,
             ethernet::TPID_OLD_QINQ,
+            // Either side of the boundary between 802.3 lengths and EtherTypes.
             0x05ff,
             0x0600,
         ]).prop_map(Some),
@@ -100,6 +101,7 @@ fn vlan_id() -> impl Strategy<Value = u16> {
     ]
 }
 
+/// Generates a VLAN tag's control information: priority, drop eligibility (DEI) and VLAN ID.
 fn tci() -> impl Strategy<Value = u16> {
     // Priority and DEI: 4 bits, mostly zero.
     (vlan_id(), prop_oneof![2 => Just(0), 1 => 0..16u16]).prop_map(|(id, bits)| id | (bits << 12))
@@ -130,6 +132,7 @@ pub(super) fn outer_tag() -> impl Strategy<Value = Option<OuterTag>> {
     ]
 }
 
+/// Occasionally generates LLC/SNAP headers. The first choice for each field is the valid one.
 fn snap() -> impl Strategy<Value = Option<Snap>> {
     let length = prop_oneof![
         4 => Just(None),

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Prefix for running a command inside the pod.
-pub(super) const ENTER: &str = "podman exec agent";
+pub(super) const EXEC_PREFIX: &str = "podman exec agent";
 /// Base podman command, with the options that are not taken from the manifest. The OVN socket paths
 /// are overridden because the lab uses non-default names.
 const RUN: &str = "podman run --network=host --cgroups=disabled --read-only --read-only-tmpfs=false \
@@ -72,7 +72,7 @@ impl<'a> Pod<'a> {
     pub(super) fn wait_for_node_watch(&self) -> Result<()> {
         wait_until(TIMEOUT, "the agent to watch nodes", || {
             match self.api.watches() {
-                0 => Err(format!("{:?}", self.api.recorded())),
+                0 => Err(format!("{:?}", self.api.recorded_requests())),
                 _ => Ok(()),
             }
         })

@@ -25,16 +25,17 @@ use crate::{
 use common::{TIMEOUT, write};
 
 /// The stream is considered complete once no frame has arrived for this long.
-const QUIET: Duration = Duration::from_secs(1);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// Operator override for `WatchdogSec`. It is shorter than the unit's default so that a hung agent
 /// is replaced quickly.
 const WATCHDOG: Duration = Duration::from_secs(5);
 const DROP_INS: &str = "/run/systemd/system/neighsteer.service.d";
 /// The sender of the test stream. No real host has this MAC.
-const NEIGHBOUR: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
+const NEIGHBOUR_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
 /// Number of progress steps reported by [`run`].
 const STEPS: u64 = 11;
-const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
+const STEERING_SETTINGS: &str =
+    "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
 
 /// Installs and tests `former.deb`, `new.deb`, `new.rpm` and `new.oci.tar` from `root/packages`.
 ///
@@ -43,9 +44,10 @@ const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flo
 pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     progress.begin(STEPS);
     progress.step("booting a Debian with systemd in a lab's node");
-    // Disable the manager, since replacing the flows would reset the counters that this test reads.
+    // Disable the simulated OVN-Kubernetes flow manager, since replacing the flows would reset the
+    // counters that this test reads.
     let lab = Lab::builder().manager(false).udns(2).start()?;
-    let before = lab.bridge_state()?;
+    let initial_bridge = lab.bridge_state()?;
     let variables = "NEIGHSTEER_OVN_NB=unix:/run/openvswitch/nb.sock\n\
                      NEIGHSTEER_OVN_SB=unix:/run/openvswitch/sb.sock\n";
     write(&root.join("etc/default/neighsteer"), variables)?;
@@ -55,13 +57,18 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         command_prefix: "",
     };
     let check_clean = || {
-        ensure_eq("the bridge at the end", &lab.bridge_state()?, &before)?;
+        ensure_eq(
+            "the bridge at the end",
+            &lab.bridge_state()?,
+            &initial_bridge,
+        )?;
         ensure_no_leftover_files(&machine)
     };
 
     progress.step("installing the Debian package: the service observes");
     service.install("new.deb")?;
-    service.wait("an agent that observes", |status| {
+    service.wait_for_status("an agent that observes", |status| {
+        // The gate is the setting that enables steering.
         status["steering_gate"] == false
     })?;
     let verify_output = machine.run("systemd-analyze verify --man=no neighsteer.service 2>&1")?;
@@ -100,16 +107,17 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     reload_with("steer = false\n")?;
     wait_until(TIMEOUT, "the bridge to be as before", || {
         lab.bridge_state()
-            .and_then(|now| ensure_eq("the bridge", &now, &before))
+            .and_then(|now| ensure_eq("the bridge", &now, &initial_bridge))
             .map_err(|error| error.to_string())
     })?;
     // The older package may not support the `steer` setting.
-    reload_with(GATES)?;
+    reload_with(STEERING_SETTINGS)?;
     service.wait_for_steering()?;
 
+    // Stream ARP replies through each disruption. The host must receive every one.
     let neighbour = Ipv4Addr::new(172, 18, 7, 7);
-    let reply = arp_reply(NEIGHBOUR, neighbour, BRIDGE_MAC, NODE_IPV4);
-    let host = lab.capture(lab.node_netns(), BRIDGE)?;
+    let reply = arp_reply(NEIGHBOUR_MAC, neighbour, BRIDGE_MAC, NODE_IPV4);
+    let host_capture = lab.capture(lab.node_netns(), BRIDGE)?;
     let (sent, result) = during_stream(&lab, &reply, || {
         progress.step("1,000 frames a second: rollback and upgrade");
         service.install("former.deb")?;
@@ -138,7 +146,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     let (sent_during_removal, removal_result) =
         during_stream(&lab, &reply, || machine.run("dpkg --purge neighsteer"));
     removal_result?;
-    let received = host.count_when_quiet(QUIET, |frame| frame == reply)?;
+    let received = host_capture.count_when_quiet(QUIET_PERIOD, |frame| frame == reply)?;
     ensure_eq(
         "frames that the host got",
         &received,
@@ -147,7 +155,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     check_clean()?;
 
     progress.step("installing the RPM: the service steers");
-    write(&root.join("etc/neighsteer/config.toml"), GATES)?;
+    write(&root.join("etc/neighsteer/config.toml"), STEERING_SETTINGS)?;
     machine.run("rpm --install --nodeps /packages/new.rpm")?;
     // Simulate an RPM-based distribution, where Open vSwitch runs as a dedicated user.
     machine.run(
@@ -165,10 +173,11 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     let pod = Pod::start(&lab, &machine, root)?;
     let service = Service {
         machine: &machine,
-        command_prefix: image::ENTER,
+        command_prefix: image::EXEC_PREFIX,
     };
     service.wait_for_steering()?;
     pod.wait_for_node_watch()?;
+    // Send a short stream with no disruption.
     let (sent_to_image, ()) = during_stream(&lab, &reply, || ());
     service.wait_for_frame_count(&lab, sent_to_image)?;
 
@@ -215,7 +224,7 @@ impl Service<'_> {
         Ok(serde_json::from_str(&output).unwrap_or_default())
     }
 
-    fn wait(&self, what: &str, predicate: impl Fn(&Value) -> bool) -> Result<()> {
+    fn wait_for_status(&self, what: &str, predicate: impl Fn(&Value) -> bool) -> Result<()> {
         wait_until(TIMEOUT, what, || match self.query("status") {
             Ok(status) if predicate(&status) => Ok(()),
             Ok(status) => Err(status.to_string()),
@@ -224,13 +233,14 @@ impl Service<'_> {
     }
 
     fn wait_for_steering(&self) -> Result<()> {
-        self.wait("an agent that steers", |status| {
+        self.wait_for_status("an agent that steers", |status| {
             let is_steered = status["steering"]
                 .as_array()
                 .into_iter()
                 .flatten()
                 .filter(|bridge| bridge["bridge"] == BRIDGE)
                 .any(|bridge| bridge["converged"] == true && bridge["flows"] != 0);
+            // The datapath has a mode once the eBPF program is attached.
             is_steered && status["datapath"][0]["mode"].is_string()
         })
     }
@@ -266,8 +276,9 @@ impl Service<'_> {
             "systemctl kill --kill-whom main --signal {signal} neighsteer"
         ))?;
         wait_until(TIMEOUT, "another agent", || match main_pid() {
-            Ok(now) if now != old_pid && !now.contains("=0") => Ok(()),
-            now => Err(format!("{now:?}")),
+            // systemd reports `MainPID=0` while no agent runs.
+            Ok(pid) if pid != old_pid && !pid.contains("=0") => Ok(()),
+            other => Err(format!("{other:?}")),
         })?;
         self.wait_for_steering()?;
         Ok(start.elapsed())
@@ -285,6 +296,7 @@ impl Service<'_> {
                     lab.flow_counters(&["priority=52,arp", &our_cookie]),
                     self.steered_replies(),
                 );
+                // The counters are `(packets, flows)`: expect at least one packet on exactly one flow.
                 match &actual {
                     (Ok((1.., 1)), Ok(steered_replies)) if *steered_replies == sent => Ok(()),
                     _ => Err(format!("{actual:?} of {sent}")),

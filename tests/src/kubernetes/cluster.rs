@@ -9,14 +9,14 @@ use super::{
     files, machine,
     network::Switches,
     node::Node,
-    record::Record,
-    shape::{POD, Shape, TENANT},
+    record::ResourceRecord,
+    shape::{ClusterSpec, POD, TENANT},
     user::User,
 };
 use crate::demo::Progress;
 
-/// A running cluster. Dropping it stops its processes; call [`Record::remove`] to clean up the
-/// remaining resources.
+/// A running cluster. Dropping it stops its processes; call [`ResourceRecord::remove`] to clean up
+/// the remaining resources.
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     pub(super) switches: Switches,
@@ -28,13 +28,17 @@ impl Cluster {
     pub(super) const STEPS: u64 = 3;
 
     /// Starts a cluster and waits until all nodes are ready. Every resource is tracked in the
-    /// [`Record`], even if startup fails.
-    pub(super) fn start(directory: &Path, shape: &Shape, progress: &mut Progress) -> Result<Self> {
-        let mut record = Record::create(directory)?;
-        progress.step(format_args!("starting {} lab nodes", shape.nodes));
+    /// [`ResourceRecord`], even if startup fails.
+    pub(super) fn start(
+        directory: &Path,
+        spec: &ClusterSpec,
+        progress: &mut Progress,
+    ) -> Result<Self> {
+        let mut record = ResourceRecord::create(directory)?;
+        progress.step(format_args!("starting {} lab nodes", spec.nodes));
         let mut nodes = Vec::new();
-        for number in 1..=shape.nodes {
-            nodes.push(Node::start(number, shape, &mut record)?);
+        for number in 1..=spec.nodes {
+            nodes.push(Node::start(number, spec, &mut record)?);
         }
         let (first, last) = nodes.first().zip(nodes.last()).context("no node")?;
         last.lab.name_pod(TENANT, POD.namespace, POD.name)?;
@@ -47,7 +51,7 @@ impl Cluster {
         let user = User::new(directory, switches.control.clone());
         let logs = directory.join("logs");
         let log_hint = || format!("the logs are in {}", logs.display());
-        user.until("kubectl get serviceaccount default")
+        user.run_until_success("kubectl get serviceaccount default")
             .with_context(log_hint)?;
 
         progress.step("starting containerd and the kubelets");
@@ -74,24 +78,24 @@ impl Cluster {
         let user = &self.user;
         user.run("kubectl create namespace ovn-kubernetes")?;
         user.run(&format!("kubectl create namespace {namespace}"))?;
-        user.until(&format!(
+        user.run_until_success(&format!(
             "kubectl -n {namespace} get serviceaccount default"
         ))?;
-        let node = &self.last()?.name;
+        let node = &self.last_node()?.name;
         user.run(&format!(
             r#"kubectl -n {namespace} run {pod} --image pause:lab --overrides '{{"spec":{{"nodeName":"{node}"}}}}'"#
         ))?;
-        user.until(&format!(
+        user.run_until_success(&format!(
             "kubectl -n {namespace} wait --for condition=Ready pod/{pod}"
         ))
         .map(drop)
     }
 
-    pub(super) fn first(&self) -> Result<&Node> {
+    pub(super) fn first_node(&self) -> Result<&Node> {
         self.nodes.first().context("the cluster has no node")
     }
 
-    pub(super) fn last(&self) -> Result<&Node> {
+    pub(super) fn last_node(&self) -> Result<&Node> {
         self.nodes.last().context("the cluster has no node")
     }
 

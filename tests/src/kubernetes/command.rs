@@ -11,7 +11,8 @@ use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
 
 use super::{
-    cluster::Cluster, host::HostSnapshot, record::Record, scenario, shape::Shape, user::User,
+    cluster::Cluster, host::HostSnapshot, record::ResourceRecord, scenario, shape::ClusterSpec,
+    user::User,
 };
 use crate::demo::Progress;
 
@@ -26,10 +27,10 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    Up(Shape),
+    Up(ClusterSpec),
     Test {
         #[command(flatten)]
-        shape: Shape,
+        spec: ClusterSpec,
         #[arg(long)]
         keep: bool,
         #[arg(long)]
@@ -48,11 +49,11 @@ impl Options {
     pub fn run(&self) -> ExitCode {
         let folder = &self.folder;
         let result = match &self.subcommand {
-            ClusterCommand::Up(shape) => up(folder, shape),
-            ClusterCommand::Test { shape, keep, step } => test(folder, shape, step, *keep),
+            ClusterCommand::Up(spec) => up(folder, spec),
+            ClusterCommand::Test { spec, keep, step } => test(folder, spec, step, *keep),
             ClusterCommand::Shell { command } => shell(folder, command),
             ClusterCommand::Down => {
-                Record::remove(folder).map(|()| eprintln!("the cluster is down"))
+                ResourceRecord::remove(folder).map(|()| eprintln!("the cluster is down"))
             }
         };
         match result {
@@ -66,19 +67,19 @@ impl Options {
 }
 
 /// Starts a cluster, cleaning up if startup fails.
-fn start(folder: &Path, shape: &Shape, progress: &mut Progress) -> Result<Cluster> {
-    Record::ensure_none(folder)?;
-    Cluster::start(folder, shape, progress).inspect_err(|_| {
-        if let Err(error) = Record::remove(folder) {
+fn start(folder: &Path, spec: &ClusterSpec, progress: &mut Progress) -> Result<Cluster> {
+    ResourceRecord::ensure_no_cluster(folder)?;
+    Cluster::start(folder, spec, progress).inspect_err(|_| {
+        if let Err(error) = ResourceRecord::remove(folder) {
             eprintln!("warning: {error:#}");
         }
     })
 }
 
-fn up(folder: &Path, shape: &Shape) -> Result<()> {
+fn up(folder: &Path, spec: &ClusterSpec) -> Result<()> {
     let mut progress = Progress::new();
     progress.begin(Cluster::STEPS);
-    let cluster = start(folder, shape, &mut progress)?;
+    let cluster = start(folder, spec, &mut progress)?;
     progress.end();
     leave_up(cluster)
 }
@@ -96,18 +97,18 @@ fn leave_up(cluster: Cluster) -> Result<()> {
     Ok(())
 }
 
-fn test(folder: &Path, shape: &Shape, numbers: &[usize], keep: bool) -> Result<()> {
-    let steps = scenario::steps(numbers)?;
+fn test(folder: &Path, spec: &ClusterSpec, step_numbers: &[usize], keep: bool) -> Result<()> {
+    let steps = scenario::steps(step_numbers)?;
     let before = HostSnapshot::read();
     let mut progress = Progress::new();
     progress.begin(Cluster::STEPS + steps.len() as u64);
-    let cluster = start(folder, shape, &mut progress)?;
-    let result = scenario::play(&cluster, folder, &steps, keep, &mut progress);
+    let cluster = start(folder, spec, &mut progress)?;
+    let result = scenario::run_steps(&cluster, folder, &steps, keep, &mut progress);
     if keep {
         return leave_up(cluster).and(result);
     }
     drop(cluster);
-    Record::remove(folder)?;
+    ResourceRecord::remove(folder)?;
     before.ensure_unchanged()?;
     println!("ok      this machine has the same kernel settings and folders as before");
     result
@@ -115,7 +116,7 @@ fn test(folder: &Path, shape: &Shape, numbers: &[usize], keep: bool) -> Result<(
 
 /// Replaces this process with a shell or command configured for the cluster. Only returns on error.
 fn shell(folder: &Path, argv: &[OsString]) -> Result<()> {
-    let user = User::new(folder, Record::read(folder)?.control()?);
+    let user = User::new(folder, ResourceRecord::read(folder)?.control()?);
     let default = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
     let (program, arguments) = argv.split_first().unwrap_or((&default, &[]));
     let error = user.command(program).args(arguments).exec();

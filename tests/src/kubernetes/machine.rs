@@ -3,7 +3,7 @@
 
 use anyhow::Result;
 
-use super::{cgroups, node::Node, record::Record};
+use super::{cgroups, node::Node, record::ResourceRecord};
 use crate::lab::{Lab, Namespace};
 
 /// Script that joins the cgroups listed before `--`, then runs the remaining arguments in a cgroup
@@ -16,12 +16,16 @@ const CONTROL_SCRIPT: &str = include_str!("control.sh");
 const NODE_SCRIPT: &str = include_str!("node.sh");
 
 /// Starts etcd and the control plane. They are stopped when `lab` is torn down.
-pub(super) fn start_control(lab: &Lab, network: &Namespace, record: &mut Record) -> Result<()> {
+pub(super) fn start_control(
+    lab: &Lab,
+    network: &Namespace,
+    record: &mut ResourceRecord,
+) -> Result<()> {
     start("control", lab, network, CONTROL_SCRIPT, record).map(drop)
 }
 
 /// Starts containerd and the kubelet. Returns the PID of a process in the node's mount namespace.
-pub(super) fn start_node(node: &Node, record: &mut Record) -> Result<u32> {
+pub(super) fn start_node(node: &Node, record: &mut ResourceRecord) -> Result<u32> {
     let address = node.addresses.ipv4;
     let version = env!("CARGO_PKG_VERSION");
     let script = format!("address={address} version={version}\n{NODE_SCRIPT}");
@@ -39,7 +43,7 @@ fn start(
     lab: &Lab,
     network: &Namespace,
     script: &str,
-    record: &mut Record,
+    record: &mut ResourceRecord,
 ) -> Result<u32> {
     let groups = cgroups::paths(&format!("neighsteer-{}-{name}", lab.state().id))?;
     record.add_cgroups(&groups)?;

@@ -7,8 +7,8 @@ use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
 use super::{
-    record::Record,
-    shape::{Shape, TENANT},
+    record::ResourceRecord,
+    shape::{ClusterSpec, TENANT},
     user::User,
 };
 use crate::lab::{Addresses, BRIDGE, Daemon, Lab, node_manifest, run};
@@ -25,16 +25,20 @@ pub(super) struct Node {
 
 impl Node {
     /// Starts the lab for node `number` (1 to 9).
-    pub(super) fn start(number: u8, shape: &Shape, record: &mut Record) -> Result<Self> {
+    pub(super) fn start(
+        number: u8,
+        spec: &ClusterSpec,
+        record: &mut ResourceRecord,
+    ) -> Result<Self> {
         let lab = Lab::builder()
-            .udns(shape.udns)
-            .version(shape.ovn)
-            .pods([0, TENANT.0])
+            .udns(spec.udns)
+            .version(spec.ovn)
+            .pods_on_networks([0, TENANT.0])
             .start()?;
         record.add_lab(&lab)?;
         let addresses = Addresses::ending_in(10 + number);
         lab.readdress(&addresses)?;
-        lab.use_usual_socket_names()?;
+        lab.use_standard_socket_names()?;
         Ok(Self {
             name: format!("node{number}"),
             lab,
@@ -48,7 +52,7 @@ impl Node {
     pub(super) fn join(&self, user: &User) -> Result<()> {
         let name = &self.name;
         let Addresses { mac, ipv4, ipv6 } = self.addresses;
-        user.until(&format!("kubectl wait --for condition=Ready node/{name}"))?;
+        user.run_until_success(&format!("kubectl wait --for condition=Ready node/{name}"))?;
         let manifest = node_manifest(name, &self.lab.chassis(), mac, ipv4, ipv6);
         let patch = json!({"metadata": manifest["metadata"]});
         user.run(&format!("kubectl patch node {name} --patch '{patch}'"))
@@ -62,6 +66,7 @@ impl Node {
 
     /// Lists everything that an agent could leave on the node, one line per item.
     pub(super) fn inventory(&self) -> Result<BTreeSet<String>> {
+        // Open vSwitch and OVN: flows, port flags, static FDB entries, meters and static bindings.
         let lab = &self.lab;
         let mut lines: BTreeSet<_> = lab.flows(BRIDGE)?.into_iter().collect();
         lines.extend(
@@ -86,6 +91,7 @@ impl Node {
         );
         lines.extend(lab.static_bindings()?.iter().map(|row| format!("{row:?}")));
 
+        // eBPF: attached programs and pinned objects.
         for direction in ["ingress", "egress"] {
             let mut tc = lab.node_netns().command("tc");
             let filters = run(tc.args(["filter", "show", "dev", &lab.uplink(), direction]))?;

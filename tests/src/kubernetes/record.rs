@@ -16,7 +16,7 @@ use crate::lab::{Lab, Namespace, remove_labs};
 const FILE: &str = "cluster.json";
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct ResourceRecord {
     #[serde(skip)]
     pub(super) folder: PathBuf,
     labs: Vec<String>,
@@ -25,8 +25,8 @@ pub(super) struct Record {
     control: Option<String>,
 }
 
-impl Record {
-    pub(super) fn ensure_none(folder: &Path) -> Result<()> {
+impl ResourceRecord {
+    pub(super) fn ensure_no_cluster(folder: &Path) -> Result<()> {
         let is_up = folder.join(FILE).exists();
         ensure!(
             !is_up,

@@ -20,7 +20,7 @@ pub(super) const TENANT: Network = Network(1);
 
 /// The node count, UDNs per node and OVN release.
 #[derive(Debug, Args)]
-pub(super) struct Shape {
+pub(super) struct ClusterSpec {
     #[arg(long)]
     pub(super) nodes: u8,
     #[arg(long)]

@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use super::wait::until;
+use super::wait::retry_until;
 use crate::lab::Namespace;
 
 /// Log file for all commands and their output, relative to the cluster directory.
@@ -58,7 +58,7 @@ impl User {
     }
 
     /// Runs a shell command without checking its exit code.
-    pub(super) fn attempt(&self, line: &str) -> Result<CommandOutput> {
+    pub(super) fn run_unchecked(&self, line: &str) -> Result<CommandOutput> {
         let output = self
             .command("sh")
             .args(["-ec", line])
@@ -89,12 +89,12 @@ impl User {
 
     /// Runs a shell command and returns its stdout, failing on a non-zero exit code.
     pub(super) fn run(&self, line: &str) -> Result<String> {
-        Ok(self.attempt(line)?.expect_exit(0)?.stdout)
+        Ok(self.run_unchecked(line)?.expect_exit(0)?.stdout)
     }
 
     /// Retries a shell command until it succeeds.
-    pub(super) fn until(&self, line: &str) -> Result<String> {
-        until(&format!("`{line}`"), || self.run(line))
+    pub(super) fn run_until_success(&self, line: &str) -> Result<String> {
+        retry_until(&format!("`{line}`"), || self.run(line))
     }
 }
 

@@ -10,7 +10,7 @@ use crate::lab::wait_until;
 const TIMEOUT: Duration = Duration::from_mins(4);
 
 /// Retries `attempt` until it succeeds. On timeout, the error includes the most recent failure.
-pub(super) fn until<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+pub(super) fn retry_until<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     Ok(wait_until(TIMEOUT, what, || {
         attempt().map_err(|error| {
             // Each attempt spawns kubectl, so back off to avoid starving the cluster of CPU.

@@ -17,7 +17,7 @@ use super::Lab;
 use super::daemon::{Daemon, Process, cpu_time, last_lines, memory_bytes};
 use super::directory::pins;
 use super::error::{LabError, Result, wait_until};
-use super::members::MEMBER;
+use super::members::MEMBER_VARIABLE;
 
 /// Flags that enable steering and mirroring without attaching any eBPF programs.
 pub const STEERING: [&str; 3] = [
@@ -73,7 +73,7 @@ impl Lab {
             // Two labs may share an interface name, and `cleanup` detaches every program it finds.
             ("NEIGHSTEER_BPFFS", self.pins().display().to_string()),
             // Processes started in the shell are killed with the lab.
-            (MEMBER, self.directory().display().to_string()),
+            (MEMBER_VARIABLE, self.directory().display().to_string()),
         ]);
         let binary = binary().ok();
         let bin_dirs = [
@@ -222,9 +222,10 @@ impl AgentProcess {
     /// Waits for the agent to exit.
     ///
     /// # Errors
-    /// If the agent has not exited by the deadline.
-    pub fn wait(&mut self, deadline: Duration) -> Result<ExitStatus> {
-        let status = self.process.wait(deadline, "the agent");
+    /// If the agent has not exited within `timeout`.
+    pub fn wait(&mut self, timeout: Duration) -> Result<ExitStatus> {
+        let status = self.process.wait(timeout, "the agent");
+        // Only the parent of a process can get its exit status.
         status?.ok_or_else(|| LabError::Other("the agent is another process's child".to_owned()))
     }
 
@@ -240,10 +241,10 @@ impl AgentProcess {
     /// Sends SIGTERM and waits for the agent to exit.
     ///
     /// # Errors
-    /// If the agent has not exited by the deadline.
-    pub fn terminate(&mut self, deadline: Duration) -> Result<ExitStatus> {
+    /// If the agent has not exited within `timeout`.
+    pub fn terminate(&mut self, timeout: Duration) -> Result<ExitStatus> {
         self.process.signal(Signal::SIGTERM);
-        self.wait(deadline)
+        self.wait(timeout)
     }
 
     /// Kills the agent to simulate a crash.
@@ -258,29 +259,26 @@ impl AgentProcess {
     ///
     /// # Errors
     /// If the agent exits first or the wait times out. The error includes the tail of the log.
-    pub fn wait_for_log(&mut self, text: &str, deadline: Duration) -> Result<()> {
+    pub fn wait_for_log(&mut self, text: &str, timeout: Duration) -> Result<()> {
         let process = &mut self.process;
         let log = &self.log;
         let read_log = || fs::read_to_string(log).unwrap_or_default();
-        wait_until(
-            deadline,
-            format_args!("`{text}` in the agent's log"),
-            || {
-                // Check for an exit before reading, so that the last log lines are not missed.
-                let exit_status = process.try_wait().map_err(|error| error.to_string())?;
-                if read_log().contains(text) {
-                    return Ok(Ok(()));
-                }
-                match exit_status {
-                    Some(status) => Ok(Err(LabError::Command {
-                        command: "neighsteer agent".to_owned(),
-                        status,
-                        stderr: last_lines(&read_log()),
-                    })),
-                    None => Err(last_lines(&read_log())),
-                }
-            },
-        )?
+        wait_until(timeout, format_args!("`{text}` in the agent's log"), || {
+            // Check for an exit before reading, so that the last log lines are not missed.
+            let exit_status = process.try_wait().map_err(|error| error.to_string())?;
+            // An outer `Ok` ends the wait with the inner result. An outer `Err` retries.
+            if read_log().contains(text) {
+                return Ok(Ok(()));
+            }
+            match exit_status {
+                Some(status) => Ok(Err(LabError::Command {
+                    command: "neighsteer agent".to_owned(),
+                    status,
+                    stderr: last_lines(&read_log()),
+                })),
+                None => Err(last_lines(&read_log())),
+            }
+        })?
     }
 
     /// Returns the CPU time the agent has used so far, with 10 ms resolution.

@@ -23,6 +23,10 @@ pub const SECOND_CARD_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 4);
 /// The second NIC's MAC.
 pub const SECOND_CARD_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x04]);
 
+// The host numbers of the node and the external host on each VLAN.
+const NODE_HOST: u8 = 1;
+const PEER_HOST: u8 = 2;
+
 /// Returns the address of a host on one of [`HOST_VLANS`]. The node is host 1, and its peer is
 /// host 2.
 #[must_use]
@@ -77,19 +81,22 @@ impl Lab {
         self.node.ip(&format!("link set {bond} up\n"))?;
 
         for vlan in HOST_VLANS {
-            let vlan_commands = |parent: &str, host, mac: &str| {
+            let vlan_commands = |parent: &str, host, mac_option: &str| {
                 format!(
-                    "link add link {parent} name vlan{vlan} {mac} up type vlan id {vlan}\n\
+                    "link add link {parent} name vlan{vlan} {mac_option} up type vlan id {vlan}\n\
                      addr add {}/24 dev vlan{vlan}\n",
                     vlan_host(vlan, host)
                 )
             };
-            self.node.ip(&vlan_commands(&bond, 1, ""))?;
+            self.node.ip(&vlan_commands(&bond, NODE_HOST, ""))?;
             self.node
                 .sysctl(&format!("net/ipv4/conf/vlan{vlan}/arp_ignore"), "0")?;
-            let peer = format!("address {}", Mac([2, 0, 0, 0, vlan, 2]));
-            self.external
-                .ip(&vlan_commands(EXTERNAL_INTERFACE, 2, &peer))?;
+            let peer_mac_option = format!("address {}", Mac([2, 0, 0, 0, vlan, PEER_HOST]));
+            self.external.ip(&vlan_commands(
+                EXTERNAL_INTERFACE,
+                PEER_HOST,
+                &peer_mac_option,
+            ))?;
         }
 
         self.vsctl(["add-port", BRIDGE, &bond])?;
@@ -100,8 +107,8 @@ impl Lab {
     ///
     /// # Errors
     /// If there is no such member.
-    pub fn plug_member(&self, member: &str, is_plugged: bool) -> Result<()> {
-        let state = if is_plugged { "up" } else { "down" };
+    pub fn set_linux_bond_carrier(&self, member: &str, has_carrier: bool) -> Result<()> {
+        let state = if has_carrier { "up" } else { "down" };
         self.switch_netns()
             .ip(&format!("link set {member} {state}\n"))
     }

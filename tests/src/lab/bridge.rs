@@ -1,4 +1,7 @@
 //! Configures the external bridge as ovnkube does, and inspects its flows, ports and FDB.
+//!
+//! The *fan-out* is the flow that copies frames for the node's MAC to every gateway router. A
+//! *lasting flow* is an agent's flow that survives when ovnkube replaces the bridge's flows.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -13,6 +16,17 @@ use super::manager::REPLACE_FLOWS;
 use super::network::{BRIDGE, BRIDGE_MAC, Network};
 use super::release::Release;
 use super::trace::Trace;
+
+/// The snapshot returned by [`Lab::bridge_state`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BridgeState {
+    /// All flows, sorted.
+    pub flows: Vec<String>,
+    /// The names of the no-flood ports.
+    pub no_flood_ports: Vec<String>,
+    /// The port that the bridge MAC is statically pinned to, if any.
+    pub static_fdb_port: Option<String>,
+}
 
 impl Lab {
     /// Replaces all flows on the external bridge, including any installed by other programs. The
@@ -38,14 +52,15 @@ impl Lab {
         };
         let mut no_flood_patches = ports.patches.clone();
         no_flood_patches.retain(|(network, _)| uses_no_flood && !network.is_default());
+        // The `manage_*` methods set the state that the lab's manager keeps reapplying.
         self.manage_no_flood(no_flood_patches.iter().map(|(_, number)| *number))?;
         if uses_no_flood {
             // Skip ports that already have the flag. Spawning a process per port would take many
             // seconds on a large node.
-            let no_flood = self.no_flood_ports()?;
+            let already_no_flood = self.no_flood_ports()?;
             for (network, number) in no_flood_patches {
-                if !no_flood.contains(&network.patch_port()) {
-                    self.modify_port(number, true)?;
+                if !already_no_flood.contains(&network.patch_port()) {
+                    self.set_port_no_flood(number, true)?;
                 }
             }
         }
@@ -85,7 +100,7 @@ impl Lab {
     pub fn clear_no_flood(&self) -> Result<()> {
         self.manage_no_flood([])?;
         for port in self.no_flood_ports()? {
-            self.modify_port(self.ofport(&port)?, false)?;
+            self.set_port_no_flood(self.ofport(&port)?, false)?;
         }
         Ok(())
     }
@@ -110,6 +125,7 @@ impl Lab {
                 .copied()
                 .ok_or_else(|| LabError::Other(format!("no port {name} on the lab's bridges")))
         };
+        // In layouts with a bond, one of these ports takes the place of the plain uplink.
         let bond_port = [UPLINK_PATCH, MEMBERS[1]]
             .into_iter()
             .find(|name| ports.contains_key(*name));
@@ -151,9 +167,12 @@ impl Lab {
     ///
     /// # Errors
     /// If the bridge does not respond.
-    pub fn whole_flows(&self, bridge: &str) -> Result<Vec<String>> {
+    pub fn merged_flows(&self, bridge: &str) -> Result<Vec<String>> {
         let flows = self.flows(bridge)?;
-        Ok(flows.iter().filter_map(|flow| whole_flow(flow)).collect())
+        Ok(flows
+            .iter()
+            .filter_map(|flow| merge_lasting_flow(flow))
+            .collect())
     }
 
     /// Returns `(total packets, number of flows)` for the flows on the external bridge that contain
@@ -166,7 +185,7 @@ impl Lab {
         let flows = text
             .lines()
             .filter(|line| parts.iter().all(|part| line.contains(*part)));
-        let count = flows.clone().filter_map(whole_flow).count();
+        let count = flows.clone().filter_map(merge_lasting_flow).count();
         let packets = flows.filter_map(|line| {
             let (_, packets) = line.split_once("n_packets=")?;
             packets.split(',').next()?.parse::<u64>().ok()
@@ -179,10 +198,14 @@ impl Lab {
     ///
     /// # Errors
     /// If the bridge does not respond.
-    pub fn bridge_state(&self) -> Result<(Vec<String>, Vec<String>, Option<String>)> {
+    pub fn bridge_state(&self) -> Result<BridgeState> {
         let mut flows = self.flows(BRIDGE)?;
         flows.sort();
-        Ok((flows, self.no_flood_ports()?, self.static_fdb_entry()?))
+        Ok(BridgeState {
+            flows,
+            no_flood_ports: self.no_flood_ports()?,
+            static_fdb_port: self.static_fdb_entry()?,
+        })
     }
 
     /// Sets or clears no-flood on a network's patch port.
@@ -195,10 +218,10 @@ impl Lab {
         let Some(number) = ports.get(&name) else {
             return Err(LabError::Other(format!("no port {name}")));
         };
-        self.modify_port(*number, no_flood)
+        self.set_port_no_flood(*number, no_flood)
     }
 
-    fn modify_port(&self, number: u32, no_flood: bool) -> Result<()> {
+    fn set_port_no_flood(&self, number: u32, no_flood: bool) -> Result<()> {
         // Use the port number, because OpenFlow truncates names to 15 characters.
         let mut command = self.ofctl();
         command.arg("mod-port").arg(self.management_remote(BRIDGE));
@@ -215,8 +238,9 @@ impl Lab {
         command.arg("dump-ports-desc");
         let text = run(command.arg(self.management_remote(BRIDGE)))?;
         let names = self.openflow_ports()?;
+        // Each port has a `NUMBER(NAME): …` line, followed by a `config:` line with its flags.
         let mut current_port = None;
-        let mut found = Vec::new();
+        let mut no_flood_ports = Vec::new();
         for line in text.lines() {
             let line = line.trim();
             if let Some((number, _)) = line.split_once('(')
@@ -224,15 +248,18 @@ impl Lab {
             {
                 current_port = Some(number);
             } else if line.starts_with("config:") && line.contains("NO_FLOOD") {
+                // Port numbers repeat across bridges, so also match the name pattern.
                 let patch = names.iter().find(|(name, number)| {
                     Some(**number) == current_port
                         && name.starts_with("patch-")
                         && name.ends_with("-to-br-int")
                 });
-                found.extend(patch.map(|(name, _)| name.clone()));
+                if let Some((name, _)) = patch {
+                    no_flood_ports.push(name.clone());
+                }
             }
         }
-        Ok(found)
+        Ok(no_flood_ports)
     }
 
     /// Adds a static FDB entry that pins the bridge MAC to the local port.
@@ -332,17 +359,21 @@ impl Lab {
 ///
 /// A lasting flow is installed as two halves that differ in bit 0x2000 of `vlan_tci`. This strips
 /// that match from the first half and returns `None` for the second.
-fn whole_flow(line: &str) -> Option<String> {
+fn merge_lasting_flow(line: &str) -> Option<String> {
     let field = line
         .split([',', ' '])
         .find(|field| field.starts_with("vlan_tci=0x"));
     let tci = field.and_then(|field| field.strip_prefix("vlan_tci=0x")?.split_once('/'));
+    // A half masks either that bit alone (0x2000), or that bit and a VLAN (0x3fff).
     let (Some(field), Some((value, "0x2000" | "0x3fff"))) = (field, tci) else {
         return Some(line.to_owned());
     };
     match u16::from_str_radix(value, 16).ok()? {
+        // The first half, without a VLAN match.
         0 => Some(line.replace(&format!(",{field}"), "")),
+        // The second half.
         0x2000.. => None,
+        // The first half, with a VLAN ID in the low 12 bits.
         tci => Some(line.replace(field, &format!("dl_vlan={}", tci & 0xfff))),
     }
 }

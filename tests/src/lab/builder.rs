@@ -62,7 +62,7 @@ impl Builder {
     /// Creates a pod on each of the given networks, where 0 is the default network. By default
     /// there are no pods.
     #[must_use]
-    pub fn pods(mut self, networks: impl IntoIterator<Item = u16>) -> Self {
+    pub fn pods_on_networks(mut self, networks: impl IntoIterator<Item = u16>) -> Self {
         self.pods = networks.into_iter().map(Network).collect();
         self
     }
@@ -114,14 +114,16 @@ impl Builder {
     }
 
     /// Sets whether to run the manager, which reinstalls the flows from the last [`Lab::set_flows`]
-    /// call every 15 s. Enabled by default.
+    /// call every 15 s, like `ovnkube-node`. Enabled by default. Disable it in tests that count
+    /// writes or inspect flows that no agent restores.
     #[must_use]
     pub fn manager(mut self, manager: bool) -> Self {
         self.manager = manager;
         self
     }
 
-    /// Selects which OVN-Kubernetes release the external bridge is modelled on. Defaults to v1.4.
+    /// Selects which OVN-Kubernetes release the external bridge is modelled on. Defaults to
+    /// [`Release::Master`] (v1.4).
     #[must_use]
     pub fn release(mut self, release: Release) -> Self {
         self.release = release;

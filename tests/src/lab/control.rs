@@ -1,6 +1,7 @@
 //! Starts, stops and queries the lab's daemons, and waits for OVN to apply configuration changes.
 
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -54,7 +55,7 @@ impl Lab {
     }
 
     /// Calls [`Lab::sync`] and then purges the datapath flow cache. Otherwise, stale flows would
-    /// keep sending packets to a meter exhausted by a scan until they were revalidated.
+    /// keep sending packets to OVN's rate limiter, which an address scan may have exhausted.
     ///
     /// # Errors
     /// Same as [`Lab::sync`].
@@ -98,13 +99,17 @@ impl Lab {
             if current >= target {
                 return Ok(Ok(()));
             }
-            self.check_daemons(Err(format!("{column} {current} instead of {target}")))
+            self.abort_if_daemon_exited(Err(format!("{column} {current} instead of {target}")))
         })?
     }
 
     /// Helper for [`wait_until`] probes. Aborts the wait if a daemon has exited, and otherwise
-    /// passes `not_yet` through.
-    pub(super) fn check_daemons<E>(&self, not_yet: Result<(), E>) -> Result<Result<()>, E> {
+    /// passes `not_yet` through. The outer `Result` says whether to stop polling, and the inner
+    /// one is the outcome of the wait.
+    pub(super) fn abort_if_daemon_exited<E>(
+        &self,
+        not_yet: Result<(), E>,
+    ) -> Result<Result<()>, E> {
         let dead_daemon = self
             .daemons
             .iter()
@@ -152,21 +157,38 @@ impl Lab {
         })
     }
 
-    /// Adds or removes a second listening socket on a database server and returns its address.
-    /// Removing it only disconnects the clients that use that socket.
+    /// Makes a database server listen on a second socket, and returns the socket's address.
     ///
     /// # Errors
     /// If the server does not respond.
-    pub fn set_second_socket(&self, server: Daemon, is_open: bool) -> Result<String> {
-        let socket = self.directory().join(format!("{}-2.sock", server.name()));
+    pub fn open_second_socket(&self, server: Daemon) -> Result<String> {
+        let socket = self.second_socket(server);
         let listener = format!("punix:{}", socket.display());
-        let listeners = self.appctl(server, &["ovsdb-server/list-remotes"])?;
-        match (is_open, listeners.contains(&listener)) {
-            (true, false) => drop(self.appctl(server, &["ovsdb-server/add-remote", &listener])?),
-            (false, true) => drop(self.appctl(server, &["ovsdb-server/remove-remote", &listener])?),
-            _ => {}
+        if !self.has_listener(server, &listener)? {
+            self.appctl(server, &["ovsdb-server/add-remote", &listener])?;
         }
         Ok(format!("unix:{}", socket.display()))
+    }
+
+    /// Undoes [`Lab::open_second_socket`]. Only the clients of that socket are disconnected.
+    ///
+    /// # Errors
+    /// If the server does not respond.
+    pub fn close_second_socket(&self, server: Daemon) -> Result<()> {
+        let listener = format!("punix:{}", self.second_socket(server).display());
+        if self.has_listener(server, &listener)? {
+            self.appctl(server, &["ovsdb-server/remove-remote", &listener])?;
+        }
+        Ok(())
+    }
+
+    fn second_socket(&self, server: Daemon) -> PathBuf {
+        self.directory().join(format!("{}-2.sock", server.name()))
+    }
+
+    fn has_listener(&self, server: Daemon, listener: &str) -> Result<bool> {
+        let listeners = self.appctl(server, &["ovsdb-server/list-remotes"])?;
+        Ok(listeners.contains(listener))
     }
 
     /// Starts a daemon and waits for it to become ready. Does nothing if it is already running.
@@ -178,20 +200,19 @@ impl Lab {
             return Ok(());
         }
 
-        let (program, in_node) = daemon.program();
         let is_ovs_daemon = matches!(daemon, Daemon::OvsDatabase | Daemon::Vswitchd);
         let user = if is_ovs_daemon {
             self.state.switch_user
         } else {
             None
         };
-        let path = self.programs.path(program);
+        let path = self.programs.path(daemon.program());
         let executable = if user.is_some() {
             "setpriv".as_ref()
         } else {
             path.as_os_str()
         };
-        let mut command = if in_node {
+        let mut command = if daemon.runs_in_node_netns() {
             self.node.command(executable)
         } else {
             Command::new(executable)
@@ -213,6 +234,7 @@ impl Lab {
         let output = self.directory().join(format!("{}.out", daemon.name()));
         let mut process = Process::spawn(command, self.directory(), &output)?;
         let ready = process.wait_ready(daemon, self.directory());
+        // Record the process even if it is not ready, so that it is stopped with the lab.
         self.daemons.insert(daemon, process);
         ready?;
         if daemon == Daemon::Vswitchd {
@@ -243,6 +265,7 @@ impl Lab {
     /// # Errors
     /// If the process does not exit.
     pub fn stop_daemon(&mut self, daemon: Daemon) -> Result<()> {
+        // Close the pooled connection, if the daemon is a database server.
         self.take_connection(daemon);
         match self.daemons.remove(&daemon) {
             Some(mut process) => process.terminate(daemon.name()),
@@ -255,6 +278,7 @@ impl Lab {
     /// # Errors
     /// If the process does not exit.
     pub fn kill_daemon(&mut self, daemon: Daemon) -> Result<()> {
+        // Close the pooled connection, if the daemon is a database server.
         self.take_connection(daemon);
         match self.daemons.remove(&daemon) {
             Some(mut process) => process.kill(daemon.name()),
@@ -285,6 +309,7 @@ impl Lab {
                 process.signal(signal);
                 Ok(())
             }
+            // `pid` fails here, with the usual error for a stopped daemon.
             None => self.pid(daemon).map(drop),
         }
     }

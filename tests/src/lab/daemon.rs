@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use super::schema::Schema;
 use super::{
     error::{LabError, Result, wait_uninterruptibly, wait_until},
-    members::{MEMBER, pids_of_members},
+    members::{MEMBER_VARIABLE, pids_of_members},
 };
 
 /// How long to wait for a daemon to start or exit.
@@ -63,13 +63,17 @@ impl Daemon {
         }
     }
 
-    /// Returns the program, and whether it runs in the node's network namespace.
-    pub(crate) fn program(self) -> (&'static str, bool) {
+    pub(crate) fn runs_in_node_netns(self) -> bool {
+        matches!(self, Self::Vswitchd | Self::Controller)
+    }
+
+    /// Returns the name of the daemon's executable.
+    pub(crate) fn program(self) -> &'static str {
         match self {
-            Self::OvsDatabase | Self::Northbound | Self::Southbound => ("ovsdb-server", false),
-            Self::Vswitchd => ("ovs-vswitchd", true),
-            Self::Northd => ("ovn-northd", false),
-            Self::Controller => ("ovn-controller", true),
+            Self::OvsDatabase | Self::Northbound | Self::Southbound => "ovsdb-server",
+            Self::Vswitchd => "ovs-vswitchd",
+            Self::Northd => "ovn-northd",
+            Self::Controller => "ovn-controller",
         }
     }
 
@@ -159,15 +163,15 @@ impl Process {
             .append(true)
             .open(output)
             .map_err(LabError::io("open", output.display()))?;
-        let errors = file
+        let stderr_file = file
             .try_clone()
             .map_err(LabError::io("open", output.display()))?;
         let program = command.get_program().to_string_lossy().into_owned();
         let child = command
-            .env(MEMBER, directory)
+            .env(MEMBER_VARIABLE, directory)
             .stdin(Stdio::null())
             .stdout(file)
-            .stderr(errors)
+            .stderr(stderr_file)
             // Use a separate process group so that Ctrl-C only reaches the lab's owner, which then
             // shuts the processes down in order.
             .process_group(0)
@@ -180,7 +184,7 @@ impl Process {
     }
 
     /// Adopts a lab process that is not our child.
-    pub(crate) fn existing(pid: u32) -> Self {
+    pub(crate) fn adopt(pid: u32) -> Self {
         Self { pid, child: None }
     }
 
@@ -190,7 +194,7 @@ impl Process {
 
     pub(crate) fn signal(&self, signal: Signal) {
         // A child's PID cannot be reused until the child is reaped.
-        let _ = kill(pid(self.pid), signal);
+        let _ = kill(nix_pid(self.pid), signal);
     }
 
     /// Returns the exit status if the process has exited. Always `None` if it is not our child.
@@ -206,15 +210,18 @@ impl Process {
         // State `Z` means the process has exited but has not been reaped.
         fs::read_to_string(format!("/proc/{}/stat", self.pid))
             .ok()
-            .and_then(|text| Some(text.rsplit_once(')')?.1.trim_start().starts_with('Z')))
+            .and_then(|text| {
+                let (_, fields) = text.rsplit_once(')')?;
+                Some(fields.trim_start().starts_with('Z'))
+            })
             .unwrap_or(true)
     }
 
-    /// Waits for the process to exit.
-    pub(crate) fn wait(&mut self, deadline: Duration, name: &str) -> Result<Option<ExitStatus>> {
+    /// Waits for the process to exit. Returns its status, or `None` if it is not our child.
+    pub(crate) fn wait(&mut self, timeout: Duration, name: &str) -> Result<Option<ExitStatus>> {
         let process = self.pid;
         wait_uninterruptibly(
-            deadline,
+            timeout,
             format_args!("{name} ({process}) to end"),
             || match &mut self.child {
                 Some(child) => match child.try_wait() {
@@ -222,7 +229,8 @@ impl Process {
                     Ok(None) => Err("still running".to_owned()),
                     Err(error) => Err(error.to_string()),
                 },
-                None if Self::existing(process).has_exited() => Ok(None),
+                // Not our child, so check /proc. Use a second handle, as `self` is borrowed.
+                None if Self::adopt(process).has_exited() => Ok(None),
                 None => Err("still running".to_owned()),
             },
         )
@@ -248,6 +256,7 @@ impl Process {
         let socket = daemon.ready_socket(directory, self.pid);
         let what = format!("{} to open {}", daemon.name(), socket.display());
         wait_until(TIMEOUT, what, || {
+            // An outer `Ok` ends the wait with the inner result. An outer `Err` retries.
             if UnixStream::connect(&socket).is_ok() {
                 return Ok(Ok(()));
             }
@@ -295,7 +304,7 @@ pub(crate) fn kill_members(directory: &Path) -> Result<()> {
             return Ok(());
         }
         for member in &members {
-            let _ = kill(pid(*member), Signal::SIGKILL);
+            let _ = kill(nix_pid(*member), Signal::SIGKILL);
         }
         Err(format!("{members:?} still there"))
     })
@@ -319,7 +328,7 @@ pub fn cpu_time(process: u32) -> Result<Duration> {
     let file = format!("/proc/{process}/stat");
     let text = fs::read_to_string(&file).map_err(LabError::io("read", file))?;
     // Skip the parenthesised name, which can contain any character. `utime` and `stime` are fields
-    // 14 and 15 in proc(5).
+    // 14 and 15 in proc(5), and the first field after the name is field 3.
     let fields = text.rsplit_once(')').map(|(_, rest)| rest);
     let ticks: Option<u64> = fields.map(|fields| {
         fields
@@ -357,6 +366,6 @@ pub fn memory_bytes(process: u32, field: &str) -> Result<u64> {
 }
 
 #[expect(clippy::cast_possible_wrap, reason = "process numbers are below 2^22")]
-fn pid(number: u32) -> Pid {
+fn nix_pid(number: u32) -> Pid {
     Pid::from_raw(number as i32)
 }

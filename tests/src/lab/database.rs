@@ -52,9 +52,11 @@ impl Database {
     pub fn transact(&self, operations: Vec<Value>) -> Result<Vec<Value>> {
         let mut parameters = vec![json!(self.name)];
         parameters.extend(operations);
-        let id = self.next_id.replace(self.next_id.get() + 1);
+        let id = self.next_id.get();
+        self.next_id.set(id + 1);
         self.write(&json!({"method": "transact", "params": parameters, "id": id}))?;
 
+        // Answer the server's keepalives while waiting for the reply.
         let reply = loop {
             let message = self.read()?;
             if message["method"] == "echo" {

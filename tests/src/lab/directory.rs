@@ -14,7 +14,7 @@ use super::programs::OvnVersion;
 use super::release::Release;
 
 const PREFIX: &str = "neighsteer-lab-";
-const STATE: &str = "lab.json";
+const STATE_FILE: &str = "lab.json";
 /// Where the agent pins its programs and maps.
 const PINS: &str = "/sys/fs/bpf/neighsteer";
 
@@ -87,8 +87,8 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Creates a directory with a random ID, and stores the result of `state(id)` in it.
-    pub(crate) fn create(state: impl Fn(&str) -> State) -> Result<(Self, State)> {
+    /// Creates a directory with a random ID, and stores the result of `make_state(id)` in it.
+    pub(crate) fn create(make_state: impl Fn(&str) -> State) -> Result<(Self, State)> {
         let id: String = std::iter::repeat_with(fastrand::alphanumeric)
             .map(|letter| letter.to_ascii_lowercase())
             .take(6)
@@ -99,7 +99,7 @@ impl Directory {
             path: std::env::temp_dir().join(format!(".{PREFIX}{id}")),
             id,
         };
-        let state = state(&staging.id);
+        let state = make_state(&staging.id);
         DirBuilder::new()
             .mode(0o700)
             .create(&staging.path)
@@ -129,7 +129,7 @@ impl Directory {
     }
 
     pub(crate) fn write_state(&self, state: &State) -> Result<()> {
-        let file = self.path.join(STATE);
+        let file = self.path.join(STATE_FILE);
         let text = serde_json::to_vec_pretty(state)
             .map_err(|error| LabError::io("write", file.display())(error.into()))?;
         // Write and then rename, so that readers never see a partial file.
@@ -140,7 +140,7 @@ impl Directory {
     }
 
     pub(crate) fn state(&self) -> Result<State> {
-        let file = self.path.join(STATE);
+        let file = self.path.join(STATE_FILE);
         let text = fs::read(&file).map_err(LabError::io("read", file.display()))?;
         serde_json::from_slice(&text)
             .map_err(|error| LabError::io("read", file.display())(error.into()))
@@ -170,9 +170,11 @@ impl Directory {
             result = result.and(namespace.remove());
         }
         let _ = fs::remove_dir_all(pins(&self.id));
+        // The lock file that keeps two agents off one switch is outside the lab's directory.
         if let Some(lock) = neighsteer::agent::lock::switch_lock(&self.path) {
             let _ = fs::remove_file(lock);
         }
+        // An agent started without `--bpffs` pins under `PINS/VERSION/UPLINK` instead.
         if let Ok(versions) = fs::read_dir(PINS) {
             for version in versions.flatten() {
                 let _ = fs::remove_dir_all(version.path().join(self.uplink()));
@@ -206,5 +208,6 @@ pub(crate) fn is_alive((pid, started): (u32, u64)) -> bool {
 fn start_time(pid: u32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, fields) = text.rsplit_once(')')?;
+    // The first field after the parenthesised name is field 3.
     fields.split_whitespace().nth(19)?.parse().ok()
 }

@@ -102,7 +102,7 @@ pub enum LabError {
         /// The expected path.
         path: PathBuf,
     },
-    /// The tree containing the requested Open vSwitch and OVN versions is not installed.
+    /// The directory tree with the requested Open vSwitch and OVN versions is not installed.
     #[error("no tree {name} with its Open vSwitch and OVN: run `cargo xtask setup`")]
     NoTree {
         /// The tree's name.
@@ -114,7 +114,7 @@ pub enum LabError {
     /// The process received Ctrl-C or SIGTERM.
     #[error("interrupted")]
     Interrupted,
-    /// The run took longer than [`limit`] allows.
+    /// The run took longer than [`set_time_limit`] allows.
     #[error("aborted: time limit exceeded")]
     TooLong,
 }
@@ -154,27 +154,27 @@ pub fn interrupt() {
     INTERRUPTED.store(true, Ordering::Relaxed);
 }
 
-static LIMIT: Mutex<Option<Instant>> = Mutex::new(None);
+static TIME_LIMIT: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// Sets a process-wide deadline, after which every wait fails with [`LabError::TooLong`]. Replaces
 /// any previous deadline. Pass `None` to clear it.
-pub fn limit(end: Option<Instant>) {
-    *LIMIT.lock().unwrap_or_else(PoisonError::into_inner) = end;
+pub fn set_time_limit(end: Option<Instant>) {
+    *TIME_LIMIT.lock().unwrap_or_else(PoisonError::into_inner) = end;
 }
 
-/// Fails if [`interrupt`] was called or the deadline set by [`limit`] has passed.
+/// Fails if [`interrupt`] was called or the deadline set by [`set_time_limit`] has passed.
 pub(crate) fn check_interrupted() -> Result<()> {
     if INTERRUPTED.load(Ordering::Relaxed) {
         return Err(LabError::Interrupted);
     }
-    let limit = *LIMIT.lock().unwrap_or_else(PoisonError::into_inner);
+    let limit = *TIME_LIMIT.lock().unwrap_or_else(PoisonError::into_inner);
     if limit.is_some_and(|limit| Instant::now() >= limit) {
         return Err(LabError::TooLong);
     }
     Ok(())
 }
 
-/// Polls a condition until it holds or the deadline passes.
+/// Polls a condition until it holds or `timeout` elapses.
 ///
 /// The probe returns `Ok` if the condition holds, and otherwise `Err` with the observed state. A
 /// timeout error includes that state.
@@ -182,11 +182,11 @@ pub(crate) fn check_interrupted() -> Result<()> {
 /// # Errors
 /// Returns [`LabError::Deadline`] on timeout, or [`LabError::Interrupted`] after [`interrupt`].
 pub fn wait_until<T, E: Display>(
-    deadline: Duration,
+    timeout: Duration,
     what: impl Display,
     mut probe: impl FnMut() -> std::result::Result<T, E>,
 ) -> Result<T> {
-    poll(deadline, what, || {
+    poll(timeout, what, || {
         check_interrupted()?;
         Ok(probe())
     })
@@ -194,20 +194,22 @@ pub fn wait_until<T, E: Display>(
 
 /// Like [`wait_until`], but ignores interruptions so that cleanup can finish.
 pub(crate) fn wait_uninterruptibly<T, E: Display>(
-    deadline: Duration,
+    timeout: Duration,
     what: impl Display,
     mut probe: impl FnMut() -> std::result::Result<T, E>,
 ) -> Result<T> {
-    poll(deadline, what, || Ok(probe()))
+    poll(timeout, what, || Ok(probe()))
 }
 
+/// Calls `probe` until it returns `Ok(Ok(_))`. An inner `Err` retries, and an outer `Err` aborts.
 fn poll<T, E: Display>(
-    deadline: Duration,
+    timeout: Duration,
     what: impl Display,
     mut probe: impl FnMut() -> Result<std::result::Result<T, E>>,
 ) -> Result<T> {
     let start = Instant::now();
-    let deadline = vm::scaled(deadline);
+    // Allow more time inside a slow virtual machine.
+    let timeout = vm::scaled(timeout);
     let mut pause = Duration::from_millis(2);
     loop {
         let probe_start = Instant::now();
@@ -215,7 +217,7 @@ fn poll<T, E: Display>(
             Ok(found) => return Ok(found),
             Err(last_state) => last_state,
         };
-        if start.elapsed() >= deadline {
+        if start.elapsed() >= timeout {
             return Err(LabError::Deadline {
                 what: what.to_string(),
                 waited: start.elapsed(),

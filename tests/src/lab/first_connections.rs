@@ -15,7 +15,7 @@ use super::network::Network;
 
 /// The delay between packets, in ms. OVN's meter allows five packet-ins in this time. The delay is
 /// randomised so that packets arrive at every phase of the flow churn cycle.
-const PAUSE: Range<u64> = 170..230;
+const PAUSE_MS: Range<u64> = 170..230;
 /// The maximum number of pings in flight. If the machine stalls, the resulting burst must still fit
 /// in the meter's bucket.
 const MAX_IN_FLIGHT: usize = 4;
@@ -23,7 +23,7 @@ const MAX_IN_FLIGHT: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A process-wide counter used to allocate fresh neighbour addresses.
-static NEIGHBOURS: AtomicU16 = AtomicU16::new(0);
+static NEXT_NEIGHBOUR: AtomicU16 = AtomicU16::new(0);
 
 /// An IP family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl Family {
     pub const ALL: [Self; 2] = [Self::Ipv4, Self::Ipv6];
 
     fn new_neighbour(self) -> IpAddr {
-        let number = NEIGHBOURS.fetch_add(1, Ordering::Relaxed);
+        let number = NEXT_NEIGHBOUR.fetch_add(1, Ordering::Relaxed);
         let [high, low] = number.to_be_bytes();
         match self {
             Self::Ipv4 => Ipv4Addr::new(172, 18, 64 + high % 16, low).into(),
@@ -57,11 +57,17 @@ pub struct FirstConnections {
     pub times: Vec<Duration>,
 }
 
-type Ping<'a> = ScopedJoinHandle<'a, Result<Option<Duration>>>;
+/// A ping that is running in its own thread.
+struct PendingPing<'a> {
+    pod: Network,
+    host: IpAddr,
+    handle: ScopedJoinHandle<'a, Result<Option<Duration>>>,
+}
 
 impl FirstConnections {
-    fn wait_for(&mut self, (pod, host, ping): (Network, IpAddr, Ping<'_>)) -> Result<()> {
-        match ping.join().unwrap_or_else(|panic| resume_unwind(panic))? {
+    fn wait_and_record(&mut self, ping: PendingPing<'_>) -> Result<()> {
+        let PendingPing { pod, host, handle } = ping;
+        match handle.join().unwrap_or_else(|panic| resume_unwind(panic))? {
             Some(time) => self.times.push(time),
             None => self.retried.push((pod, host)),
         }
@@ -93,14 +99,14 @@ impl Lab {
                 if in_flight.len() == MAX_IN_FLIGHT
                     && let Some(oldest) = in_flight.pop_front()
                 {
-                    result.wait_for(oldest)?;
+                    result.wait_and_record(oldest)?;
                 }
-                thread::sleep(Duration::from_millis(fastrand::u64(PAUSE)));
-                let ping = scope.spawn(move || self.ping(pod, host, TIMEOUT));
-                in_flight.push_back((pod, host, ping));
+                thread::sleep(Duration::from_millis(fastrand::u64(PAUSE_MS)));
+                let handle = scope.spawn(move || self.ping(pod, host, TIMEOUT));
+                in_flight.push_back(PendingPing { pod, host, handle });
             }
             for ping in in_flight {
-                result.wait_for(ping)?;
+                result.wait_and_record(ping)?;
             }
             Ok(result)
         })

@@ -2,17 +2,20 @@
 //! numbers.
 //!
 //! These flows cover only ARP, NDP and pod egress. Services, egress IPs and the like are left out.
+//!
+//! The *fan-out* flows copy inbound ARP and NDP to every gateway router.
 
 use std::fmt::Write as _;
 
 use super::network::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6, Network};
 use super::release::Release;
 
-/// Which flows the bridge's manager has installed.
+/// Which flows the bridge's flow manager (`ovnkube-node`) has installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlowSet {
     /// The flows installed by the lab's [`Release`]: [`FlowSet::Base`] plus the fan-out and a
-    /// static FDB entry for the bridge MAC. Master also sets no-flood on the UDN patch ports.
+    /// static FDB entry for the bridge MAC. [`Release::Master`] also sets no-flood on the UDN patch
+    /// ports.
     Legacy,
     /// Only the egress, conntrack and catch-all flows, plus validation of traffic from OVN. There
     /// is no fan-out, so whichever program does the steering must add its own flows, no-flood flags
@@ -69,7 +72,14 @@ struct VlanParts {
     tag: String,
 }
 
+/// An OpenFlow table number.
+pub(super) struct Table(pub(super) u8);
+
+/// An OpenFlow priority.
+pub(super) struct Priority(pub(super) u16);
+
 const COOKIE: &str = "cookie=0xdeff105";
+/// The conntrack mark of the host's connections.
 const HOST_MARK: u32 = 2;
 /// The protocol match and the source address field of each IP family.
 const FAMILIES: [(&str, &str); 2] = [("ip", "nw_src"), ("ipv6", "ipv6_src")];
@@ -91,8 +101,9 @@ pub(crate) fn render(set: FlowSet, ports: &BridgePorts) -> String {
 fn add_steering_flows(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
-    let default = outputs(ports, |network| network.is_default());
+    let to_default = outputs(ports, |network| network.is_default());
     let VlanParts { vlan_match, .. } = ports.vlan_parts();
+    // ARP, Router Advertisements, Neighbor Solicitations and Neighbor Advertisements.
     for kind in [
         "arp",
         "icmp6,icmpv6_type=134",
@@ -102,7 +113,7 @@ fn add_steering_flows(flows: &mut String, ports: &BridgePorts) {
         let _ = writeln!(
             flows,
             "{COOKIE},table=0,priority=52,in_port={uplink},{vlan_match}dl_dst={mac},{kind},\
-             actions={default},NORMAL"
+             actions={to_default},NORMAL"
         );
     }
 }
@@ -115,31 +126,42 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
         strip,
         tag,
     } = ports.vlan_parts();
-    let mut add = |table: u8, priority: u16, rest: String| {
+    let mut add = |Table(table), Priority(priority), rest: String| {
         let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rest}");
     };
 
     // Traffic from the gateway routers, and its replies.
     for (network, port) in &ports.patches {
-        add(0, 10, format!("in_port={port},dl_src={mac},actions=NORMAL"));
-        add(0, 9, format!("in_port={port},actions=drop"));
+        add(
+            Table(0),
+            Priority(10),
+            format!("in_port={port},dl_src={mac},actions=NORMAL"),
+        );
+        add(
+            Table(0),
+            Priority(9),
+            format!("in_port={port},actions=drop"),
+        );
         let mark = network.conntrack_mark();
         for (family, source) in FAMILIES {
-            let (from, node) = if family == "ip" {
+            let (snat_ip, node_ip) = if family == "ip" {
                 (network.snat_ipv4().to_string(), NODE_IPV4.to_string())
             } else {
                 (network.snat_ipv6().to_string(), NODE_IPV6.to_string())
             };
-            let (from, nat) = if network.is_default() {
+            let (source_match, nat) = if network.is_default() {
                 (String::new(), String::new())
             } else {
-                (format!(",{source}={from}"), format!("nat(src={node}),"))
+                (
+                    format!(",{source}={snat_ip}"),
+                    format!("nat(src={node_ip}),"),
+                )
             };
             add(
-                0,
-                100,
+                Table(0),
+                Priority(100),
                 format!(
-                    "in_port={port},dl_src={mac},{family}{from},actions=ct(commit,zone=64000,\
+                    "in_port={port},dl_src={mac},{family}{source_match},actions=ct(commit,zone=64000,\
                      {nat}exec(set_field:{mark:#x}->ct_mark)),output:{uplink}"
                 ),
             );
@@ -153,8 +175,8 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
     // Traffic from the host, its replies, and the conntrack lookup for inbound packets.
     for (family, _) in FAMILIES {
         add(
-            0,
-            100,
+            Table(0),
+            Priority(100),
             format!(
                 "in_port=LOCAL,{family},actions=ct(commit,zone=64000,\
                  exec(set_field:{HOST_MARK:#x}->ct_mark)),{tag}output:{uplink}"
@@ -172,41 +194,41 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
             _ => format!("dl_dst={mac},"),
         };
         add(
-            0,
-            50,
+            Table(0),
+            Priority(50),
             format!("{family},{inbound}actions=ct(zone=64000,nat,table=1)"),
         );
     }
     add_on_link_flows(&mut add, &format!("LOCAL,dl_src={mac}"), HOST_MARK);
     add(
-        1,
-        10,
+        Table(1),
+        Priority(10),
         format!("{vlan_match}dl_dst={mac},actions={strip}LOCAL"),
     );
-    add(1, 0, "actions=NORMAL".to_owned());
+    add(Table(1), Priority(0), "actions=NORMAL".to_owned());
     // As upstream, the catch-all flow does not carry a cookie.
     flows.push_str("table=0,priority=0,actions=NORMAL\n");
 }
 
 /// Adds flows that return established and related traffic to the port that opened the connection.
 fn add_return_flows(
-    add: &mut impl FnMut(u8, u16, String),
+    add: &mut impl FnMut(Table, Priority, String),
     match_fields: &str,
     mark: u32,
     actions: &str,
 ) {
     for state in ["est", "rel"] {
         add(
-            1,
-            100,
+            Table(1),
+            Priority(100),
             format!("{match_fields},ct_state=+trk+{state},ct_mark={mark:#x},actions={actions}"),
         );
     }
 }
 
 /// Adds flows that forward NDP and traffic for the node's subnet with `NORMAL`, since the neighbour
-/// may be a localnet port.
-fn add_on_link_flows(add: &mut impl FnMut(u8, u16, String), from: &str, mark: u32) {
+/// may be a localnet port. `ingress` is the input port, followed by any further match fields.
+fn add_on_link_flows(add: &mut impl FnMut(Table, Priority, String), ingress: &str, mark: u32) {
     for kind in [
         "icmp6,icmpv6_type=135",
         "icmp6,icmpv6_type=136",
@@ -214,10 +236,10 @@ fn add_on_link_flows(add: &mut impl FnMut(u8, u16, String), from: &str, mark: u3
         "ipv6,ipv6_dst=fd00:18::/64",
     ] {
         add(
-            0,
-            102,
+            Table(0),
+            Priority(102),
             format!(
-                "in_port={from},{kind},actions=ct(commit,zone=64000,\
+                "in_port={ingress},{kind},actions=ct(commit,zone=64000,\
                  exec(set_field:{mark:#x}->ct_mark)),NORMAL"
             ),
         );
@@ -228,9 +250,9 @@ fn add_on_link_flows(add: &mut impl FnMut(u8, u16, String), from: &str, mark: u3
 fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
-    let default: String = outputs(ports, |network| network.is_default());
-    let udns: String = outputs(ports, |network| !network.is_default());
-    let mut add = |table: u8, priority: u16, match_fields: String, actions: &[&str]| {
+    let to_default = outputs(ports, |network| network.is_default());
+    let to_udns = outputs(ports, |network| !network.is_default());
+    let mut add = |Table(table), Priority(priority), match_fields: String, actions: &[&str]| {
         let actions = actions
             .iter()
             .filter(|action| !action.is_empty())
@@ -243,7 +265,7 @@ fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
         );
     };
 
-    let all = outputs(ports, |_| true);
+    let to_all = outputs(ports, |_| true);
     let VlanParts {
         vlan_match, strip, ..
     } = ports.vlan_parts();
@@ -252,42 +274,51 @@ fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
         Release::V1_3 | Release::Master => "NORMAL".to_owned(),
     };
     add(
-        0,
-        10,
+        Table(0),
+        Priority(10),
         format!("{vlan_match}dl_dst={mac}"),
-        &[&all, &to_host],
+        &[&to_all, &to_host],
     );
 
     let is_master = ports.release == Release::Master;
-    let no_flood = if is_master { udns.as_str() } else { "" };
+    let to_no_flood_ports = if is_master { to_udns.as_str() } else { "" };
     // Flood router advertisements (134) and neighbour advertisements (136).
     for kind in [134, 136] {
         add(
-            1,
-            14,
+            Table(1),
+            Priority(14),
             format!("icmp6,icmpv6_type={kind}"),
-            &[no_flood, "FLOOD"],
+            &[to_no_flood_ports, "FLOOD"],
         );
     }
     if !is_master {
         return;
     }
 
-    for to_all in [
+    // Copy broadcast ARP and all-nodes NAs explicitly, because `NORMAL` skips no-flood ports.
+    for broadcast_match in [
         "ff:ff:ff:ff:ff:ff,arp",
         "33:33:00:00:00:01,icmp6,icmpv6_type=136",
     ] {
-        let match_fields = format!("in_port={uplink},{vlan_match}dl_dst={to_all}");
-        if !udns.is_empty() {
-            add(0, 11, match_fields, &[&all, "NORMAL"]);
+        let match_fields = format!("in_port={uplink},{vlan_match}dl_dst={broadcast_match}");
+        if !to_udns.is_empty() {
+            add(Table(0), Priority(11), match_fields, &[&to_all, "NORMAL"]);
         }
     }
+
+    // Of the routers, only the default network's gets requests for the node's addresses.
     let request = format!("{vlan_match}arp,arp_op=1,arp_tpa={NODE_IPV4}");
-    add(0, 12, request, &[&default, "NORMAL"]);
+    add(Table(0), Priority(12), request, &[&to_default, "NORMAL"]);
     let solicitation = format!("{vlan_match}icmp6,icmpv6_type=135,nd_target={NODE_IPV6}");
-    add(0, 12, solicitation, &[&default, "NORMAL"]);
+    add(
+        Table(0),
+        Priority(12),
+        solicitation,
+        &[&to_default, "NORMAL"],
+    );
 }
 
+/// Returns an `output` action for the patch port of each included network, in fan-out order.
 fn outputs(ports: &BridgePorts, include: impl Fn(&Network) -> bool) -> String {
     ports
         .fan_out()

@@ -11,6 +11,9 @@ use super::error::{LabError, Result};
 use super::network::Network;
 use super::programs::OvnVersion;
 
+/// A `(PID, start time)` that matches no running process.
+const DEAD_OWNER: (u32, u64) = (0, 0);
+
 impl Lab {
     /// Leaves the lab running in the background. To stop it, run `neighsteer-lab down`, or call
     /// [`Lab::attach`] and drop the result.
@@ -50,7 +53,7 @@ impl Lab {
             .filter_map(|daemon| {
                 let file = directory.path.join(format!("{}.pid", daemon.name()));
                 let pid = std::fs::read_to_string(file).ok()?.trim().parse().ok()?;
-                Some((daemon, Process::existing(pid)))
+                Some((daemon, Process::adopt(pid)))
             })
             .collect();
 
@@ -95,7 +98,7 @@ pub fn remove_labs(mut predicate: impl FnMut(&State) -> bool) -> Result<Vec<Stri
         // A lab without a state file is half removed. Treat its owner as dead.
         let state = directory.state().unwrap_or_else(|_| State {
             id: directory.id.clone(),
-            owner: Some((0, 0)),
+            owner: Some(DEAD_OWNER),
             udns: 0,
             pods: Vec::new(),
             ipv6: false,

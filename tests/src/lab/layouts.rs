@@ -51,27 +51,28 @@ impl Lab {
     ///
     /// # Errors
     /// If called twice, or if Open vSwitch rejects the configuration.
-    pub fn bond_uplink(&self, place: BondOn, flows: FlowSet) -> Result<()> {
+    pub fn bond_uplink(&self, location: BondOn, flows: FlowSet) -> Result<()> {
         let old_uplink = self.uplink();
         let datapath = self.state.datapath.kind();
-        let bridge =
+        let add_bridge_args =
             |name| format!("-- add-br {name} -- set bridge {name} datapath_type={datapath}");
-        let tag = match place {
+        let tag = match location {
             BondOn::PhysicalBridge(Some(vlan)) => format!("tag={vlan}"),
             _ => String::new(),
         };
         self.vsctl(["del-port", &old_uplink])?;
         let mut vsctl_args = format!(
             "{} -- add-port br-switch {old_uplink} {tag}",
-            bridge("br-switch")
+            add_bridge_args("br-switch")
         );
         for member in MEMBERS {
+            // The `-sw` end of each veth pair plugs into the simulated switch.
             let cable = veth(member, &format!("{member}-sw"), &self.node);
             self.node.ip(&format!("{cable}link set {member}-sw up\n"))?;
             vsctl_args += &format!(" -- add-port br-switch {member}-sw");
         }
 
-        let (bond_bridge, uplink) = match place {
+        let (bond_bridge, uplink) = match location {
             BondOn::ExternalBridge => (BRIDGE, BOND),
             BondOn::PhysicalBridge(_) => {
                 vsctl_args += &format!(
@@ -79,7 +80,7 @@ impl Lab {
                      -- set interface patch-phy-to-ex type=patch options:peer={UPLINK_PATCH} \
                      -- add-port {BRIDGE} {UPLINK_PATCH} \
                      -- set interface {UPLINK_PATCH} type=patch options:peer=patch-phy-to-ex",
-                    bridge("br-phy")
+                    add_bridge_args("br-phy")
                 );
                 ("br-phy", UPLINK_PATCH)
             }
@@ -133,6 +134,7 @@ impl Lab {
         self.node.ip(&format!("link set {EGRESS_BRIDGE} up\n"))?;
 
         let localnet = |network: Network| format!("{EGRESS_BRIDGE}_{}{NODE}", network.prefix());
+        // Give each router a second external port and a switch that leads to the new bridge.
         let commands = self.networks().map(|network| {
             let router = network.gateway_router();
             let localnet = localnet(network);
@@ -151,10 +153,12 @@ impl Lab {
             .args(commands.collect::<String>().split_whitespace()))?;
         self.sync()?;
 
+        // Install the external bridge's flows, with the new bridge's ports and addresses.
         let patches = wait_until(TIMEOUT, "the routers' second patch ports", || {
-            let patch = |network| self.ofport(&format!("patch-{}-to-br-int", localnet(network)));
+            let patch_ofport =
+                |network| self.ofport(&format!("patch-{}-to-br-int", localnet(network)));
             self.networks()
-                .map(|network| Ok((network, patch(network)?)))
+                .map(|network| Ok((network, patch_ofport(network)?)))
                 .collect::<Result<_>>()
         })?;
         let uplink = self.ofport(uplink)?;

@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use super::Lab;
 use super::command::run_with_input;
 use super::daemon::Process;
 use super::error::{LabError, Result};
-use super::flows::{BridgePorts, FlowSet, render};
+use super::flows::{BridgePorts, FlowSet, Priority, Table, render};
 use super::network::{BRIDGE, BRIDGE_MAC, NODE_IPV4};
 
 const COOKIE: &str = "cookie=0xdeff105";
@@ -24,21 +25,26 @@ const SERVICES_IPV4: &str = "10.96.0.0/16";
 const SERVICES_IPV6: &str = "fd00:10:96::/112";
 /// The cluster's pod network.
 const PODS_IPV4: &str = "10.128.0.0/14";
+/// Kubernetes' default range of node ports.
+const NODE_PORTS: Range<usize> = 30_000..32_768;
 /// The number of flows per NodePort service.
 const FLOWS_PER_SERVICE: usize = 2;
-/// The file in the lab directory that holds the manager's flows. Guarded by `LOCK`.
-const FLOWS: &str = "manager.flows";
-const LOCK: &str = "manager.lock";
+/// The file in the lab directory that holds the manager's flows. Guarded by `LOCK_FILE`.
+const FLOWS_FILE: &str = "manager.flows";
+const LOCK_FILE: &str = "manager.lock";
 /// The file in the lab directory that lists the port numbers the manager sets no-flood on.
-const NO_FLOOD: &str = "manager.no-flood";
+const NO_FLOOD_FILE: &str = "manager.no-flood";
 /// The `ovs-ofctl` arguments that `ovnkube-node` uses to replace flows.
 pub(super) const REPLACE_FLOWS: [&str; 4] = ["-O", "OpenFlow13", "--bundle", "replace-flows"];
 /// The minimum delay between replacements during churn, so that other threads can acquire the lock.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 /// How often `ovnkube-node` replaces the flows, in seconds.
-const INTERVAL: &str = "15";
+const INTERVAL_SECS: &str = "15";
 /// The shell script that implements the lab's manager. It runs as a separate process so that it
 /// survives detaching the lab, and it keeps running while the switch is down.
+///
+/// Every interval it takes the lock, reinstalls `FLOWS_FILE` if that exists, and sets no-flood
+/// again on the ports in `NO_FLOOD_FILE` that have lost it.
 const SCRIPT: &str = r#"interval=$1 lock=$2 flows=$3 flags=$4 ofctl=$5 bridge=$6
 shift 6
 restore_flags() {
@@ -58,8 +64,9 @@ done"#;
 impl Lab {
     pub(super) fn start_manager(&mut self) -> Result<()> {
         let mut command = Command::new("sh");
-        command.args(["-c", SCRIPT, "manager", INTERVAL]);
-        command.args([LOCK, FLOWS, NO_FLOOD].map(|name| self.directory().join(name)));
+        command.args(["-c", SCRIPT, "manager", INTERVAL_SECS]);
+        command
+            .args([LOCK_FILE, FLOWS_FILE, NO_FLOOD_FILE].map(|name| self.directory().join(name)));
         command.arg(self.programs.path("ovs-ofctl"));
         command.arg(self.management_remote(BRIDGE));
         command.args(REPLACE_FLOWS);
@@ -72,7 +79,7 @@ impl Lab {
     /// Replaces all flows on the bridge and saves them for the manager to reapply.
     pub(super) fn manage_flows(&self, flows: &str) -> Result<()> {
         let _lock = lock(self.directory())?;
-        let file = self.directory().join(FLOWS);
+        let file = self.directory().join(FLOWS_FILE);
         fs::write(&file, flows).map_err(LabError::io("write", file.display()))?;
         self.replace_flows(flows)
     }
@@ -83,7 +90,7 @@ impl Lab {
     /// If the lab's directory cannot be written.
     pub fn pause_manager(&self) -> Result<()> {
         let _lock = lock(self.directory())?;
-        let file = self.directory().join(FLOWS);
+        let file = self.directory().join(FLOWS_FILE);
         match fs::remove_file(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(LabError::io("remove", file.display())),
@@ -101,7 +108,7 @@ impl Lab {
         if !line.is_empty() {
             line.push('\n');
         }
-        let file = self.directory().join(NO_FLOOD);
+        let file = self.directory().join(NO_FLOOD_FILE);
         fs::write(&file, line).map_err(LabError::io("write", file.display()))
     }
 
@@ -132,7 +139,8 @@ impl Lab {
         self.pause_manager()?;
         self.replace_flows(&flows)?;
         let replace = self.replacer();
-        Manager::spawn(1, move |stop_rx, replacements| {
+        let initial_replacements = 1;
+        Manager::spawn(initial_replacements, move |stop_rx, replacements| {
             while stop_rx.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                 replace(&flows)?;
                 replacements.fetch_add(1, Ordering::Relaxed);
@@ -158,21 +166,22 @@ impl Lab {
         let replace = self.replacer();
         let uplink = self.bridge_ports()?.uplink;
         // Returns `false` if the manager is paused.
-        let sync = move |extra_flows: &str| -> Result<bool> {
+        let replace_with_extra = move |extra_flows: &str| -> Result<bool> {
             let _lock = lock(&directory)?;
-            match fs::read_to_string(directory.join(FLOWS)) {
+            match fs::read_to_string(directory.join(FLOWS_FILE)) {
                 Ok(flows) => replace(&(flows + extra_flows)).map(|()| true),
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-                Err(error) => Err(LabError::io("read", FLOWS)(error)),
+                Err(error) => Err(LabError::io("read", FLOWS_FILE)(error)),
             }
         };
-        Manager::spawn(0, move |stop_rx, replacements| {
-            for port in (30_000..32_768).cycle() {
+        let initial_replacements = 0;
+        Manager::spawn(initial_replacements, move |stop_rx, replacements| {
+            for port in NODE_PORTS.cycle() {
                 let start = Instant::now();
                 let service = format!(
                     "cookie=0x5e01,priority=110,in_port={uplink},tcp,tp_dst={port},actions=LOCAL\n"
                 );
-                if sync(&service)? {
+                if replace_with_extra(&service)? {
                     replacements.fetch_add(1, Ordering::Relaxed);
                 }
                 let pause = interval.saturating_sub(start.elapsed()).max(MIN_PAUSE);
@@ -180,7 +189,8 @@ impl Lab {
                     break;
                 }
             }
-            sync("").map(drop)
+            // Remove the last service flow.
+            replace_with_extra("").map(drop)
         })
     }
 
@@ -201,7 +211,7 @@ impl Lab {
 /// Acquires the manager lock, waiting for any replacement in progress. Further replacements are
 /// blocked until the file is dropped.
 fn lock(directory: &Path) -> Result<File> {
-    let path = directory.join(LOCK);
+    let path = directory.join(LOCK_FILE);
     File::create(&path)
         .and_then(|file| file.lock().map(|()| file))
         .map_err(LabError::io("lock", path.display()))
@@ -217,11 +227,11 @@ pub struct Manager {
 
 impl Manager {
     fn spawn(
-        replacements: u32,
+        initial_replacements: u32,
         work: impl FnOnce(&Receiver<()>, &AtomicU32) -> Result<()> + Send + 'static,
     ) -> Result<Self> {
         let (stop, stop_rx) = channel();
-        let replacements = Arc::new(AtomicU32::new(replacements));
+        let replacements = Arc::new(AtomicU32::new(initial_replacements));
         let counter = Arc::clone(&replacements);
         let thread = thread::Builder::new()
             .name("manager".to_owned())
@@ -249,6 +259,7 @@ impl Manager {
     }
 
     fn shut_down(&mut self) -> Result<u32> {
+        // Closing the channel stops the thread.
         drop(self.stop.take());
         match self.thread.take().map(JoinHandle::join) {
             Some(Ok(result)) => result.map(|()| self.replacements()),
@@ -269,51 +280,52 @@ impl Drop for Manager {
 fn add_feature_flows(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
-    let mut add = |table: u8, priority: u16, rest: &str| {
+    let mut add = |Table(table), Priority(priority), rest: &str| {
         let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rest}");
     };
 
-    // Traffic from each gateway router.
+    // Traffic from each gateway router: ICMP "too big" errors (priority 700), BFD (650), hairpin
+    // traffic (500), unknown services (115), egress IPs (105) and pod traffic without SNAT (103).
     for (network, port) in &ports.patches {
         let from = format!("in_port={port}");
         add(
-            0,
-            700,
+            Table(0),
+            Priority(700),
             &format!("{from},icmp,icmp_type=3,icmp_code=4,nw_dst=172.18.0.9,actions=drop"),
         );
         add(
-            0,
-            700,
+            Table(0),
+            Priority(700),
             &format!("{from},icmp6,icmpv6_type=2,ipv6_dst=fd00:18::9,actions=drop"),
         );
         add(
-            0,
-            650,
+            Table(0),
+            Priority(650),
             &format!("{from},dl_src={mac},udp,tp_dst=3784,actions=output:{uplink}"),
         );
         add(
-            0,
-            500,
+            Table(0),
+            Priority(500),
             &format!(
                 "{from},ip,nw_dst=169.254.0.2,nw_src={NODE_IPV4},\
                  actions=ct(commit,zone=64001,nat(dst={NODE_IPV4}),table=4)"
             ),
         );
         add(
-            0,
-            500,
+            Table(0),
+            Priority(500),
             &format!(
                 "{from},ip,nw_src={SERVICES_IPV4},nw_dst=169.254.0.0/17,actions=ct(zone=64001,nat,table=3)"
             ),
         );
         add(
-            0,
-            115,
+            Table(0),
+            Priority(115),
             &format!("{from},ip,nw_dst={SERVICES_IPV4},actions=drop"),
         );
         add(
-            0,
-            115,
+            Table(0),
+            Priority(115),
             &format!("{from},ipv6,ipv6_dst={SERVICES_IPV6},actions=drop"),
         );
         let egress = format!(
@@ -321,37 +333,37 @@ fn add_feature_flows(flows: &mut String, ports: &BridgePorts) {
             network.conntrack_mark()
         );
         add(
-            0,
-            105,
+            Table(0),
+            Priority(105),
             &format!("{from},dl_src={mac},pkt_mark=0xc351,ip,actions={egress}"),
         );
         add(
-            0,
-            103,
+            Table(0),
+            Priority(103),
             &format!("{from},ip,nw_src={PODS_IPV4},actions=drop"),
         );
     }
-    let Some((_, default)) = ports.patches.first() else {
+    let Some((_, default_patch)) = ports.patches.first() else {
         return;
     };
 
     // Traffic from the host to the masquerade address and to services.
     add(
-        0,
-        500,
+        Table(0),
+        Priority(500),
         "in_port=LOCAL,ip,nw_dst=169.254.0.1,actions=ct(zone=64002,nat,table=5)",
     );
     add(
-        0,
-        500,
+        Table(0),
+        Priority(500),
         &format!(
             "in_port=LOCAL,ip,nw_dst={SERVICES_IPV4},\
              actions=ct(commit,zone=64001,nat(src=169.254.0.2),table=2)"
         ),
     );
     add(
-        0,
-        500,
+        Table(0),
+        Priority(500),
         &format!(
             "in_port=LOCAL,ipv6,ipv6_dst={SERVICES_IPV6},\
              actions=ct(commit,zone=64001,nat(src=fd69::2),table=2)"
@@ -360,83 +372,91 @@ fn add_feature_flows(flows: &mut String, ports: &BridgePorts) {
 
     // Inbound pod traffic, Geneve (port 6081), fragments and BFD (port 3784).
     add(
-        0,
-        300,
-        &format!("in_port={uplink},ip,nw_dst=10.128.7.0/24,actions=output:{default}"),
+        Table(0),
+        Priority(300),
+        &format!("in_port={uplink},ip,nw_dst=10.128.7.0/24,actions=output:{default_patch}"),
     );
     add(
-        0,
-        205,
+        Table(0),
+        Priority(205),
         &format!("in_port={uplink},dl_dst={mac},udp,tp_dst=6081,actions=output:LOCAL"),
     );
     add(
-        0,
-        200,
+        Table(0),
+        Priority(200),
         &format!("in_port={uplink},udp,tp_dst=6081,actions=NORMAL"),
     );
     add(
-        0,
-        200,
+        Table(0),
+        Priority(200),
         &format!("in_port=LOCAL,udp,tp_dst=6081,actions=output:{uplink}"),
     );
     add(
-        0,
-        110,
+        Table(0),
+        Priority(110),
         &format!("in_port={uplink},ip,nw_frag=yes,actions=ct(table=0,zone=64004)"),
     );
     add(
-        1,
-        13,
-        &format!("in_port={uplink},udp,tp_dst=3784,actions=output:{default},output:LOCAL"),
+        Table(1),
+        Priority(13),
+        &format!("in_port={uplink},udp,tp_dst=3784,actions=output:{default_patch},output:LOCAL"),
     );
 
     // Tables 2 to 7 forward service and hairpin traffic after NAT.
-    add(2, 200, "actions=drop");
+    add(Table(2), Priority(200), "actions=drop");
     add(
-        2,
-        100,
-        &format!("actions=set_field:{mac}->eth_dst,output:{default}"),
+        Table(2),
+        Priority(100),
+        &format!("actions=set_field:{mac}->eth_dst,output:{default_patch}"),
     );
     add(
-        3,
-        0,
+        Table(3),
+        Priority(0),
         &format!(
             "actions=move:NXM_OF_ETH_DST[]->NXM_OF_ETH_SRC[],set_field:{mac}->eth_dst,output:LOCAL"
         ),
     );
     add(
-        4,
-        0,
+        Table(4),
+        Priority(0),
         "ip,actions=ct(commit,zone=64002,nat(src=169.254.0.1),table=3)",
     );
-    add(5, 0, "ip,actions=ct(commit,zone=64001,nat,table=2)");
-    add(6, 100, &format!("actions=output:{default}"));
-    add(7, 100, &format!("actions=output:{uplink}"));
+    add(
+        Table(5),
+        Priority(0),
+        "ip,actions=ct(commit,zone=64001,nat,table=2)",
+    );
+    add(
+        Table(6),
+        Priority(100),
+        &format!("actions=output:{default_patch}"),
+    );
+    add(Table(7), Priority(100), &format!("actions=output:{uplink}"));
 }
 
 /// Adds the inbound flow and the reply flow of one NodePort service.
 fn add_node_port_flows(flows: &mut String, ports: &BridgePorts, service: usize) {
-    let Some((_, default)) = ports.patches.first() else {
+    let Some((_, default_patch)) = ports.patches.first() else {
         return;
     };
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
-    // Node ports range from 30000 to 32767. Further services use the next protocol.
-    let number = 30_000 + service % 2_768;
-    let protocol = ["tcp", "udp", "sctp"].get(service / 2_768);
+    // Once the node ports are used up, further services use the next protocol.
+    let node_port = NODE_PORTS.start + service % NODE_PORTS.len();
+    let protocol = ["tcp", "udp", "sctp"].get(service / NODE_PORTS.len());
     let Some(protocol) = protocol else {
         return;
     };
     let cookie = 0x5e00_0000_0000 + service;
-    let start = format!("cookie={cookie:#x},table=0,priority=110");
+    let prefix = format!("cookie={cookie:#x},table=0,priority=110");
     let _ = writeln!(
         flows,
-        "{start},in_port={uplink},{protocol},nw_dst={NODE_IPV4},tp_dst={number},\
+        "{prefix},in_port={uplink},{protocol},nw_dst={NODE_IPV4},tp_dst={node_port},\
          actions=ct(commit,zone=64003,nat(dst={NODE_IPV4}),table=6)"
     );
     let _ = writeln!(
         flows,
-        "{start},in_port={default},dl_src={mac},{protocol},nw_src={NODE_IPV4},tp_src={number},\
+        "{prefix},in_port={default_patch},dl_src={mac},{protocol},nw_src={NODE_IPV4},tp_src={node_port},\
          actions=ct(commit,zone=64003,nat,table=7)"
     );
 }

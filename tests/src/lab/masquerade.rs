@@ -14,18 +14,18 @@ use super::error::Result;
 use super::network::{BRIDGE, Network};
 
 /// An IP address and its synthetic MAC.
-type Entry = (&'static str, &'static str);
+type IpAndMac = (&'static str, &'static str);
 
 /// The masquerade subnet for one address family.
 #[derive(Debug)]
 pub(super) struct Subnet {
     pub(super) prefix: &'static str,
     /// The next hop of the subnet's route.
-    pub(super) next_hop: Entry,
+    pub(super) next_hop: IpAndMac,
     /// The host's address on the bridge.
-    host: Entry,
+    host: IpAndMac,
     /// The address that the host uses to reach the default network's router.
-    router: Entry,
+    router: IpAndMac,
 }
 
 /// The IPv4 and IPv6 subnets, in that order.
@@ -53,7 +53,7 @@ pub(super) fn subnets(ipv6: bool) -> impl Iterator<Item = &'static Subnet> {
 impl Subnet {
     /// Returns the static bindings for a network's router. Every router has one for the next hop,
     /// and UDN routers also have one for the host.
-    pub(super) fn rows(&self, network: Network) -> impl Iterator<Item = Entry> + use<> {
+    pub(super) fn rows(&self, network: Network) -> impl Iterator<Item = IpAndMac> + use<> {
         let mut rows = vec![self.next_hop];
         if !network.is_default() {
             rows.push(self.host);
@@ -65,7 +65,10 @@ impl Subnet {
 impl Lab {
     /// Assigns the host's masquerade addresses and adds permanent neighbour entries for each
     /// network's router.
-    pub(super) fn masquerade_host(&self, networks: impl Iterator<Item = Network>) -> Result<()> {
+    pub(super) fn configure_host_masquerade(
+        &self,
+        networks: impl Iterator<Item = Network>,
+    ) -> Result<()> {
         if !self.state.masquerade {
             return Ok(());
         }
@@ -82,13 +85,13 @@ impl Lab {
             );
         }
 
-        let fixed = subnets(self.state.ipv6)
+        let fixed_entries = subnets(self.state.ipv6)
             .flat_map(|subnet| [subnet.next_hop, subnet.router])
             .map(|(ip, mac)| (ip.to_owned(), mac.to_owned()));
-        let routers = networks
+        let router_entries = networks
             .flat_map(|network| self.masquerade_addresses(network))
             .map(|ip| (ip.to_string(), derived_mac(ip).to_string()));
-        for (ip, mac) in fixed.chain(routers) {
+        for (ip, mac) in fixed_entries.chain(router_entries) {
             let _ = writeln!(
                 lines,
                 "neigh replace {ip} lladdr {mac} dev {BRIDGE} nud permanent"

@@ -4,11 +4,11 @@ use std::{fs, path::Path};
 
 /// The environment variable that marks a process as part of a lab. Its value is the lab's
 /// directory.
-pub(crate) const MEMBER: &str = "NEIGHSTEER_LAB_MEMBER";
+pub(crate) const MEMBER_VARIABLE: &str = "NEIGHSTEER_LAB_MEMBER";
 
 /// Returns the PIDs of the processes that belong to the lab in `directory`.
 pub(crate) fn pids_of_members(directory: &Path) -> Vec<u32> {
-    let marker = format!("{MEMBER}={}", directory.display());
+    let marker = format!("{MEMBER_VARIABLE}={}", directory.display());
     let Ok(entries) = fs::read_dir("/proc") else {
         return Vec::new();
     };

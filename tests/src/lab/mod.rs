@@ -58,6 +58,7 @@ use self::northbound::RouterOptions;
 
 pub use self::agent::{AgentProcess, STEERING, binary};
 pub use self::bare_metal::*;
+pub use self::bridge::BridgeState;
 pub use self::builder::Builder;
 pub(crate) use self::command::run;
 pub use self::connect::TCP_RETRY;
@@ -65,7 +66,7 @@ pub use self::daemon::{Daemon, cpu_time, memory_bytes};
 pub use self::database::Database;
 pub use self::directory::{Datapath, State};
 pub use self::dpu::HOST_INTERFACE;
-pub use self::error::{LabError, Result, interrupt, limit, wait_until};
+pub use self::error::{LabError, Result, interrupt, set_time_limit, wait_until};
 pub(crate) use self::error::{check_interrupted, wait_uninterruptibly};
 pub use self::first_connections::{Family, FirstConnections};
 pub use self::flows::FlowSet;

@@ -16,9 +16,9 @@ pub const BRIDGE: &str = "br-ex";
 pub const PHYSICAL_NETWORK: &str = "physnet";
 /// The MAC address that the bridge, the host and every gateway router share.
 pub const BRIDGE_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x03]);
-/// The node's IPv4 address (a /16), assigned to the bridge and every `rtoe-` port.
+/// The node's IPv4 address (a /16), assigned to the bridge and every router's external port.
 pub const NODE_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 3);
-/// The node's IPv6 address (a /64), assigned to the bridge and every `rtoe-` port.
+/// The node's IPv6 address (a /64), assigned to the bridge and every router's external port.
 pub const NODE_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 3);
 /// The external host's MAC address.
 pub const GATEWAY_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x01]);
@@ -126,7 +126,7 @@ impl Network {
             return NODE_IPV4;
         }
         let base = u32::from(Ipv4Addr::new(169, 254, 0, 0));
-        Ipv4Addr::from(base + 9 + 2 * u32::from(self.0))
+        Ipv4Addr::from(base + 10 + 2 * u32::from(self.0) - 1)
     }
 
     /// The IPv6 equivalent of [`Self::snat_ipv4`].
@@ -136,7 +136,7 @@ impl Network {
             return NODE_IPV6;
         }
         let base = u128::from(Ipv6Addr::new(0xfd69, 0, 0, 0, 0, 0, 0, 0));
-        Ipv6Addr::from(base + 9 + 2 * u128::from(self.0))
+        Ipv6Addr::from(base + 10 + 2 * u128::from(self.0) - 1)
     }
 
     /// Returns the conntrack mark of the network's connections on the external bridge.

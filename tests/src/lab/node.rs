@@ -22,16 +22,18 @@ use super::{Database, Lab};
 
 /// How long to wait for ovn-controller to create patch ports once it has caught up.
 const PORTS_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum number of ports per localnet switch. On larger switches, OVN 25.03 resumes flooding
-/// through ovn-controller, so a single switch can never hit the resubmit limit.
+/// The maximum number of ports per localnet switch. Hitting the resubmit limit takes several
+/// switches, because OVN 25.03 splits a larger switch's flood into parts via ovn-controller.
 const MAX_LOCALNET_PORTS: u16 = 100;
 
 impl Lab {
+    /// Starts the daemons and builds the topology. `with_copp_meters` adds OVN-Kubernetes'
+    /// control-plane protection, which rate-limits the routers' packet-ins.
     pub(super) fn bring_up(
         &mut self,
         pods: &BTreeSet<Network>,
         flows: FlowSet,
-        meter: bool,
+        with_copp_meters: bool,
     ) -> Result<()> {
         self.create_namespaces()?;
         for daemon in [Daemon::OvsDatabase, Daemon::Northbound, Daemon::Southbound] {
@@ -53,7 +55,7 @@ impl Lab {
         let networks: Vec<_> = self.networks().collect();
         let options = self.router_options();
         self.with_database(Daemon::Northbound, |northbound| {
-            if meter {
+            if with_copp_meters {
                 northbound::add_policy(northbound)?;
             }
             northbound::add_networks(northbound, &networks, &options)
@@ -119,9 +121,9 @@ impl Lab {
             self.node.sysctl(&format!("net/{key}"), value)?;
         }
 
-        let lines = self.uplink_cables();
-        let address = format!("link set {uplink} address {}\n", BRIDGE_MAC);
-        self.node.ip(&(lines + &address))?;
+        let create_links = self.uplink_cables();
+        let set_mac = format!("link set {uplink} address {}\n", BRIDGE_MAC);
+        self.node.ip(&(create_links + &set_mac))?;
         self.external.ip(&format!(
             "link set {EXTERNAL_INTERFACE} address {} up\n\
              addr add {GATEWAY_IPV4}/16 dev {EXTERNAL_INTERFACE}\n\
@@ -191,7 +193,7 @@ impl Lab {
              addr replace {NODE_IPV4}/16 dev {BRIDGE}\n\
              addr replace {NODE_IPV6}/64 dev {BRIDGE} nodad\n"
         ))?;
-        self.masquerade_host(self.networks())?;
+        self.configure_host_masquerade(self.networks())?;
         self.node.disable_checksum_offload(BRIDGE)
     }
 
@@ -207,14 +209,16 @@ impl Lab {
                         southbound.select("Chassis_Private", json!([]), &["name", "_uuid"])
                     })
                     .map_err(|error| error.to_string())?;
+                // An outer `Err` polls again. An outer `Ok` ends the wait with the inner result.
                 match rows.len() {
-                    0 => self.check_daemons(Err("no row in Chassis_Private".to_owned())),
+                    0 => self.abort_if_daemon_exited(Err("no row in Chassis_Private".to_owned())),
                     _ => Ok(Ok(())),
                 }
             },
         )?
     }
 
+    /// Waits until every expected port has a number. Fails early if a daemon exits.
     fn wait_for_patch_ports(&self, expected: impl Iterator<Item = String>) -> Result<()> {
         let expected: Vec<String> = expected.collect();
         wait_until(
@@ -224,7 +228,7 @@ impl Lab {
                 let ports = self.openflow_ports().map_err(|error| error.to_string())?;
                 match expected.iter().find(|port| !ports.contains_key(*port)) {
                     None => Ok(Ok(())),
-                    Some(missing) => self.check_daemons(Err(format!("no port {missing}"))),
+                    Some(missing) => self.abort_if_daemon_exited(Err(format!("no port {missing}"))),
                 }
             },
         )?
@@ -298,7 +302,7 @@ impl Lab {
         self.with_database(Daemon::Northbound, |northbound| {
             northbound::add_networks(northbound, &[network], &options)
         })?;
-        self.masquerade_host(std::iter::once(network))?;
+        self.configure_host_masquerade(std::iter::once(network))?;
         self.sync()?;
         self.wait_for_patch_ports(std::iter::once(network.patch_port()))?;
         Ok(network)
@@ -352,7 +356,9 @@ impl Lab {
     /// # Errors
     /// If OVN does not apply the change in time.
     pub fn add_secondary_localnet(&mut self, name: &str) -> Result<SecondaryLocalnet> {
-        self.add_localnet(name, 1, None)
+        let ports = 1;
+        let vlan = None;
+        self.add_localnet(name, ports, vlan)
     }
 
     /// Adds `ports` localnet ports, optionally on a VLAN, split across secondary networks of up to
@@ -363,6 +369,7 @@ impl Lab {
     /// # Errors
     /// If OVN does not apply the change in time.
     pub fn crowd_localnet(&mut self, ports: u16, vlan: Option<u16>) -> Result<SecondaryLocalnet> {
+        // Adds the next network, given the number of ports that were added so far.
         let mut add = |added: u16| {
             let name = format!("crowd-{}", self.secondaries.len());
             self.add_localnet(&name, (ports - added).min(MAX_LOCALNET_PORTS), vlan)
@@ -389,11 +396,13 @@ impl Lab {
         self.with_database(Daemon::Northbound, |northbound| {
             northbound::add_secondary_localnet(northbound, &localnet, ports, vlan)
         })?;
+        // Pod namespaces are named after a network ID, which a secondary network lacks.
         // Count down from the highest ID to avoid clashing with pod namespaces on primary networks.
-        let pod_id = Network(u16::MAX - u16::try_from(self.secondaries.len()).unwrap_or_default());
+        let placeholder_network =
+            Network(u16::MAX - u16::try_from(self.secondaries.len()).unwrap_or_default());
         self.create_pod_interface(
             &format!("sec{}", self.secondaries.len()),
-            pod_id,
+            placeholder_network,
             &localnet.pod_port(),
         )?;
         self.secondaries.push(localnet.clone());

@@ -13,7 +13,7 @@ use super::{
 
 const TABLE: &str = "Logical_Router_Static_Route";
 
-fn owner() -> Value {
+fn owner_external_ids() -> Value {
     map([("k8s.ovn.org/owner-controller", "RouteImport".to_owned())])
 }
 
@@ -32,7 +32,7 @@ impl Lab {
         let operations = self.networks().flat_map(|network| {
             let name = format!("route{}", network.0);
             let row = json!({"ip_prefix": prefix, "nexthop": node, "output_port": network.external_port(),
-                "external_ids": owner()});
+                "external_ids": owner_external_ids()});
             [
                 json!({"op": "insert", "table": TABLE, "uuid-name": name, "row": row}),
                 json!({"op": "mutate", "table": "Logical_Router", "where": [["name", "==", network.gateway_router()]],
@@ -53,7 +53,7 @@ impl Lab {
         self.with_database(Daemon::Northbound, |northbound| {
             let routes = northbound.select(
                 TABLE,
-                json!([["external_ids", "includes", owner()]]),
+                json!([["external_ids", "includes", owner_external_ids()]]),
                 &["_uuid"],
             )?;
             let routes: Vec<_> = routes.iter().map(|route| &route["_uuid"]).collect();

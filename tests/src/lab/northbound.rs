@@ -37,6 +37,7 @@ const METERED_PROTOCOLS: [&str; 9] = [
     "svc-monitor",
     "tcp-reset",
 ];
+/// The MAC of each router's pod-facing port.
 const JOIN_MAC: &str = "0a:58:0a:64:00:01";
 
 /// Settings shared by all routers in a lab.
@@ -86,7 +87,7 @@ pub(crate) fn add_networks(
     for chunk in networks.chunks(NETWORKS_PER_TRANSACTION) {
         let operations = chunk
             .iter()
-            .flat_map(|network| network_rows(*network, options, &policy))
+            .flat_map(|network| network_inserts(*network, options, &policy))
             .collect();
         northbound.transact(operations)?;
     }
@@ -101,8 +102,8 @@ pub(crate) fn remove_network(northbound: &Database, network: Network) -> Result<
         delete("Logical_Switch", network.external_switch()),
         delete("Logical_Switch", network.pod_switch()),
     ];
-    let rows = SUBNETS.iter().flat_map(|subnet| subnet.rows(network));
-    operations.extend(rows.map(|(ip, _)| {
+    let bindings = SUBNETS.iter().flat_map(|subnet| subnet.rows(network));
+    operations.extend(bindings.map(|(ip, _mac)| {
         json!({"op": "delete", "table": "Static_MAC_Binding",
             "where": [["logical_port", "==", network.external_port()], ["ip", "==", ip]]})
     }));
@@ -123,7 +124,7 @@ pub(crate) fn add_secondary_localnet(
     let localnet = json!({
         "name": names.localnet_port(),
         "type": "localnet",
-        "tag_request": tag(vlan),
+        "tag_request": optional_vlan_tag(vlan),
         "addresses": "unknown",
         "options": map([("network_name", PHYSICAL_NETWORK.to_owned())]),
     });
@@ -154,10 +155,11 @@ pub(crate) fn add_secondary_localnet(
     northbound.transact(operations).map(drop)
 }
 
-fn tag(vlan: Option<u16>) -> Value {
+fn optional_vlan_tag(vlan: Option<u16>) -> Value {
     set(vlan.map(Value::from).as_slice())
 }
 
+/// Returns an insert operation. The same transaction can refer to its row as `named(uuid_name)`.
 fn insert(table: &str, uuid_name: &str, row: Value) -> Value {
     json!({"op": "insert", "table": table, "uuid-name": uuid_name, "row": row})
 }
@@ -182,36 +184,51 @@ fn string_map(pairs: &[(&str, String)]) -> Value {
     json!(["map", pairs])
 }
 
-fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Vec<Value> {
+/// The addresses in a router's SNAT rule and default route for one IP family.
+struct FamilyAddresses {
+    pod_subnet: &'static str,
+    snat: String,
+    default_route: &'static str,
+    gateway: String,
+}
+
+/// Returns the operations that insert a network's router and switches.
+fn network_inserts(network: Network, options: &RouterOptions, policy: &Value) -> Vec<Value> {
     let id = network.0;
-    let mut rows = Vec::new();
+    let mut operations = Vec::new();
     let mut nat = Vec::new();
     let mut routes = Vec::new();
 
-    // The pod subnet, SNAT address, default route and gateway for each IP family.
-    let mut families = vec![(
-        "10.100.0.0/16",
-        network.snat_ipv4().to_string(),
-        "0.0.0.0/0",
-        GATEWAY_IPV4.to_string(),
-    )];
+    // An SNAT rule and a default route for each IP family.
+    let mut families = vec![FamilyAddresses {
+        pod_subnet: "10.100.0.0/16",
+        snat: network.snat_ipv4().to_string(),
+        default_route: "0.0.0.0/0",
+        gateway: GATEWAY_IPV4.to_string(),
+    }];
     if options.ipv6 {
-        families.push((
-            "fd10::/64",
-            network.snat_ipv6().to_string(),
-            "::/0",
-            GATEWAY_IPV6.to_string(),
-        ));
+        families.push(FamilyAddresses {
+            pod_subnet: "fd10::/64",
+            snat: network.snat_ipv6().to_string(),
+            default_route: "::/0",
+            gateway: GATEWAY_IPV6.to_string(),
+        });
     }
-    for (family, (pods, snat, default_route, gateway)) in families.into_iter().enumerate() {
+    for (family, addresses) in families.into_iter().enumerate() {
+        let FamilyAddresses {
+            pod_subnet,
+            snat,
+            default_route,
+            gateway,
+        } = addresses;
         let name = format!("nat{id}_{family}");
         nat.push(named(&name));
-        let row = json!({"type": "snat", "logical_ip": pods, "external_ip": snat});
-        rows.push(insert("NAT", &name, row));
+        let row = json!({"type": "snat", "logical_ip": pod_subnet, "external_ip": snat});
+        operations.push(insert("NAT", &name, row));
         let name = format!("route{id}_{family}");
         routes.push(named(&name));
         let row = json!({"ip_prefix": default_route, "nexthop": gateway, "output_port": network.external_port()});
-        rows.push(insert("Logical_Router_Static_Route", &name, row));
+        operations.push(insert("Logical_Router_Static_Route", &name, row));
     }
 
     if options.masquerade {
@@ -222,8 +239,8 @@ fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Ve
             routes.push(named(&name));
             let row = json!({"ip_prefix": subnet.prefix, "nexthop": next_hop, "output_port": port,
                 "external_ids": map([("k8s.ovn.org/node-masquerade-subnet", String::new())])});
-            rows.push(insert("Logical_Router_Static_Route", &name, row));
-            rows.extend(
+            operations.push(insert("Logical_Router_Static_Route", &name, row));
+            operations.extend(
                 subnet
                     .rows(network)
                     .map(|(ip, mac)| static_rows::insert(&port, ip, mac)),
@@ -231,8 +248,9 @@ fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Ve
         }
     }
 
+    // The router, with its external port and its pod-facing ("join") port.
     let external = format!("external{id}");
-    rows.push(insert(
+    operations.push(insert(
         "Logical_Router_Port",
         &external,
         external_port(network, options),
@@ -244,7 +262,7 @@ fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Ve
     }
     let row =
         json!({"name": network.join_port(), "mac": JOIN_MAC, "networks": set(&join_networks)});
-    rows.push(insert("Logical_Router_Port", &join, row));
+    operations.push(insert("Logical_Router_Port", &join, row));
 
     let router = json!({
         "name": network.gateway_router(),
@@ -255,12 +273,13 @@ fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Ve
         "options": router_options(network, options),
         "external_ids": router_external_ids(network, options),
     });
-    rows.push(json!({"op": "insert", "table": "Logical_Router", "row": router}));
-    rows.extend(switches(network, options.vlan));
-    rows
+    operations.push(json!({"op": "insert", "table": "Logical_Router", "row": router}));
+    operations.extend(switch_inserts(network, options.vlan));
+    operations
 }
 
 fn external_port(network: Network, options: &RouterOptions) -> Value {
+    // OVN's `networks` column holds the port's addresses in CIDR notation.
     let mut networks = vec![json!(format!("{NODE_IPV4}/16"))];
     if options.ipv6 {
         networks.push(json!(format!("{NODE_IPV6}/64")));
@@ -321,7 +340,9 @@ fn router_external_ids(network: Network, options: &RouterOptions) -> Value {
     string_map(&entries)
 }
 
-fn switches(network: Network, vlan: Option<u16>) -> Vec<Value> {
+/// Returns the operations that insert the external switch and the pod switch. In port names, `etor`
+/// means "external to router" and `jtor` means "join to router".
+fn switch_inserts(network: Network, vlan: Option<u16>) -> Vec<Value> {
     let id = network.0;
     let localnet = format!("localnet{id}");
     let to_external = format!("etor{id}");
@@ -342,7 +363,7 @@ fn switches(network: Network, vlan: Option<u16>) -> Vec<Value> {
         port(
             &localnet,
             json!({"name": network.localnet_port(), "type": "localnet", "addresses": "unknown",
-                "tag_request": tag(vlan), "options": map([("network_name", PHYSICAL_NETWORK.to_owned())])}),
+                "tag_request": optional_vlan_tag(vlan), "options": map([("network_name", PHYSICAL_NETWORK.to_owned())])}),
         ),
         port(
             &to_external,

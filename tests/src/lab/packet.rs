@@ -27,7 +27,7 @@ const FRAME_BUFFER: usize = 65_536;
 const POLL_INTERVAL: TimeVal = TimeVal::new(0, 20_000);
 
 impl Lab {
-    /// Sends frames on an interface, spaced `pace` apart. A zero `pace` sends them as fast as
+    /// Sends frames on an interface, spaced `interval` apart. A zero `interval` sends them as fast as
     /// possible.
     ///
     /// # Errors
@@ -37,12 +37,12 @@ impl Lab {
         namespace: &Namespace,
         interface: &str,
         frames: &[Vec<u8>],
-        pace: Duration,
+        interval: Duration,
     ) -> Result<()> {
         namespace.enter(|| {
             let (socket, address) = packet_socket(interface)?;
             let start = Instant::now();
-            for (due, frame) in (0_u32..).map(|nth| pace * nth).zip(frames) {
+            for (due, frame) in (0_u32..).map(|nth| interval * nth).zip(frames) {
                 check_interrupted()?;
                 // This sleep sets the send rate. It does not wait for a condition.
                 thread::sleep(due.saturating_sub(start.elapsed()));
@@ -57,8 +57,8 @@ impl Lab {
     ///
     /// # Errors
     /// Same as [`Lab::send`].
-    pub fn send_from_outside(&self, frames: &[Vec<u8>], pace: Duration) -> Result<()> {
-        self.send(&self.external, super::EXTERNAL_INTERFACE, frames, pace)
+    pub fn send_from_outside(&self, frames: &[Vec<u8>], interval: Duration) -> Result<()> {
+        self.send(&self.external, super::EXTERNAL_INTERFACE, frames, interval)
     }
 
     /// Starts capturing traffic on an interface in both directions.
@@ -161,10 +161,12 @@ impl Capture {
                 match socket {
                     Ok((socket, _)) => {
                         if ready_tx.send(Ok(())).is_ok() {
-                            collect(&socket, &frames, &stop);
+                            receive_until_stopped(&socket, &frames, &stop);
                         }
                     }
-                    Err(error) => drop(ready_tx.send(Err(error))),
+                    Err(error) => {
+                        let _ = ready_tx.send(Err(error));
+                    }
                 }
             }
         });
@@ -233,7 +235,7 @@ impl Drop for Capture {
     }
 }
 
-fn collect(socket: &OwnedFd, frames: &Frames, stop: &AtomicBool) {
+fn receive_until_stopped(socket: &OwnedFd, frames: &Frames, stop: &AtomicBool) {
     let mut buffer = vec![0; FRAME_BUFFER];
     while !stop.load(Ordering::Relaxed) {
         match recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty()) {

@@ -248,10 +248,10 @@ impl Manifests {
     /// # Errors
     /// If a file cannot be written.
     pub fn write(&self, name: &str, object: &Value) -> Result<()> {
-        let new = self.directory.join(format!(".{name}.new"));
+        let temporary = self.directory.join(format!(".{name}.new"));
         let file = self.directory.join(format!("{name}.json"));
-        fs::write(&new, format!("{object:#}"))
-            .and_then(|()| fs::rename(&new, &file))
+        fs::write(&temporary, format!("{object:#}"))
+            .and_then(|()| fs::rename(&temporary, &file))
             .map_err(LabError::io("write", file.display()))
     }
 

@@ -18,7 +18,7 @@ use super::schema::Schema;
 pub const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
 /// The environment variable that overrides where trees are stored. The default is `trees` in the
 /// target directory.
-const TREES: &str = "NEIGHSTEER_TREES";
+const TREES_VARIABLE: &str = "NEIGHSTEER_TREES";
 /// The subdirectory of a tree that holds a wrapper script for each program. Keep in sync with
 /// `.cargo/run`.
 const WRAPPERS: &str = "wrappers";
@@ -67,18 +67,18 @@ impl OvnVersion {
             Self::V25_03 => return Programs::for_suite("trixie"),
             _ => {}
         }
-        let mut others = String::new();
+        let mut rolling_releases = String::new();
         for suite in ROLLING_SUITES {
             let Ok(programs) = Programs::for_suite(suite) else {
                 continue;
             };
             match programs.release()? {
                 release if release == self => return Ok(programs),
-                release => others += &format!(", {release} (Debian's {suite})"),
+                release => rolling_releases += &format!(", {release} (Debian's {suite})"),
             }
         }
         Err(LabError::Other(format!(
-            "no OVN {self} for labs; there are 23.03, 25.03{others}. `cargo xtask lab` and `demo` fetch \
+            "no OVN {self} for labs; there are 23.03, 25.03{rolling_releases}. `cargo xtask lab` and `demo` fetch \
              what sid and experimental have today, unless it is in target/trees already"
         )))
     }
@@ -98,6 +98,7 @@ impl OvnVersion {
             year: year.parse().ok()?,
             month: month.parse().ok()?,
         };
+        // Reject other spellings, such as `26.3`.
         if version.to_string() == name {
             Some(version)
         } else {
@@ -163,7 +164,10 @@ impl Programs {
         let text = run(Command::new(self.path("ovn-controller")).arg("--version"))?;
         let version = text.split_whitespace().nth(1);
         version
-            .and_then(|version| OvnVersion::parse_release(version.rsplit_once('.')?.0))
+            .and_then(|version| {
+                let (release, _patch) = version.rsplit_once('.')?;
+                OvnVersion::parse_release(release)
+            })
             .ok_or(LabError::Unexpected {
                 what: "ovn-controller's version",
                 text,
@@ -188,6 +192,8 @@ impl Programs {
 }
 
 impl AsRef<Path> for Schema {
+    /// Returns the schema's file in the oldest stable version.
+    ///
     /// # Panics
     /// If OVN 23.03 is not installed.
     fn as_ref(&self) -> &Path {
@@ -211,7 +217,7 @@ impl AsRef<Path> for Schema {
 /// the current executable.
 fn find_tree(name: &str) -> Result<PathBuf> {
     let mut candidates: Vec<PathBuf> = Vec::new();
-    match std::env::var_os(TREES) {
+    match std::env::var_os(TREES_VARIABLE) {
         Some(dir) => candidates.push(PathBuf::from(dir)),
         None => {
             let executable =

@@ -22,7 +22,7 @@ use super::{
 };
 
 /// The northbound `(table, column)` pairs that contain the node's addresses.
-const COLUMNS: [(&str, &str); 5] = [
+const ADDRESS_COLUMNS: [(&str, &str); 5] = [
     ("Logical_Router", "external_ids"),
     ("Logical_Router_Port", "mac"),
     ("Logical_Router_Port", "networks"),
@@ -64,7 +64,7 @@ impl Lab {
     pub(crate) fn readdress(&self, to: &Addresses) -> Result<()> {
         self.with_database(Daemon::Northbound, |northbound| {
             let mut updates = Vec::new();
-            for (table, column) in COLUMNS {
+            for (table, column) in ADDRESS_COLUMNS {
                 for row in northbound.select(table, json!([]), &["_uuid", column])? {
                     let text = to.substitute(&row[column].to_string());
                     let value: Value =
@@ -93,11 +93,13 @@ impl Lab {
              addr add {ipv6}/64 dev {BRIDGE} nodad\n",
             uplink = self.uplink()
         ))?;
-        self.masquerade_host(self.networks())?;
+        self.configure_host_masquerade(self.networks())?;
 
+        // Pin the new MAC to the bridge's local port. The arguments are bridge, port, VLAN and MAC.
         let entry = ["fdb/add", BRIDGE, BRIDGE, "0", &mac.to_string()];
         self.appctl(Daemon::Vswitchd, &entry)?;
-        self.manage_flows(&to.substitute(&render(FlowSet::Legacy, &self.bridge_ports()?)))?;
+        let flows = render(FlowSet::Legacy, &self.bridge_ports()?);
+        self.manage_flows(&to.substitute(&flows))?;
         self.sync()
     }
 
@@ -112,7 +114,7 @@ impl Lab {
 
     /// Exposes the databases under their standard socket names, so that a program with the lab
     /// directory mounted at `/var/run/ovn` finds them without any flags.
-    pub(crate) fn use_usual_socket_names(&self) -> Result<()> {
+    pub(crate) fn use_standard_socket_names(&self) -> Result<()> {
         for (socket, standard) in [("nb.sock", "ovnnb_db.sock"), ("sb.sock", "ovnsb_db.sock")] {
             let link = self.directory().join(standard);
             symlink(socket, &link).map_err(LabError::io("make", link.display()))?;

@@ -26,7 +26,7 @@ pub struct Trace {
     pub external: Vec<Lookup>,
     /// The number of times the frame entered the integration bridge (once per patch port it was
     /// sent to).
-    pub entered: usize,
+    pub br_int_copies: usize,
     /// The number of routers that would learn a binding. `put_arp` and `put_nd` appear in the trace
     /// as `controller` actions.
     pub learned: usize,
@@ -37,12 +37,12 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Parses the output of `ofproto/trace --names`. `external` is the name of the external bridge.
+    /// Parses the output of `ofproto/trace --names`.
     #[must_use]
-    pub fn parse(external: &str, raw: String) -> Self {
+    pub fn parse(external_bridge: &str, raw: String) -> Self {
         let mut lookups = 0;
         let mut external_lookups = Vec::new();
-        let mut entered = 0;
+        let mut br_int_copies = 0;
         let mut learned = 0;
         let mut datapath_actions = String::new();
         // A stack of `(indent, name)` for the enclosing bridge headings, used to attribute each
@@ -54,20 +54,20 @@ impl Trace {
             if let Some(name) = bridge_heading(text) {
                 bridges.retain(|(column, _)| *column < indent);
                 bridges.push((indent, name.to_owned()));
-                if name != external {
-                    entered += 1;
+                if name != external_bridge {
+                    br_int_copies += 1;
                 }
             } else if let Some(lookup) = parse_lookup(text) {
                 lookups += 1;
                 // Table numbers are right-aligned, so their indent can differ from the bridge
                 // heading's by one column.
-                let owner = bridges
+                let enclosing_bridge = bridges
                     .iter()
                     .rev()
                     .find(|(column, _)| *column <= indent)
                     .or(bridges.first());
-                if let Some((_, bridge)) = owner
-                    && bridge == external
+                if let Some((_, bridge)) = enclosing_bridge
+                    && bridge == external_bridge
                     && lookup.table == 0
                 {
                     external_lookups.push(Lookup {
@@ -89,7 +89,7 @@ impl Trace {
             lookups,
             over_limit: raw.contains("over 4096 resubmit actions"),
             external: external_lookups,
-            entered,
+            br_int_copies,
             learned,
             datapath_actions,
             raw,
@@ -132,6 +132,7 @@ fn parse_lookup(text: &str) -> Option<Lookup> {
         }
     }
     Some(Lookup {
+        // The line does not name its bridge, so the caller fills this in.
         bridge: String::new(),
         table,
         priority,
@@ -172,7 +173,10 @@ Datapath actions: userspace(pid=0,controller(reason=1,dont_send=0)),br-ex
     #[test]
     fn parses_sample_trace() {
         let trace = Trace::parse("br-ex", SAMPLE_TRACE.to_owned());
-        assert_eq!((trace.lookups, trace.entered, trace.learned), (5, 1, 1));
+        assert_eq!(
+            (trace.lookups, trace.br_int_copies, trace.learned),
+            (5, 1, 1)
+        );
         assert!(trace.over_limit);
         assert_eq!(trace.priority(), Some(52));
         let [flow] = trace.external.as_slice() else {

@@ -72,11 +72,15 @@ impl Lab {
         self.move_networks(networks, |_| UPLINK_NETWORK.to_owned())
     }
 
-    fn move_networks(&self, networks: &[u16], physical: impl Fn(Network) -> String) -> Result<()> {
+    fn move_networks(
+        &self,
+        networks: &[u16],
+        physical_network_name: impl Fn(Network) -> String,
+    ) -> Result<()> {
         for network in networks {
             let name = Network(*network).localnet_port();
             self.with_database(Daemon::Northbound, |northbound| {
-                let options = map([("network_name", physical(Network(*network)))]);
+                let options = map([("network_name", physical_network_name(Network(*network)))]);
                 northbound.transact(vec![json!({
                     "op": "update", "table": "Logical_Switch_Port",
                     "where": [["name", "==", name]], "row": {"options": options},
@@ -103,8 +107,8 @@ impl Lab {
             let new_ports = self
                 .vsctl(["list-ports", UPLINK_BRIDGE])
                 .map_err(|error| error.to_string())?;
-            let missing = |port: &&String| !new_ports.lines().any(|line| line == **port);
-            match patch_ports.iter().find(missing) {
+            let is_missing = |port: &&String| !new_ports.lines().any(|line| line == **port);
+            match patch_ports.iter().find(is_missing) {
                 None => Ok(()),
                 Some(missing) => Err(format!("{missing} is not there")),
             }

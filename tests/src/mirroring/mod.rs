@@ -1,5 +1,8 @@
 //! A harness that runs the agent's mirror in-process against a private database, without OVN or a
 //! switch.
+//!
+//! The mirror copies MAC bindings from one gateway router (the *source*) to the others on its
+//! bridge (the *followers*).
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +15,7 @@ use anyhow::Context as _;
 use neighsteer::{
     agent::{
         clock::Clock,
-        mirroring::{Done, Mirrors},
+        mirroring::{Mirrors, WriteEvent},
     },
     ids::{Mac, OfPort},
     mirror::{GroupMembers, MirrorTo, Mode, RowOperation, Settings, Status},
@@ -45,14 +48,15 @@ pub struct Mirroring {
     /// Selects which of the source's neighbours are reported as in use by every follower.
     pub is_used: fn(IpAddr) -> bool,
     followers: Vec<Arc<str>>,
-    next_report: Instant,
+    next_usage_report: Instant,
     monitor: Monitor,
+    /// The task that runs the database connection.
     driver: JoinHandle<()>,
 }
 
 /// The event handled by one iteration of the loop.
 #[derive(Debug)]
-pub enum Turn {
+pub enum LoopEvent {
     /// Monitored rows changed.
     Changes(Batch),
     /// The client connected. The batch contains the rows that changed while it was disconnected.
@@ -68,10 +72,11 @@ pub enum Turn {
     Other,
 }
 
+/// What woke the loop.
 enum Wakeup {
     Event(Event),
-    Done(Done),
-    Due,
+    Write(WriteEvent),
+    Timer,
 }
 
 impl Mirroring {
@@ -86,35 +91,37 @@ impl Mirroring {
         group: &BridgeGroup,
         clock: Clock,
         settings: Settings,
-        adjust: impl FnOnce(Options) -> Options,
+        adjust_options: impl FnOnce(Options) -> Options,
     ) -> anyhow::Result<Self> {
+        // Monitor no rows at first. The mirrors set their own conditions.
         let no_rows = MonitorCondition::AnyOf(Vec::new());
-        let first = remotes.first().context("a remote is needed")?.clone();
+        let first_remote = remotes.first().context("a remote is needed")?.clone();
         // Use a dedicated writer, as the agent does.
-        let options = adjust(Options {
+        let options = adjust_options(Options {
             dedicated_writer: true,
             remotes,
-            ..southbound::options(first, no_rows)
+            ..southbound::options(first_remote, no_rows)
         });
         let (client, mut monitor, driver) = Client::connect(options);
         let driver = tokio::spawn(driver.run());
-        southbound::synced(&mut monitor).await?;
+        southbound::wait_for_snapshot(&mut monitor).await?;
         let lock = lock.map(|name| client.lock(name)).transpose()?;
         let mut mirroring = Self {
             mirrors: Mirrors::new(client, lock, clock, settings),
             is_used: |_| true,
             followers: Vec::new(),
-            next_report: Instant::now(),
+            next_usage_report: Instant::now(),
             monitor,
             driver,
         };
-        mirroring.set_mode(MirrorTo::default(), true);
+        let has_packet_ins = true;
+        mirroring.set_mode(MirrorTo::default(), has_packet_ins);
         mirroring.regroup(group);
-        mirroring.mirrors.synced();
+        mirroring.mirrors.on_synced();
         Ok(mirroring)
     }
 
-    /// Sets `--mirror`.
+    /// Sets `--mirror`. `has_packet_ins` says whether the followers' requests reach the agent.
     pub fn set_mode(&mut self, setting: MirrorTo, has_packet_ins: bool) {
         let mode = Mode {
             setting,
@@ -125,18 +132,18 @@ impl Mirroring {
         self.mirrors.set_modes([(BRIDGE.into(), mode)].into());
     }
 
-    /// Reports which neighbours each follower is using. This simulates the shared lookup, which
-    /// would need a switch.
+    /// Reports which neighbours each follower is using. In the agent, this comes from the shared
+    /// lookup: flows on the switch that let followers use the source's bindings.
     fn report_used_pairs(&mut self) {
         let mut used = Vec::new();
-        if let Some(mirror) = self.mirrors.of_bridge(BRIDGE) {
-            for ip in mirror.known().filter(|ip| (self.is_used)(*ip)) {
+        if let Some(mirror) = self.mirrors.for_bridge(BRIDGE) {
+            for ip in mirror.known_addresses().filter(|ip| (self.is_used)(*ip)) {
                 used.extend(self.followers.iter().map(|port| (Arc::clone(port), ip)));
             }
         }
         self.mirrors
             .set_shared_lookup(&[BRIDGE.into()].into(), &used);
-        self.next_report = Instant::now() + Duration::from_millis(100);
+        self.next_usage_report = Instant::now() + Duration::from_millis(100);
     }
 
     /// Replaces the group's members.
@@ -146,67 +153,66 @@ impl Mirroring {
             .iter()
             .map(|router| Arc::clone(&router.external_port))
             .collect();
-        self.mirrors.regroup(members_by_bridge(group));
+        self.mirrors.set_groups(members_by_bridge(group));
     }
 
-    /// Runs one turn of the agent's loop. Cancel-safe.
+    /// Runs one iteration of the agent's loop. Cancel-safe.
     ///
     /// # Errors
     /// If the client has shut down.
-    pub async fn turn(&mut self) -> anyhow::Result<Turn> {
+    pub async fn handle_next_event(&mut self) -> anyhow::Result<LoopEvent> {
         let deadline = self.mirrors.next_deadline();
         let wakeup = tokio::select! {
             biased;
             event = self.monitor.next() => Wakeup::Event(event.context("the client has ended")?),
-            done = self.mirrors.finished() => Wakeup::Done(done),
-            () = due(deadline) => Wakeup::Due,
-            () = due(Some(self.next_report)) => Wakeup::Due,
+            write_event = self.mirrors.next_write_event() => Wakeup::Write(write_event),
+            () = sleep_until(deadline) => Wakeup::Timer,
+            () = sleep_until(Some(self.next_usage_report)) => Wakeup::Timer,
         };
 
-        let turn = match wakeup {
+        let loop_event = match wakeup {
             Wakeup::Event(Event::Changes(batch)) => {
                 self.mirrors.apply(&batch.changes, batch.conditions);
-                Turn::Changes(batch)
+                LoopEvent::Changes(batch)
             }
             Wakeup::Event(Event::Synced(batch)) => {
                 self.mirrors.apply(&batch.changes, batch.conditions);
-                self.mirrors.synced();
-                Turn::Synced(batch)
+                self.mirrors.on_synced();
+                LoopEvent::Synced(batch)
             }
             Wakeup::Event(Event::Disconnected { error }) => {
-                self.mirrors.disconnected();
-                Turn::Disconnected(error)
+                self.mirrors.on_disconnected();
+                LoopEvent::Disconnected(error)
             }
-            Wakeup::Done(Done::Batch(finished)) => {
+            Wakeup::Write(WriteEvent::Batch(finished)) => {
                 let (bridge, batch, result) = *finished;
-                let turn = Turn::Written(batch.operations.clone(), result.clone());
+                let loop_event = LoopEvent::Written(batch.operations.clone(), result.clone());
                 let finished = Box::new((bridge, batch, result));
-                self.mirrors.settle(Done::Batch(finished));
-                turn
+                self.mirrors.on_write_event(WriteEvent::Batch(finished));
+                loop_event
             }
-            Wakeup::Done(done) => {
-                self.mirrors.settle(done);
-                Turn::Other
+            Wakeup::Write(write_event) => {
+                self.mirrors.on_write_event(write_event);
+                LoopEvent::Other
             }
-            Wakeup::Due => Turn::Other,
+            Wakeup::Timer => LoopEvent::Other,
         };
 
         // Report new neighbours as used immediately, so that a fault injected by a test lands in
         // the middle of the resulting writes.
-        let has_new_neighbour =
-            matches!(&turn, Turn::Changes(batch) if batch.changes.iter().any(is_new_neighbour));
-        if has_new_neighbour || self.next_report <= Instant::now() {
+        let has_new_neighbour = matches!(&loop_event, LoopEvent::Changes(batch) if batch.changes.iter().any(is_new_neighbour));
+        if has_new_neighbour || self.next_usage_report <= Instant::now() {
             self.report_used_pairs();
         }
-        self.mirrors.pump();
-        Ok(turn)
+        self.mirrors.send_due_writes();
+        Ok(loop_event)
     }
 
     /// Whether the mirror has nothing to write.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.mirrors
-            .of_bridge(BRIDGE)
+            .for_bridge(BRIDGE)
             .is_some_and(|mirror| mirror.is_idle())
     }
 
@@ -223,6 +229,7 @@ impl Drop for Mirroring {
     }
 }
 
+/// Returns whether `change` inserts a binding on the source.
 fn is_new_neighbour(change: &Change) -> bool {
     let port = change
         .new
@@ -231,9 +238,9 @@ fn is_new_neighbour(change: &Change) -> bool {
     change.old.is_none() && port.as_deref() == Some(SOURCE)
 }
 
-/// Converts a group to the form that the driver passes to the mirrors, with an empty set of nodes.
+/// Converts a group to the form that the agent passes to the mirrors, with an empty set of nodes.
 fn members_by_bridge(group: &BridgeGroup) -> BTreeMap<Arc<str>, GroupMembers> {
-    let members = GroupMembers::of(group, Arc::default());
+    let members = GroupMembers::for_group(group, Arc::default());
     [(Arc::clone(&group.bridge), members)].into()
 }
 
@@ -286,7 +293,7 @@ pub fn group(datapaths: &[Uuid], age: &str) -> anyhow::Result<BridgeGroup> {
 }
 
 /// Sleeps until `deadline`, or forever if it is `None`.
-pub(crate) async fn due(deadline: Option<Instant>) {
+pub(crate) async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
         None => std::future::pending().await,

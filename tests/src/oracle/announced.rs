@@ -9,12 +9,12 @@ use neighsteer_common::{Kind, Policy};
 use super::ipv6;
 
 /// An announced IP address and the MACs that the frame associates with it.
-pub(super) struct Announced {
+pub(super) struct AnnouncedAddress {
     address: IpAddr,
     macs: Vec<Vec<u8>>,
 }
 
-impl Announced {
+impl AnnouncedAddress {
     /// Reads the sender of an ARP request, reply or announcement (RFC 826; RFC 5227, 1.1).
     pub(super) fn from_arp(kind: Kind, body: &[u8]) -> Option<Self> {
         if !matches!(

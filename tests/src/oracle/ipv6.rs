@@ -1,5 +1,7 @@
 //! Parses IPv6 packets for the oracle, walking the extension headers to find and validate a
 //! Neighbor Discovery message.
+//!
+//! The *oracle* is an independent parser that predicts the eBPF program's verdict for a frame.
 
 use std::net::Ipv6Addr;
 
@@ -11,6 +13,8 @@ use neighsteer_common::{Kind, Notes, wire::MAX_EXTENSION_HEADERS};
 use super::datapath::Datapath;
 
 const NOT_NDP: Kind = Kind::NotNeighbour;
+/// The length of a fragment header, and of an authentication header whose length field is 0.
+const MIN_EXTENSION_LEN: usize = 8;
 const HEADER_LEN: usize = 40;
 
 // Next-header values.
@@ -21,12 +25,19 @@ const AUTHENTICATION: u8 = 51;
 const ICMPV6: u8 = 58;
 const DESTINATION_OPTIONS: u8 = 60;
 
+// ICMPv6 types.
+const ROUTER_SOLICITATION: u8 = 133;
+const ROUTER_ADVERTISEMENT: u8 = 134;
+const NEIGHBOR_SOLICITATION: u8 = 135;
+const NEIGHBOR_ADVERTISEMENT: u8 = 136;
+const REDIRECT: u8 = 137;
+
 /// Classifies a packet, and also returns its message if it is NDP.
 pub(super) fn parse(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
     if packet.len() < HEADER_LEN {
         return (NOT_NDP, Notes::TRUNCATED, &[]);
     }
-    // etherparse rejects other IP versions, but neither datapath checks that field.
+    // etherparse rejects other IP versions, but neither datapath checks that field, so set it to 6.
     let mut header_bytes = packet[..HEADER_LEN].to_vec();
     header_bytes[0] = 0x60 | (header_bytes[0] & 0x0f);
     let Ok(header) = Ipv6HeaderSlice::from_slice(&header_bytes) else {
@@ -47,7 +58,7 @@ pub(super) fn parse(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
     // Clamp the declared length to the bytes actually present.
     let declared_len = declared_len.min(payload.len());
     let mut header_count = 0;
-    match walk(header.next_header().0, payload, datapath, &mut header_count) {
+    match skip_extension_headers(header.next_header().0, payload, datapath, &mut header_count) {
         Ok(message) => {
             let extensions_len = payload.len() - message.len();
             let declared_len = declared_len.saturating_sub(extensions_len);
@@ -61,7 +72,10 @@ pub(super) fn parse(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
             // first fragment.
             if let Some(message) = icmp
                 && payload.len() - message.len() < declared_len
-                && matches!(message.first(), Some(133..=137))
+                && matches!(
+                    message.first().copied(),
+                    Some(ROUTER_SOLICITATION..=REDIRECT)
+                )
             {
                 notes |= Notes::FRAGMENTED_NDP;
             }
@@ -81,13 +95,13 @@ enum WalkEnd<'a> {
 }
 
 /// Skips the extension headers and returns the ICMPv6 message.
-fn walk<'a>(
-    first: u8,
+fn skip_extension_headers<'a>(
+    first_header: u8,
     payload: &'a [u8],
     datapath: Datapath,
     header_count: &mut usize,
 ) -> Result<&'a [u8], WalkEnd<'a>> {
-    let mut next = first;
+    let mut next = first_header;
     let mut rest = payload;
     loop {
         let is_extension = matches!(
@@ -112,16 +126,19 @@ fn walk<'a>(
                     }
                 }
             }
-            AUTHENTICATION => match (IpAuthHeaderSlice::from_slice(rest), rest.get(..8)) {
+            AUTHENTICATION => match (
+                IpAuthHeaderSlice::from_slice(rest),
+                rest.get(..MIN_EXTENSION_LEN),
+            ) {
                 (Ok(header), _) => {
                     next = header.next_header().0;
                     header.slice().len()
                 }
                 // etherparse rejects an AH whose length is too short for its fixed fields, but Open
                 // vSwitch trusts the length field.
-                (Err(_), Some([number, 0, ..])) => {
-                    next = *number;
-                    8
+                (Err(_), Some([next_header, 0, ..])) => {
+                    next = *next_header;
+                    MIN_EXTENSION_LEN
                 }
                 (Err(_), _) => {
                     next = next_header_of_truncated(rest)?;
@@ -129,6 +146,7 @@ fn walk<'a>(
                 }
             },
             FRAGMENT => {
+                // Report truncation if not even the first two bytes are present.
                 next_header_of_truncated(rest)?;
                 // In an atomic fragment, the offset, reserved bits and "more fragments" flag are
                 // all zero.
@@ -145,7 +163,7 @@ fn walk<'a>(
                     )));
                 }
                 next = header.next_header().0;
-                8
+                MIN_EXTENSION_LEN
             }
             _ => return Err(WalkEnd::NoIcmp(Notes::default())),
         };
@@ -166,8 +184,8 @@ fn icmp_after_fragment<'a>(
     if header.fragment_offset().value() != 0 {
         return None;
     }
-    let rest = fragment.get(8..)?;
-    match walk(header.next_header().0, rest, datapath, header_count) {
+    let rest = fragment.get(MIN_EXTENSION_LEN..)?;
+    match skip_extension_headers(header.next_header().0, rest, datapath, header_count) {
         Ok(message) => Some(message),
         Err(WalkEnd::AtFragment(icmp)) => icmp,
         Err(WalkEnd::NoIcmp(_)) => None,
@@ -191,11 +209,11 @@ fn classify_icmp(message: &[u8], declared_len: usize, hop_limit: u8) -> (Kind, N
     };
     // Minimum message lengths, from RFC 4861 sections 4.1 to 4.5.
     let (kind, min_len) = match icmp.type_u8() {
-        133 => (Kind::RouterSolicitation, 8),
-        134 => (Kind::RouterAdvertisement, 16),
-        135 => (Kind::NeighborSolicitation, 24),
-        136 => (Kind::NeighborAdvertisement, 24),
-        137 => (Kind::Redirect, 40),
+        ROUTER_SOLICITATION => (Kind::RouterSolicitation, 8),
+        ROUTER_ADVERTISEMENT => (Kind::RouterAdvertisement, 16),
+        NEIGHBOR_SOLICITATION => (Kind::NeighborSolicitation, 24),
+        NEIGHBOR_ADVERTISEMENT => (Kind::NeighborAdvertisement, 24),
+        REDIRECT => (Kind::Redirect, 40),
         _ => return (NOT_NDP, Notes::default()),
     };
     let mut notes = Notes::default();

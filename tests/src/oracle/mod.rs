@@ -13,7 +13,7 @@ mod link;
 
 use neighsteer_common::{Decision, Kind, Notes, OuterTag, Policy, Verdict};
 
-use self::{announced::Announced, link::is_multicast};
+use self::{announced::AnnouncedAddress, link::is_multicast};
 pub use datapath::Datapath;
 
 const ETHERTYPE_ARP: u16 = 0x0806;
@@ -28,7 +28,7 @@ struct ParsedFrame {
     /// VLAN ID of the outermost tag.
     vlan_id: Option<u16>,
     /// The address that the frame announces, with its MACs.
-    announced: Option<Announced>,
+    announced: Option<AnnouncedAddress>,
 }
 
 impl ParsedFrame {
@@ -79,12 +79,12 @@ fn parse(frame: &[u8], outer_tag: Option<OuterTag>, datapath: Datapath) -> Parse
     let (kind, mut notes) = match link.ethertype {
         ETHERTYPE_ARP => {
             let (kind, notes) = arp::parse(link.payload, link.source);
-            announced = Announced::from_arp(kind, link.payload);
+            announced = AnnouncedAddress::from_arp(kind, link.payload);
             (kind, notes)
         }
         ETHERTYPE_IPV6 => {
             let (kind, notes, message) = ipv6::parse(link.payload, datapath);
-            announced = Announced::from_advertisement(kind, message, link.source);
+            announced = AnnouncedAddress::from_advertisement(kind, message, link.source);
             (kind, notes)
         }
         _ => (Kind::NotNeighbour, link.notes),

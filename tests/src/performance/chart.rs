@@ -5,17 +5,17 @@ use std::fmt::Write as _;
 use plotters::{coord::Shift, prelude::*, style::text_anchor};
 
 use super::{
-    figure::{Figure, number},
+    figure::{Figure, format_number},
     table::Table,
     variant,
 };
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
-/// Chart dimensions in pixels. `HEADER` is the height of the title and legend.
+/// Chart dimensions in pixels. `HEADER_HEIGHT` is the height of the title and legend.
 const WIDTH: u32 = 440;
 const HEIGHT: u32 = 300;
-const HEADER: u32 = 66;
+const HEADER_HEIGHT: u32 = 66;
 /// The width of a group of bars, in x-axis units.
 const GROUP_WIDTH: i32 = 120;
 
@@ -43,19 +43,30 @@ const SERIES: [ThemeColour; 5] = [
     ThemeColour::new(RGBColor(0x59, 0x63, 0x6e), "#9aa4af"),
 ];
 
-/// Returns a variant's colour and marker. The marker is a polygon centred on the origin.
+/// The corners of a polygon centred on the origin, in pixels.
+type Marker = &'static [(i32, i32)];
+
+const TRIANGLE_UP: Marker = &[(0, -6), (5, 4), (-5, 4)];
+const TRIANGLE_RIGHT: Marker = &[(-4, -5), (6, 0), (-4, 5)];
+const TRIANGLE_DOWN: Marker = &[(0, 6), (5, -4), (-5, -4)];
+const SQUARE: Marker = &[(-4, -4), (4, -4), (4, 4), (-4, 4)];
+const DIAMOND: Marker = &[(0, -6), (6, 0), (0, 6), (-6, 0)];
+const HEXAGON: Marker = &[(-2, -4), (2, -4), (5, 0), (2, 4), (-2, 4), (-5, 0)];
+
+/// Returns the colour and marker of a variant, which is one of the setups that a chart compares.
 fn style(name: &str) -> (RGBColor, Vec<(i32, i32)>) {
-    let (index, marker): (usize, &[_]) = match name {
-        variant::LEGACY => (0, &[(0, -6), (5, 4), (-5, 4)]),
+    let [orange, purple, blue, green, grey] = SERIES;
+    let (colour, marker) = match name {
+        variant::LEGACY => (orange, TRIANGLE_UP),
         variant::REFERENCE | variant::ASKED_TOGETHER | "OVN 23.03" | "the same in C" => {
-            (1, &[(-4, -4), (4, -4), (4, 4), (-4, 4)])
+            (purple, SQUARE)
         }
-        variant::ASKED | "neighsteer, XDP" => (3, &[(0, -6), (6, 0), (0, 6), (-6, 0)]),
-        variant::ROWS_ALONE | variant::OBSERVER => (4, &[(-4, -5), (6, 0), (-4, 5)]),
-        _ if variant::BASELINES.contains(&name) => (4, &[(0, 6), (5, -4), (-5, -4)]),
-        _ => (2, &[(-2, -4), (2, -4), (5, 0), (2, 4), (-2, 4), (-5, 0)]),
+        variant::ASKED | "neighsteer, XDP" => (green, DIAMOND),
+        variant::ROWS_ALONE | variant::OBSERVER => (grey, TRIANGLE_RIGHT),
+        _ if variant::BASELINES.contains(&name) => (grey, TRIANGLE_DOWN),
+        _ => (blue, HEXAGON),
     };
-    (SERIES[index].light, marker.to_vec())
+    (colour.light, marker.to_vec())
 }
 
 fn font(size: u32) -> TextStyle<'static> {
@@ -76,9 +87,9 @@ pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
         let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
         root.fill(&BACKGROUND.light)?;
         for (table, area) in tables.iter().zip(root.split_evenly((rows, columns))) {
-            let (top, plot) = area.split_vertically(HEADER);
+            let (top, plot) = area.split_vertically(HEADER_HEIGHT);
             draw_header(&top, table)?;
-            if table.chart.is_bars {
+            if table.chart.is_bar_chart {
                 draw_bars(&plot, table)?;
             } else {
                 draw_lines(&plot, table)?;
@@ -87,6 +98,7 @@ pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
         root.present()?;
     }
 
+    // Build a stylesheet that swaps each light colour for its dark counterpart.
     let mut dark_css = String::from("\n<style>@media(prefers-color-scheme:dark){");
     for ThemeColour { light, dark } in [BACKGROUND, TEXT, GRID].into_iter().chain(SERIES) {
         let RGBColor(r, g, b) = light;
@@ -110,7 +122,10 @@ fn draw_header(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let left = text_anchor::Pos::new(text_anchor::HPos::Left, text_anchor::VPos::Center);
     for (index, name) in (0..).zip(&table.variants) {
         let (colour, marker) = style(name);
-        let entry = EmptyElement::at((62 + index % 2 * 170, 39 + index / 2 * 17))
+        let column = index % 2;
+        let row = index / 2;
+        let position_px = (62 + column * 170, 39 + row * 17);
+        let entry = EmptyElement::at(position_px)
             + Polygon::new(marker, colour)
             + Text::new((*name).to_owned(), (12, 0), font(15).pos(left));
         area.draw(&entry)?;
@@ -130,17 +145,29 @@ fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
     let positive = values.filter(|value| *value > 0.0);
     let min = positive.clone().reduce(f64::min).unwrap_or(1.0);
     let max = positive.fold(min, f64::max);
+    // Use only powers of ten if the values span more than two decades.
     let steps: &[f64] = if max / min > 100.0 {
         &[1.0]
     } else {
         &[1.0, 2.0, 5.0]
     };
-    let all: Vec<_> = (-6..12)
+    let candidates: Vec<_> = (-6..12)
         .flat_map(|power| steps.iter().map(move |step| step * 10_f64.powi(power)))
         .collect();
-    let first = all.iter().rposition(|tick| *tick <= min).unwrap_or(0);
-    let count = all[first..].iter().take_while(|tick| **tick < max).count();
-    all.into_iter().skip(first).take(count.max(1) + 1).collect()
+    // Go from the last tick at or below `min` to the first at or above `max`, with at least two.
+    let first = candidates
+        .iter()
+        .rposition(|tick| *tick <= min)
+        .unwrap_or(0);
+    let count = candidates[first..]
+        .iter()
+        .take_while(|tick| **tick < max)
+        .count();
+    candidates
+        .into_iter()
+        .skip(first)
+        .take(count.max(1) + 1)
+        .collect()
 }
 
 /// Draws a log-log line chart of the medians, with error bars for the ranges. A cross at the top
@@ -157,6 +184,7 @@ fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     );
     let bottom = ticks[0];
     let top = ticks[ticks.len() - 1];
+    // Pad the x axis by 20 % on each side.
     let x = (sizes[0] / 1.2..sizes[sizes.len() - 1] * 1.2).log_scale();
     let y = (bottom..top).log_scale().with_key_points(ticks);
     let mut chart = builder(area).build_cartesian_2d(x.with_key_points(sizes), y)?;
@@ -167,8 +195,8 @@ fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         .axis_style(GRID.light)
         .label_style(font(14))
         .x_desc(format!("{} (both axes logarithmic)", table.chart.x))
-        .x_label_formatter(&|x| number(*x))
-        .y_label_formatter(&|y| number(*y))
+        .x_label_formatter(&|x| format_number(*x))
+        .y_label_formatter(&|y| format_number(*y))
         .draw()?;
 
     for name in &table.variants {
@@ -184,8 +212,8 @@ fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
             let range = figure.spread.filter(|[min, max]| min < max)?;
             Some(PathElement::new(range.map(|y| point(figure, y)), colour))
         }))?;
-        let marker = |at| EmptyElement::at(at) + Polygon::new(marker.clone(), colour);
-        chart.draw_series(medians.map(marker))?;
+        let marker_at = |at| EmptyElement::at(at) + Polygon::new(marker.clone(), colour);
+        chart.draw_series(medians.map(marker_at))?;
         chart.draw_series(
             figures
                 .filter(|figure| figure.median.is_none())
@@ -208,7 +236,8 @@ fn draw_bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         .map(|group| group * GROUP_WIDTH + GROUP_WIDTH / 2)
         .collect();
     let x = (0..groups * GROUP_WIDTH).with_key_points(centres);
-    let y = 0.0..if max > 0.0 { max * 1.05 } else { 1.0 };
+    let top = if max > 0.0 { max * 1.05 } else { 1.0 };
+    let y = 0.0..top;
     let mut chart = builder(area).build_cartesian_2d(x, y)?;
     let label = |x: &i32| {
         usize::try_from(x / GROUP_WIDTH)
@@ -227,9 +256,10 @@ fn draw_bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         .label_style(font(14))
         .x_desc(table.chart.x)
         .x_label_formatter(&label)
-        .y_label_formatter(&|y| number(*y))
+        .y_label_formatter(&|y| format_number(*y))
         .draw()?;
 
+    // The bars fill four fifths of a group, leaving a tenth free on each side.
     let width = GROUP_WIDTH * 4 / 5 / i32::try_from(table.variants.len())?;
     for (index, name) in (0..).zip(&table.variants) {
         let (colour, _marker) = style(name);

@@ -52,7 +52,7 @@ impl X {
 impl fmt::Display for X {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Size(size) => f.write_str(&number(f64::from(*size))),
+            Self::Size(size) => f.write_str(&format_number(f64::from(*size))),
             Self::Name(name) => f.write_str(name),
         }
     }
@@ -93,8 +93,11 @@ impl Figure {
             variant: variant.to_owned(),
             x: x.into(),
             unit: unit.to_owned(),
-            median: samples.get(samples.len() / 2).copied().map(rounded),
-            spread: min_max.map(|(min, max)| [rounded(*min), rounded(*max)]),
+            median: samples
+                .get(samples.len() / 2)
+                .copied()
+                .map(round_significant),
+            spread: min_max.map(|(min, max)| [round_significant(*min), round_significant(*max)]),
             rounds: samples.len(),
             ratio: None,
             note: None,
@@ -109,13 +112,13 @@ impl Figure {
 }
 
 /// Rounds to four significant digits, because no measurement here is more precise.
-pub(super) fn rounded(value: f64) -> f64 {
+pub(super) fn round_significant(value: f64) -> f64 {
     format!("{value:.3e}").parse().unwrap_or(value)
 }
 
 /// Formats a number with thousands separators and about three digits of precision. Values of 100 or
 /// more are rounded to an integer.
-pub(super) fn number(value: f64) -> String {
+pub(super) fn format_number(value: f64) -> String {
     let digits = match value.abs() {
         100.0.. => 0,
         10.0.. => 1,

@@ -7,21 +7,21 @@ use pulldown_cmark::{Options, Parser, html::push_html};
 
 use super::{
     Chart, SCENARIOS, Scenario, chart,
-    figure::number,
+    figure::format_number,
     run::{FOLDER, Run},
-    scenarios::{MANUAL, README, SUMMARY},
+    scenarios::{MANUAL_CHARTS, README_CHARTS, SUMMARY_ROWS},
     table::{LEGEND, Table, tables},
     variant,
 };
 
-const ORIGIN: &str = "\
+const METHOD_INTRO: &str = "\
 `cargo xtask bench --report --docs` generates this page from [its data](performance/run.json).
 [Benchmarks](../contributing/benchmarks.md) explains how to measure on your own machine.
 The labs use Open vSwitch's userspace datapath. Times and CPU use will differ with the kernel datapath.
 
 ";
 
-const MORE: &str = "\
+const MORE_FIGURES_SECTION: &str = "\
 ## More figures
 
 The full report also covers the cost of mirroring, the eBPF programs, startup, static bindings and large clusters.
@@ -32,7 +32,7 @@ cargo xtask bench --report --from docs/reference/performance/run.json
 ```
 ";
 
-const VARIANTS: &str = "\
+const VARIANTS_TABLE: &str = "\
 | Variant | What runs |
 | --- | --- |
 | legacy | OVN-Kubernetes' flows, which copy ARP and NDP to every gateway router. No agent |
@@ -44,7 +44,7 @@ const VARIANTS: &str = "\
 | OVN alone | No agent and no mirror. A single ping comes from the default network, where the router resolves neighbours itself. Simultaneous connections use the fan-out |
 ";
 
-const HEAD: &str = r#"<!doctype html>
+const HTML_HEAD: &str = r#"<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width, initial-scale=1">
@@ -59,14 +59,14 @@ th,td{padding:.2rem 1rem .2rem 0;border-bottom:1px solid #8886;text-align:left}
 /// Selects which tables to include in a report.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Edition {
-    /// Only the tables in [`MANUAL`].
+    /// Only the tables in [`MANUAL_CHARTS`].
     Manual,
     Complete,
 }
 
 impl Edition {
     fn includes(self, chart: &Chart) -> bool {
-        self == Self::Complete || MANUAL.contains(&chart.name)
+        self == Self::Complete || MANUAL_CHARTS.contains(&chart.name)
     }
 }
 
@@ -81,7 +81,7 @@ pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
     let readme: Vec<_> = SCENARIOS
         .iter()
         .flat_map(|scenario| tables(run, scenario))
-        .filter(|table| README.contains(&table.chart.name))
+        .filter(|table| README_CHARTS.contains(&table.chart.name))
         .collect();
     if !readme.is_empty() {
         documents.insert(format!("{FOLDER}/readme.svg"), chart::svg(&readme)?);
@@ -94,7 +94,7 @@ pub(super) fn html(run: &Run) -> anyhow::Result<String> {
     let text = report(run, Edition::Complete, |_, svg| {
         format!("<div>{}</div>", svg.trim_end())
     })?;
-    let mut page = HEAD.to_owned();
+    let mut page = HTML_HEAD.to_owned();
     push_html(&mut page, Parser::new_ext(&text, Options::ENABLE_TABLES));
     Ok(page + "</html>\n")
 }
@@ -113,15 +113,15 @@ fn report(
     write_version(&mut text, run)?;
     write_summary(&mut text, run)?;
 
-    let origin = match edition {
-        Edition::Manual => ORIGIN,
+    let intro = match edition {
+        Edition::Manual => METHOD_INTRO,
         Edition::Complete => "",
     };
-    write!(text, "## Method\n\n{origin}| | |\n| --- | --- |\n")?;
+    write!(text, "## Method\n\n{intro}| | |\n| --- | --- |\n")?;
     for (name, value) in run.metadata() {
         writeln!(text, "| {name} | {} |", escape(&value))?;
     }
-    write!(text, "\n{LEGEND}\n\n{VARIANTS}")?;
+    write!(text, "\n{LEGEND}\n\n{VARIANTS_TABLE}")?;
 
     let (visible, hidden): (Vec<_>, Vec<_>) = run
         .scenarios()
@@ -148,8 +148,9 @@ fn report(
     }
 
     if edition == Edition::Manual {
-        write!(text, "\n{MORE}")?;
+        write!(text, "\n{MORE_FIGURES_SECTION}")?;
     }
+    // Report failures even for scenarios that this edition leaves out.
     for scenario in hidden {
         write_failures(&mut text, run, scenario)?;
     }
@@ -170,20 +171,21 @@ fn write_failures(text: &mut String, run: &Run, scenario: &Scenario) -> std::fmt
     Ok(())
 }
 
+/// Writes the measured revision, and the revisions of scenarios carried over from earlier runs.
 fn write_version(text: &mut String, run: &Run) -> std::fmt::Result {
     write!(
         text,
         "These figures were measured with {}.",
         escape(&run.machine.revision())
     )?;
-    let mut earlier = BTreeMap::<_, Vec<_>>::new();
+    let mut scenarios_by_revision = BTreeMap::<_, Vec<_>>::new();
     for (scenario, machine) in &run.earlier {
-        earlier
+        scenarios_by_revision
             .entry(machine.revision())
             .or_default()
             .push(scenario.as_str());
     }
-    for (revision, scenarios) in earlier {
+    for (revision, scenarios) in scenarios_by_revision {
         let revision = escape(&revision);
         let scenarios = escape(&scenarios.join(", "));
         write!(text, " Scenarios kept from {revision}: {scenarios}.")?;
@@ -194,18 +196,18 @@ fn write_version(text: &mut String, run: &Run) -> std::fmt::Result {
 /// Writes a table that compares the default settings with the alternatives, at the largest size of
 /// each chart.
 fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
-    let all: Vec<_> = SCENARIOS
+    let all_tables: Vec<_> = SCENARIOS
         .iter()
         .flat_map(|scenario| tables(run, scenario))
         .collect();
-    let rows = SUMMARY.iter().filter_map(|(chart, title)| {
-        let table = all.iter().find(|table| table.chart.name == *chart)?;
-        let size = table.columns.last()?;
+    let rows = SUMMARY_ROWS.iter().filter_map(|(chart, title)| {
+        let table = all_tables.iter().find(|table| table.chart.name == *chart)?;
+        let largest = table.columns.last()?;
         let cell = |variant| {
-            let figure = table.get(variant, size)?;
+            let figure = table.get(variant, largest)?;
             let value = figure
                 .median
-                .map(|median| format!("{} {}", number(median), figure.unit));
+                .map(|median| format!("{} {}", format_number(median), figure.unit));
             Some(escape(value.as_deref().unwrap_or("never")))
         };
         let with_agent = cell(variant::DEFAULT)?;
@@ -216,7 +218,7 @@ fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
         let reference = cell(variant::REFERENCE).unwrap_or_else(dash);
         Some(format!(
             "| {title} | {} | {with_agent} | {without_agent} | {reference} |\n",
-            size.size()?
+            largest.size()?
         ))
     });
 

@@ -2,6 +2,9 @@
 //!
 //! [`Run`] defines the schema of `run.json`. The rest of the module consists of pure functions that
 //! render a run as text.
+//!
+//! A [`Figure`] is one data point: the result for one *variant* (a setup being compared) at one x
+//! value. Despite its name, its `scenario` field holds the name of a [`Chart`].
 
 mod chart;
 mod figure;
@@ -14,7 +17,7 @@ pub mod variant;
 use std::collections::BTreeMap;
 
 pub use figure::{Figure, X};
-use figure::{number, rounded};
+use figure::{format_number, round_significant};
 pub use run::{DATA, FOLDER, Failure, Machine, Run};
 pub use scenarios::{Chart, SCENARIOS, Scenario, UnknownScenario, select};
 
@@ -28,13 +31,14 @@ impl Run {
     /// If `text` is not valid JSON or does not match the schema.
     pub fn parse(text: &str) -> serde_json::Result<Self> {
         let mut run: Self = serde_json::from_str(text)?;
+        // Replace labels from older versions with their current names.
         for figure in &mut run.figures {
-            let name = match &mut figure.x {
+            let x_label = match &mut figure.x {
                 X::Name(name) => Some(name),
                 X::Size(_) => None,
             };
             let labels = [&mut figure.variant, &mut figure.unit].into_iter();
-            for label in labels.chain(name).chain(&mut figure.note) {
+            for label in labels.chain(x_label).chain(&mut figure.note) {
                 if let Some(current) = variant::renamed_label(&figure.scenario, label) {
                     current.clone_into(label);
                 }
@@ -47,16 +51,18 @@ impl Run {
     #[must_use]
     pub fn with_ratios(mut self) -> Self {
         let ratio = |figure: &Figure| {
-            let chart = || {
+            let same_chart = || {
                 self.figures
                     .iter()
                     .filter(|other| other.scenario == figure.scenario)
             };
             let mut baselines = variant::baselines(&figure.scenario);
-            let name = baselines.find(|name| chart().any(|other| other.variant == *name))?;
-            let baseline = chart().find(|other| other.variant == name && other.x == figure.x)?;
+            let baseline_name =
+                baselines.find(|name| same_chart().any(|other| other.variant == *name))?;
+            let baseline =
+                same_chart().find(|other| other.variant == baseline_name && other.x == figure.x)?;
             let ratio = figure.median? / baseline.median?;
-            (figure.variant != name && ratio.is_finite()).then(|| rounded(ratio))
+            (figure.variant != baseline_name && ratio.is_finite()).then(|| round_significant(ratio))
         };
         let ratios: Vec<_> = self.figures.iter().map(ratio).collect();
         for (figure, ratio) in self.figures.iter_mut().zip(ratios) {
@@ -65,24 +71,25 @@ impl Run {
         self
     }
 
-    /// Carries over results from `earlier` for any scenario that this run did not attempt.
-    pub fn keep(&mut self, earlier: &Self) {
-        for scenario in earlier.scenarios() {
+    /// Carries over results from `previous` for any scenario that this run did not attempt.
+    pub fn carry_over(&mut self, previous: &Self) {
+        for scenario in previous.scenarios() {
             if self.scenarios().any(|own| own.name == scenario.name) {
                 continue;
             }
-            for table in table::tables(earlier, scenario) {
+            for table in table::tables(previous, scenario) {
                 self.figures.extend(table.figures.into_iter().cloned());
             }
-            let failures = earlier
+            let failures = previous
                 .failures
                 .iter()
                 .filter(|failure| failure.section == scenario.name);
             self.failures.extend(failures.cloned());
-            let machine = earlier
+            // `earlier` maps each carried-over scenario to the machine that measured it.
+            let machine = previous
                 .earlier
                 .get(scenario.name)
-                .unwrap_or(&earlier.machine);
+                .unwrap_or(&previous.machine);
             self.earlier
                 .insert(scenario.name.to_owned(), machine.clone());
         }
@@ -149,10 +156,14 @@ impl Run {
     /// Returns `(label, value)` pairs describing the machine and the run.
     fn metadata(&self) -> [(&'static str, String); 9] {
         let machine = &self.machine;
-        let minutes = number(f64::from(u32::try_from(self.seconds).unwrap_or(u32::MAX)) / 60.0);
-        let kind = if self.quick { " with --quick" } else { "" };
+        let minutes =
+            format_number(f64::from(u32::try_from(self.seconds).unwrap_or(u32::MAX)) / 60.0);
+        let quick_suffix = if self.quick { " with --quick" } else { "" };
         [
-            ("Measured", format!("{}{kind}, {minutes} min", machine.date)),
+            (
+                "Measured",
+                format!("{}{quick_suffix}, {minutes} min", machine.date),
+            ),
             ("Commit", machine.commit.clone()),
             (
                 "Processor",
@@ -168,7 +179,7 @@ impl Run {
             ("OVN-Kubernetes' flows", machine.ovnkube.clone()),
             (
                 "CPU use before the run",
-                format!("{} %", number(machine.busy)),
+                format!("{} %", format_number(machine.busy)),
             ),
         ]
     }
@@ -180,7 +191,7 @@ mod tests {
 
     #[test]
     fn numbers_are_rounded_and_grouped() {
-        let actual = [0.0, 0.1234, 4.0, 12.34, 99.96, 4_097.4, 1_250_000.0].map(number);
+        let actual = [0.0, 0.1234, 4.0, 12.34, 99.96, 4_097.4, 1_250_000.0].map(format_number);
         let expected = ["0", "0.123", "4", "12.3", "100", "4,097", "1,250,000"];
         assert_eq!(actual, expected);
     }

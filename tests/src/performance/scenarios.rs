@@ -1,4 +1,9 @@
 //! Lists the benchmark scenarios, along with the descriptions and charts that appear in the report.
+//!
+//! In the descriptions, *legacy* is OVN-Kubernetes without the agent, whose *fan-out* copies ARP
+//! and NDP to every gateway router. With the agent, only the *source* router gets them, and the
+//! *mirror* copies its `MAC_Binding` *rows* to the other routers, the *followers*. The *reference
+//! mirror* models OVN-Kubernetes' own mirror, and the bridge's *manager* is `ovnkube-node`.
 
 use std::collections::BTreeSet;
 
@@ -29,31 +34,32 @@ pub struct Chart {
     /// The x-axis label.
     pub x: &'static str,
     /// Whether to draw a zero-based bar chart instead of a log-log line chart.
-    pub is_bars: bool,
+    pub is_bar_chart: bool,
 }
 
-const fn lines(name: &'static str, title: &'static str, x: &'static str) -> Chart {
+const fn line_chart(name: &'static str, title: &'static str, x: &'static str) -> Chart {
     Chart {
         name,
         title,
         x,
-        is_bars: false,
+        is_bar_chart: false,
     }
 }
 
-const fn bars(name: &'static str, title: &'static str, x: &'static str) -> Chart {
+const fn bar_chart(name: &'static str, title: &'static str, x: &'static str) -> Chart {
     Chart {
-        is_bars: true,
-        ..lines(name, title, x)
+        is_bar_chart: true,
+        ..line_chart(name, title, x)
     }
 }
 
+// Labels for the x axis.
 const UDNS: &str = "UDNs";
 const PAIRS: &str = "UDNs × neighbours";
-const STATIC: &str = "static bindings";
+const STATIC_BINDINGS: &str = "static bindings";
 
 /// The rows of the report's summary table, as `(chart name, standalone title)`.
-pub(super) const SUMMARY: [(&str, &str); 8] = [
+pub(super) const SUMMARY_ROWS: [(&str, &str); 8] = [
     ("lookups", "Resubmits for one ARP reply"),
     ("ping-new-nothing", "First ping to a new neighbour"),
     (
@@ -78,7 +84,7 @@ pub(super) const SUMMARY: [(&str, &str); 8] = [
 
 /// The charts included in docs/reference/performance.md, chosen to help users make decisions. The
 /// HTML report includes every chart.
-pub(super) const MANUAL: [&str; 19] = [
+pub(super) const MANUAL_CHARTS: [&str; 19] = [
     "lookups",
     "vswitchd-cpu",
     "vswitchd-cpu-new",
@@ -101,7 +107,7 @@ pub(super) const MANUAL: [&str; 19] = [
 ];
 
 /// The charts shown in README.md.
-pub(super) const README: [&str; 5] = [
+pub(super) const README_CHARTS: [&str; 5] = [
     "lookups",
     "vswitchd-cpu",
     "vswitchd-cpu-new",
@@ -124,11 +130,11 @@ pub const SCENARIOS: &[Scenario] = &[
         details: "No row ages or is renewed during the measurement. An ARP request for a service's external address matches a \
                separate flow. The measured service belongs to a UDN, so the source also gets the request.",
         charts: &[
-            lines("lookups", "Resubmits for one ARP reply", UDNS),
-            bars("routers", "Routers that get a row (the agent needs one)", UDNS),
-            lines("vswitchd-cpu", "ovs-vswitchd CPU for 1,000 replies of known neighbours", UDNS),
-            lines("vswitchd-cpu-new", "ovs-vswitchd CPU for 1,000 new neighbours", UDNS),
-            lines("lookups-service", "Resubmits for an ARP request for a service", UDNS),
+            line_chart("lookups", "Resubmits for one ARP reply", UDNS),
+            bar_chart("routers", "Routers that get a row (the agent needs one)", UDNS),
+            line_chart("vswitchd-cpu", "ovs-vswitchd CPU for 1,000 replies of known neighbours", UDNS),
+            line_chart("vswitchd-cpu-new", "ovs-vswitchd CPU for 1,000 new neighbours", UDNS),
+            line_chart("lookups-service", "Resubmits for an ARP request for a service", UDNS),
         ],
     },
     Scenario {
@@ -143,16 +149,17 @@ pub const SCENARIOS: &[Scenario] = &[
                Alternating pings stop the agent for every other ping, and give the most reliable ratio.",
         details: "The variants differ only in the program that writes the routers' MAC bindings. The time of a connection runs until \
                the host's reset.",
+        // The last word of each name is the background load, so `nothing` means an idle node.
         charts: &[
-            lines("ping-new-nothing", "New neighbour", UDNS),
-            lines("ping-together-nothing", "New neighbour, 7 UDNs × 2 connections at once", UDNS),
-            lines("ping-known-nothing", "Neighbour that the source knows", UDNS),
-            lines("ping-new-burst", "New neighbour, during a burst of 50 others", UDNS),
-            lines("ping-new-refreshes", "New neighbour, while 50 are refreshed", UDNS),
-            lines("ping-known-refreshes", "Known neighbour, while 50 are refreshed", UDNS),
-            lines("ping-paired-nothing", "Alternating pings: new neighbour", UDNS),
-            lines("ping-paired-burst", "Alternating pings: during a burst of 50", UDNS),
-            lines("ping-paired-refreshes", "Alternating pings: while 50 are refreshed", UDNS),
+            line_chart("ping-new-nothing", "New neighbour", UDNS),
+            line_chart("ping-together-nothing", "New neighbour, 7 UDNs × 2 connections at once", UDNS),
+            line_chart("ping-known-nothing", "Neighbour that the source knows", UDNS),
+            line_chart("ping-new-burst", "New neighbour, during a burst of 50 others", UDNS),
+            line_chart("ping-new-refreshes", "New neighbour, while 50 are refreshed", UDNS),
+            line_chart("ping-known-refreshes", "Known neighbour, while 50 are refreshed", UDNS),
+            line_chart("ping-paired-nothing", "Alternating pings: new neighbour", UDNS),
+            line_chart("ping-paired-burst", "Alternating pings: during a burst of 50", UDNS),
+            line_chart("ping-paired-refreshes", "Alternating pings: while 50 are refreshed", UDNS),
         ],
     },
     Scenario {
@@ -167,19 +174,19 @@ pub const SCENARIOS: &[Scenario] = &[
                mirror's cost.",
         details: "",
         charts: &[
-            bars("rows", "Size of MAC_Binding", PAIRS),
-            bars("writes", "Writes of the mirror", PAIRS),
-            bars("cpu-daemons", "CPU: sum of the four daemons", PAIRS),
-            bars("cpu-southbound", "CPU: southbound database", PAIRS),
-            bars("cpu-northd", "CPU: ovn-northd", PAIRS),
-            bars("cpu-controller", "CPU: ovn-controller", PAIRS),
-            bars("cpu-vswitchd", "CPU: ovs-vswitchd", PAIRS),
-            bars("cpu-mirror", "CPU: the mirror itself", PAIRS),
-            bars("memory-southbound", "Memory: southbound database", PAIRS),
-            bars("memory-northd", "Memory: ovn-northd", PAIRS),
-            bars("memory-controller", "Memory: ovn-controller", PAIRS),
-            bars("memory-vswitchd", "Memory: ovs-vswitchd", PAIRS),
-            bars("memory-mirror", "Memory: the mirror itself", PAIRS),
+            bar_chart("rows", "Size of MAC_Binding", PAIRS),
+            bar_chart("writes", "Writes of the mirror", PAIRS),
+            bar_chart("cpu-daemons", "CPU: sum of the four daemons", PAIRS),
+            bar_chart("cpu-southbound", "CPU: southbound database", PAIRS),
+            bar_chart("cpu-northd", "CPU: ovn-northd", PAIRS),
+            bar_chart("cpu-controller", "CPU: ovn-controller", PAIRS),
+            bar_chart("cpu-vswitchd", "CPU: ovs-vswitchd", PAIRS),
+            bar_chart("cpu-mirror", "CPU: the mirror itself", PAIRS),
+            bar_chart("memory-southbound", "Memory: southbound database", PAIRS),
+            bar_chart("memory-northd", "Memory: ovn-northd", PAIRS),
+            bar_chart("memory-controller", "Memory: ovn-controller", PAIRS),
+            bar_chart("memory-vswitchd", "Memory: ovs-vswitchd", PAIRS),
+            bar_chart("memory-mirror", "Memory: the mirror itself", PAIRS),
         ],
     },
     Scenario {
@@ -193,12 +200,12 @@ pub const SCENARIOS: &[Scenario] = &[
         details: "The pairs stay in use for another 8 s. CPU time covers all of this. At the end, the pods ping ten other known hosts \
                once. The reference mirror learns only these ten, because it copies every host to every router.",
         charts: &[
-            bars("hosts-retries", "Connections of 200 that take a second or more", "family"),
-            bars("hosts-connect", "Time of a connection", "family"),
-            bars("hosts-rows", "Size of MAC_Binding", "phase"),
-            bars("hosts-cpu", "CPU time", "daemon"),
-            bars("hosts-memory", "Memory at the end", "daemon"),
-            bars("hosts-ping", "First ping to a known host", UDNS),
+            bar_chart("hosts-retries", "Connections of 200 that take a second or more", "family"),
+            bar_chart("hosts-connect", "Time of a connection", "family"),
+            bar_chart("hosts-rows", "Size of MAC_Binding", "phase"),
+            bar_chart("hosts-cpu", "CPU time", "daemon"),
+            bar_chart("hosts-memory", "Memory at the end", "daemon"),
+            bar_chart("hosts-ping", "First ping to a known host", UDNS),
         ],
     },
     Scenario {
@@ -212,11 +219,11 @@ pub const SCENARIOS: &[Scenario] = &[
                includes the manager's syncs, and can be several requests, between which the thread serves OVN.",
         details: "",
         charts: &[
-            bars("rest-vswitchd", "CPU: ovs-vswitchd", UDNS),
-            bars("rest-main", "CPU: main thread of ovs-vswitchd", UDNS),
-            bars("rest-stall", "Longest stall of ovs-vswitchd", UDNS),
-            bars("rest-agent-cpu", "CPU: the agent", UDNS),
-            bars("rest-agent-memory", "Memory: the agent", UDNS),
+            bar_chart("rest-vswitchd", "CPU: ovs-vswitchd", UDNS),
+            bar_chart("rest-main", "CPU: main thread of ovs-vswitchd", UDNS),
+            bar_chart("rest-stall", "Longest stall of ovs-vswitchd", UDNS),
+            bar_chart("rest-agent-cpu", "CPU: the agent", UDNS),
+            bar_chart("rest-agent-memory", "Memory: the agent", UDNS),
         ],
     },
     Scenario {
@@ -230,8 +237,8 @@ pub const SCENARIOS: &[Scenario] = &[
                such a change only beside a steering agent, because the sync then tries to delete the agent's flows.",
         details: "",
         charts: &[
-            bars("busy-revalidations", "Revalidations of the whole datapath", "phase"),
-            bars("busy-vswitchd", "CPU time of ovs-vswitchd", "phase"),
+            bar_chart("busy-revalidations", "Revalidations of the whole datapath", "phase"),
+            bar_chart("busy-vswitchd", "CPU time of ovs-vswitchd", "phase"),
         ],
     },
     Scenario {
@@ -245,9 +252,9 @@ pub const SCENARIOS: &[Scenario] = &[
                and receives through a veth pair, with the program at the receiving end. No agent runs.",
         details: "",
         charts: &[
-            bars("program-tc", "tc program, time per frame", "frame"),
-            bars("program-xdp", "XDP program, time per frame", "frame"),
-            bars("veth", "Throughput of a veth pair", "frame"),
+            bar_chart("program-tc", "tc program, time per frame", "frame"),
+            bar_chart("program-xdp", "XDP program, time per frame", "frame"),
+            bar_chart("veth", "Throughput of a veth pair", "frame"),
         ],
     },
     Scenario {
@@ -262,9 +269,9 @@ pub const SCENARIOS: &[Scenario] = &[
         details: "Every router has a row for the gateway. Each variant has three failovers, or stops at the first one that the pod \
                does not follow.",
         charts: &[
-            lines("failover", "Failover: until a pod sends to the new MAC", UDNS),
+            line_chart("failover", "Failover: until a pod sends to the new MAC", UDNS),
             // Superseded by `failover`, and only present in older runs.
-            lines("gateway", "Failover: until the last router has the flow", UDNS),
+            line_chart("gateway", "Failover: until the last router has the flow", UDNS),
         ],
     },
     Scenario {
@@ -276,7 +283,7 @@ pub const SCENARIOS: &[Scenario] = &[
                With steering, the client is the last UDN's pod, and without it the default network's pod. For Linux, the client \
                is the node's host. The bench waits for 60 s; OVN alone needs up to ten minutes.",
         details: "",
-        charts: &[bars("stale-mac", "Until a new connection succeeds", UDNS)],
+        charts: &[bar_chart("stale-mac", "Until a new connection succeeds", UDNS)],
     },
     Scenario {
         name: "start",
@@ -285,7 +292,7 @@ pub const SCENARIOS: &[Scenario] = &[
         text: "The agent starts on the run's largest node. `MAC_Binding` is either empty, or already has \
                rows of every router for the same neighbours.",
         details: "",
-        charts: &[bars("start", "Time since the process started", "phase")],
+        charts: &[bar_chart("start", "Time since the process started", "phase")],
     },
     Scenario {
         name: "nodes",
@@ -296,10 +303,10 @@ pub const SCENARIOS: &[Scenario] = &[
                shows why the agent limits these rows on that release.",
         details: "",
         charts: &[
-            lines("static-written", "Until all rows are committed", STATIC),
-            lines("static-followed", "Until OVN has applied all rows", STATIC),
-            lines("static-one-more", "Until OVN has applied one more row", STATIC),
-            lines("static-memory", "Memory of the agent", STATIC),
+            line_chart("static-written", "Until all rows are committed", STATIC_BINDINGS),
+            line_chart("static-followed", "Until OVN has applied all rows", STATIC_BINDINGS),
+            line_chart("static-one-more", "Until OVN has applied one more row", STATIC_BINDINGS),
+            line_chart("static-memory", "Memory of the agent", STATIC_BINDINGS),
         ],
     },
     Scenario {
@@ -311,8 +318,8 @@ pub const SCENARIOS: &[Scenario] = &[
                reference mirror.",
         details: "The baseline's steering flows are part of every replacement.",
         charts: &[
-            lines("ping-churn", "New neighbour, while the flows are replaced", UDNS),
-            bars("churn-rate", "Replacements a second", UDNS),
+            line_chart("ping-churn", "New neighbour, while the flows are replaced", UDNS),
+            bar_chart("churn-rate", "Replacements a second", UDNS),
         ],
     },
     Scenario {
@@ -324,7 +331,7 @@ pub const SCENARIOS: &[Scenario] = &[
                repeated. The figures include the agent's periodic work. ovn-northd is stopped, so the southbound database \
                stays small.",
         details: "",
-        charts: &[bars("pod-cpu", "CPU time of the agent", "event")],
+        charts: &[bar_chart("pod-cpu", "CPU time of the agent", "event")],
     },
     Scenario {
         name: "files",
@@ -333,7 +340,7 @@ pub const SCENARIOS: &[Scenario] = &[
         text: "The file of the lab's southbound database is copied while it is in use. The reader of `check --from` and \
                `ovsdb-tool query` then read its MAC bindings.",
         details: "",
-        charts: &[lines("file-read", "Time to read a southbound file", UDNS)],
+        charts: &[line_chart("file-read", "Time to read a southbound file", UDNS)],
     },
 ];
 

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use super::{
     Chart, Scenario,
-    figure::{Figure, X, number},
+    figure::{Figure, X, format_number},
     run::Run,
     variant,
 };
@@ -24,6 +24,7 @@ pub(super) fn tables<'a>(run: &'a Run, scenario: &'static Scenario) -> Vec<Table
         .charts
         .iter()
         .map(|chart| {
+            // A figure's `scenario` field holds the name of its chart.
             let figures: Vec<_> = run
                 .figures
                 .iter()
@@ -91,14 +92,16 @@ impl Table<'_> {
     }
 }
 
-/// Formats a cell as `median (min–max) ratio×`.
+/// Formats a cell as `median (min–max) = ratio×`.
 fn cell(figure: Option<&Figure>) -> String {
     let Some(figure) = figure else {
         return "–".to_owned();
     };
-    let mut text = figure.median.map_or_else(|| "never".to_owned(), number);
+    let mut text = figure
+        .median
+        .map_or_else(|| "never".to_owned(), format_number);
     if let Some([min, max]) = figure.spread.filter(|[min, max]| min < max) {
-        let _ = write!(text, " ({}–{})", number(min), number(max));
+        let _ = write!(text, " ({}–{})", format_number(min), format_number(max));
     }
     if let Some(ratio) = figure.ratio {
         let digits = match ratio {
@@ -133,7 +136,7 @@ pub(super) fn text(run: &Run) -> String {
         for table in tables(run, scenario) {
             let _ = writeln!(text, "\n{}", table.title());
             let rows = table.rows();
-            let width = |column: usize| {
+            let column_width = |column: usize| {
                 rows.iter()
                     .filter_map(|row| row.get(column))
                     .map(|cell| cell.chars().count())
@@ -143,7 +146,7 @@ pub(super) fn text(run: &Run) -> String {
             for row in &rows {
                 let mut line = String::new();
                 for (column, cell) in row.iter().enumerate() {
-                    let _ = write!(line, "  {cell:<0$}", width(column));
+                    let _ = write!(line, "  {cell:<width$}", width = column_width(column));
                 }
                 let _ = writeln!(text, "{}", line.trim_end());
             }

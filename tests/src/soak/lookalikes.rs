@@ -25,9 +25,9 @@ pub(super) const SERVICE: [IpAddr; 2] = [
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 5, 2)),
 ];
 /// An address for which two routers reply in turn, each with its own MAC.
-const BALANCED: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 3);
+const LOAD_BALANCED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 3);
 /// An address for which two switches reply to each request, both with the same MAC.
-const PAIRED: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 4);
+const SWITCH_PAIR_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 4);
 /// Long enough to send four SYNs.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The external hosts that simulate these setups.
 pub(super) struct Lookalikes {
     routers: [PeerNode; 2],
-    drained: PeerNode,
+    drained_node: PeerNode,
     socket: OwnedFd,
 }
 
@@ -44,7 +44,7 @@ impl Lookalikes {
     pub(super) fn new(lab: &Lab) -> Result<Self> {
         let outside = lab.external_netns();
         for family in ["-4", "-6"] {
-            // Drop the TCP reset so that the closed port looks filtered.
+            // Drop the reset (TCP is protocol 6) from port 9, so that the closed port looks filtered.
             let rule = [
                 family,
                 "rule",
@@ -61,32 +61,32 @@ impl Lookalikes {
         let routers = [lab.add_peer_node(1)?, lab.add_peer_node(2)?];
         for router in &routers {
             // Make the kernel accept packets for these addresses without answering ARP, which
-            // `reply` handles.
+            // `answer_arp_requests` handles.
             let namespace = router.namespace();
             namespace.sysctl("net/ipv4/conf/all/arp_ignore", "1")?;
             namespace.sysctl("net/ipv4/conf/all/arp_announce", "2")?;
             namespace.ip(&format!(
-                "link set lo up\naddr add {BALANCED}/32 dev lo\naddr add {PAIRED}/32 dev lo\n"
+                "link set lo up\naddr add {LOAD_BALANCED_IP}/32 dev lo\naddr add {SWITCH_PAIR_IP}/32 dev lo\n"
             ))?;
         }
 
-        let drained = lab.add_peer_node(3)?;
-        drained
+        let drained_node = lab.add_peer_node(3)?;
+        drained_node
             .namespace()
             .sysctl("net/ipv6/conf/all/keep_addr_on_down", "1")?;
-        for address in drained.addresses() {
+        for address in drained_node.addresses() {
             lab.import_node_route(address)?;
         }
         let (socket, _) = outside.enter(|| packet_socket(EXTERNAL_INTERFACE))??;
         Ok(Self {
             routers,
-            drained,
+            drained_node,
             socket,
         })
     }
 
     /// Replies to ARP requests for the routers' addresses until the run ends.
-    pub(super) fn reply(&self, is_running: impl Fn() -> bool) -> Result<()> {
+    pub(super) fn answer_arp_requests(&self, is_running: impl Fn() -> bool) -> Result<()> {
         let mut macs = self.routers.each_ref().map(PeerNode::mac);
         let virtual_mac = macs[0];
         let mut buffer = [0; 2048];
@@ -99,15 +99,17 @@ impl Lookalikes {
                 continue;
             };
             // Pairs of (Ethernet source, advertised MAC).
-            let replies = if target == PAIRED {
+            let replies = if target == SWITCH_PAIR_IP {
                 macs.map(|source| (source, virtual_mac)).to_vec()
-            } else if target != BALANCED {
+            } else if target != LOAD_BALANCED_IP {
                 continue;
             } else if destination.is_multicast() {
+                // The routers take turns to answer broadcast requests.
                 macs.reverse();
                 let [next_router, _] = macs;
                 vec![(next_router, next_router)]
             } else {
+                // A unicast request is answered by the router that it was sent to.
                 vec![(destination, destination)]
             };
             for (source, mac) in replies {
@@ -121,8 +123,8 @@ impl Lookalikes {
 
     /// Sends traffic from a pod to each host. `round` selects the address family and whether the
     /// drained node is up.
-    pub(super) fn visit(&self, lab: &Lab, network: Network, round: u32) -> Result<()> {
-        let reach = |address: IpAddr| {
+    pub(super) fn send_traffic(&self, lab: &Lab, network: Network, round: u32) -> Result<()> {
+        let ping_until_reply = |address: IpAddr| {
             wait_until(TIMEOUT, format!("a reply from {address}"), || {
                 ensure!(
                     lab.ping(network, address, PING_TIMEOUT)?.is_some(),
@@ -134,23 +136,27 @@ impl Lookalikes {
 
         // Index 0 is IPv4, and index 1 is IPv6.
         let family = (round % 2) as usize;
+        // Any external host acts as a firewall, because `new` blocks their resets.
         let firewall = addresses(1)[family];
-        for address in [BALANCED.into(), PAIRED.into(), firewall] {
-            reach(address)?;
+        for address in [LOAD_BALANCED_IP.into(), SWITCH_PAIR_IP.into(), firewall] {
+            ping_until_reply(address)?;
         }
         // Keep the node down long enough for its rows to expire.
         match round % 5 {
             0 => {
-                self.drained.namespace().ip("link set eth0 up\n")?;
-                for address in self.drained.addresses() {
-                    reach(address)?;
+                self.drained_node.namespace().ip("link set eth0 up\n")?;
+                for address in self.drained_node.addresses() {
+                    ping_until_reply(address)?;
                 }
             }
-            1 => self.drained.namespace().ip("link set eth0 down\n")?,
+            1 => self.drained_node.namespace().ip("link set eth0 down\n")?,
             _ => {}
         }
+        // Neither the firewall nor the unannounced service may answer a connection.
+        let connections_per_pod = 1;
         for address in [firewall, SERVICE[family]] {
-            let answers = lab.connect_together(&[network], 1, address, CONNECT_TIMEOUT)?;
+            let answers =
+                lab.connect_together(&[network], connections_per_pod, address, CONNECT_TIMEOUT)?;
             ensure!(answers == [None], "unexpected response from {address}");
         }
         Ok(())

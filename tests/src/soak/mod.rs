@@ -24,27 +24,37 @@ use crate::{
 };
 use lookalikes::addresses;
 
-const GATES: [&str; 2] = [
+const STEERING_FLAGS: [&str; 2] = [
     "--enable-network-segmentation",
     "--disable-udn-arp-ndp-flood",
 ];
 /// The commands that must exit with 0.
 const COMMANDS: [&str; 5] = ["status", "incidents", "audit", "bindings", "doctor"];
-const HTTP: &str = "127.0.0.1:9477";
+const HTTP_ADDRESS: &str = "127.0.0.1:9477";
 /// Kept low so that the fan-out stays within OVN's meter when the agent is not steering.
-const OBSERVED_UDNS: u16 = 5;
-const STEERED_UDNS: u16 = 20;
+const UDNS_WHEN_OBSERVING: u16 = 5;
+const UDNS_WHEN_STEERING: u16 = 20;
 /// Number of external hosts per address family.
 const HOSTS: u8 = 40;
 /// One fifth of ovnkube's threshold, so that rows are probed and expire many times per run.
 const AGE_THRESHOLD: u32 = 60;
 /// Interval between network events.
-const PACE: Duration = Duration::from_millis(500);
+const EVENT_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between rounds of commands.
-const ROUND: Duration = Duration::from_secs(5);
+const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// An address that fails over between two hosts.
-const VIRTUAL: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 1);
+const VIRTUAL_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 1);
+/// The number of events between failovers of [`VIRTUAL_IP`].
+const FAILOVER_CYCLE: u32 = 200;
+/// The number of events between pings to the node.
+const INBOUND_PING_CYCLE: u32 = 20;
+/// The number of events between rounds of traffic to the healthy setups that look like faults.
+const LOOKALIKE_CYCLE: u32 = 60;
+/// An extra UDN is added and removed once in this many events, at the two offsets below.
+const UDN_CYCLE: u32 = 240;
+const ADD_UDN_AT: u32 = 20;
+const REMOVE_UDN_AT: u32 = 140;
 
 /// The counters and alarms of a soak run.
 #[derive(Debug, Default)]
@@ -57,7 +67,7 @@ pub struct Report {
     pub alarms: Vec<String>,
 }
 
-/// Runs a soak test for `time`, calling `alarm` as soon as each alarm is raised.
+/// Runs a soak test for `time`, calling `on_alarm` as soon as each alarm is raised.
 ///
 /// # Errors
 /// If the lab, the agent or Prometheus fails.
@@ -66,15 +76,19 @@ pub fn run(
     ovnkube: Release,
     steers: bool,
     time: Duration,
-    alarm: impl Fn(&str),
+    on_alarm: impl Fn(&str),
 ) -> Result<Report> {
-    let udns = if steers { STEERED_UDNS } else { OBSERVED_UDNS };
+    let udns = if steers {
+        UDNS_WHEN_STEERING
+    } else {
+        UDNS_WHEN_OBSERVING
+    };
     let mut lab = Lab::builder()
         .release(ovnkube)
         .version(version)
         .age_threshold(AGE_THRESHOLD)
         .udns(udns)
-        .pods(0..=udns)
+        .pods_on_networks(0..=udns)
         .start()?;
     lab.set_flows_with_service(&SERVICE)?;
     let lookalikes = Lookalikes::new(&lab)?;
@@ -82,7 +96,7 @@ pub fn run(
         lab.add_external_host(host)?;
     }
 
-    let flags = if steers { &GATES[..] } else { &[] };
+    let flags = if steers { &STEERING_FLAGS[..] } else { &[] };
     let command = |name: &str| {
         let mut command = lab.neighsteer(&[name])?;
         command.envs(lab.shell_environment());
@@ -92,13 +106,13 @@ pub fn run(
         anyhow::Ok(command)
     };
     let mut agent = command("agent")?;
-    agent.args(["--http", HTTP]);
+    agent.args(["--http", HTTP_ADDRESS]);
     let _agent = lab.start_agent(agent)?;
     let mut commands = COMMANDS
         .map(command)
         .into_iter()
         .collect::<Result<Vec<_>>>()?;
-    let prometheus = Prometheus::start(&lab, HTTP)?;
+    let prometheus = Prometheus::start(&lab, HTTP_ADDRESS)?;
     wait_until(TIMEOUT, "the agent to settle and be scraped", || {
         let status = lab.status()?;
         ensure!(status["settled"] == true, "{status}");
@@ -116,7 +130,8 @@ pub fn run(
             has_traffic.store(false, Ordering::Relaxed);
             pings
         });
-        let replies = scope.spawn(|| lookalikes.reply(|| has_traffic.load(Ordering::Relaxed)));
+        let arp_responder =
+            scope.spawn(|| lookalikes.answer_arp_requests(|| has_traffic.load(Ordering::Relaxed)));
 
         // Poll the commands and the alerts for as long as the traffic runs.
         while is_running() && !traffic.is_finished() {
@@ -140,14 +155,14 @@ pub fn run(
             );
             for text in alarms {
                 let text = format!("after {} s: {text}", start.elapsed().as_secs());
-                alarm(&text);
+                on_alarm(&text);
                 report.alarms.push(text);
             }
             report.rounds += 1;
-            thread::sleep(ROUND);
+            thread::sleep(ROUND_INTERVAL);
         }
 
-        replies
+        arp_responder
             .join()
             .ok()
             .context("the router thread panicked")??;
@@ -170,6 +185,7 @@ fn keep_busy(
     let mut rng = Rng::with_seed(0);
     let mut pings = 0;
     for event in (0_u32..).take_while(|_| is_running()) {
+        // A random pod pings a random host or, one time in four, the gateway.
         let host = rng.u8(1..=HOSTS);
         let [ipv4, ipv6] = match rng.u8(..4) {
             0 => [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()],
@@ -181,36 +197,41 @@ fn keep_busy(
             pings += 1;
         }
 
+        // Another host broadcasts an ARP request for the gateway.
         let mac = Mac([2, 0, 0, 0, 8, host]);
         let ip = Ipv4Addr::new(172, 18, 8, host);
         let mut frames = vec![who_has(mac, ip, GATEWAY_IPV4)];
         // Fail the virtual address over to the other host.
-        if event % 200 == 0 {
-            let mac = Mac([2, 0, 0, 0, 5, u8::from(event % 400 == 0)]);
-            frames.extend(vec![arp_announcement(mac, VIRTUAL); 3]);
+        if event % FAILOVER_CYCLE == 0 {
+            let new_owner = u8::from(event % (2 * FAILOVER_CYCLE) == 0);
+            let mac = Mac([2, 0, 0, 0, 5, new_owner]);
+            frames.extend(vec![arp_announcement(mac, VIRTUAL_IP); 3]);
         }
         lab.send_from_outside(&frames, Duration::ZERO)?;
 
-        if event % 20 == 0 {
+        // Ping the node from outside.
+        if event % INBOUND_PING_CYCLE == 0 {
             let mut ping = lab.external_netns().command("ping");
             ping.args(["-c", "1", "-W", "2", &NODE_IPV4.to_string()])
                 .output()?;
         }
-        if event % 60 == 0 {
-            lookalikes.visit(lab, Network(rng.u16(1..=udns)), event / 60)?;
+        if event % LOOKALIKE_CYCLE == 0 {
+            lookalikes.send_traffic(lab, Network(rng.u16(1..=udns)), event / LOOKALIKE_CYCLE)?;
         }
 
         // Add a network, and remove it half a cycle later.
-        match event % 240 {
-            20 => drop(lab.add_udn(udns + 1)?),
-            140 => lab.remove_udn(udns + 1)?,
+        match event % UDN_CYCLE {
+            ADD_UDN_AT => {
+                lab.add_udn(udns + 1)?;
+            }
+            REMOVE_UDN_AT => lab.remove_udn(udns + 1)?,
             _ => {}
         }
-        if [20, 140].contains(&(event % 240)) {
+        if [ADD_UDN_AT, REMOVE_UDN_AT].contains(&(event % UDN_CYCLE)) {
             // ovnkube-node rewrites the flows whenever a network is added or removed.
             lab.set_flows_with_service(&SERVICE)?;
         }
-        thread::sleep(PACE);
+        thread::sleep(EVENT_INTERVAL);
     }
     Ok(pings)
 }

@@ -1,5 +1,8 @@
 //! Executes the history steps that act on the agent: starting it, stopping it and injecting
 //! failures.
+//!
+//! A *history* is a scripted sequence of network events. It is played on *twin* labs, one with the
+//! agent and a baseline without it.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -25,9 +28,11 @@ const MAX_EXPIRY: Duration = Duration::from_secs(30);
 /// both twins.
 const USUAL_EXPIRY: Duration = Duration::from_secs(4);
 /// Time the agent needs after SIGCONT to renew its leases and refresh its status.
-const STATUS_AGE: Duration = Duration::from_secs(1);
+const STATUS_REFRESH_TIME: Duration = Duration::from_secs(1);
 
 impl Node {
+    /// Applies `step` to the agent. `has_peer` says whether the history involves another node, for
+    /// which the agent should write static bindings.
     pub(super) fn agent_step(&mut self, step: AgentStep, has_peer: bool) -> Result<()> {
         self.check_agent()?;
         let before = self.agent_state;
@@ -40,21 +45,25 @@ impl Node {
                 self.has_observed = true;
                 self.run("pause")?;
             }
-            (Agent::Paused, AgentStep::Resume) => self.wait_for_agent(steers, |_, _| Ok(()))?,
+            // Waiting for the agent also resumes it.
+            (Agent::Paused, AgentStep::Resume) => self.wait_until_agent_ready(steers)?,
             (Agent::Running, AgentStep::Freeze) => self.signal(Signal::SIGSTOP)?,
             (Agent::Running, AgentStep::LoseDatabase) => {
-                self.lab.set_second_socket(Daemon::Southbound, false)?;
+                // Only the agent uses the second socket, so OVN stays connected.
+                self.lab.close_second_socket(Daemon::Southbound)?;
             }
             (Agent::Running, AgentStep::LoseLock) => {
-                self.lock_holder = Some(LockHolder::on(&self.lab, "steal"));
+                self.lock_holder = Some(LockHolder::for_lab(&self.lab, "steal"));
             }
+            // The process still exists, so it was only frozen or cut off from its database or lock.
             (Agent::Dead | Agent::Expired, AgentStep::Start) if self.has_agent() => {
                 self.restore_southbound()?;
                 self.signal(Signal::SIGCONT)?;
                 // The status may still date from before the SIGSTOP.
-                thread::sleep(STATUS_AGE);
-                self.wait_for_agent(steers, |_, _| Ok(()))?;
+                thread::sleep(STATUS_REFRESH_TIME);
+                self.wait_until_agent_ready(steers)?;
             }
+            // The step has no effect in this state.
             (Agent::Running, AgentStep::Start)
             | (
                 _,
@@ -66,7 +75,10 @@ impl Node {
                 | AgentStep::Expire,
             ) => {}
             (_, AgentStep::Start) => self.start_agent(steers, has_peer)?,
-            (_, AgentStep::SteerOff) => self.start_agent(false, has_peer)?,
+            (_, AgentStep::SteerOff) => {
+                let steers = false;
+                self.start_agent(steers, has_peer)?;
+            }
             (_, AgentStep::Stop) => self.stop_agent()?,
             (_, AgentStep::Cleanup) => {
                 self.stop_agent()?;
@@ -92,7 +104,7 @@ impl Node {
     /// remote address.
     fn restore_southbound(&mut self) -> Result<String> {
         self.lock_holder = None;
-        Ok(self.lab.set_second_socket(Daemon::Southbound, true)?)
+        Ok(self.lab.open_second_socket(Daemon::Southbound)?)
     }
 
     fn signal(&self, signal: Signal) -> Result<()> {
@@ -139,21 +151,22 @@ impl Node {
         let numbering = self.wire.state().numbering;
         let ipv4 = numbering.ipv4(Address::Peer4);
         let ipv6 = numbering.ipv6(Address::Peer6);
-        if has_peer && let Some(host) = Address::Peer4.first_owner() {
+        if has_peer && let Some(host) = Address::Peer4.initial_owner() {
             let manifest = node_manifest(PEER, "chassis-2", host.mac(), ipv4, ipv6);
             self.manifests.write(PEER, &manifest)?;
             command.arg("--nodes").arg(self.manifests.directory());
             command.arg("--node-bindings=static");
         }
         bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
+        // A fabric is a network that answers for the hosts with its own MAC.
         let has_fabric = self.wire.state().hosts.has_fabric();
         let is_first_start = !self.needs_cleanup;
         self.needs_cleanup = true;
         // Static bindings are only written once the MAC is confirmed. On a real node, tunnel
         // traffic confirms it immediately.
-        let expects_rows = steers && has_peer && is_first_start && !has_fabric;
-        let confirmed_mac = if expects_rows {
-            Address::Peer4.first_owner().map(Host::mac)
+        let expects_static_rows = steers && has_peer && is_first_start && !has_fabric;
+        let confirmed_mac = if expects_static_rows {
+            Address::Peer4.initial_owner().map(Host::mac)
         } else {
             None
         };
@@ -169,10 +182,11 @@ impl Node {
                 // row.
                 ensure!(status["nodes"]["static_rows"]["synced"] == true, "{status}");
             } else if let Some(mac) = confirmed_mac {
-                let rows = lab.static_bindings()?;
+                // Expect a static binding, unless OVN has learnt a MAC that contradicts it.
+                let static_rows = lab.static_bindings()?;
                 let learnt = lab.mac_bindings(ipv4.into())?;
                 ensure!(
-                    rows.iter().any(|row| row.ip == ipv4.to_string())
+                    static_rows.iter().any(|row| row.ip == ipv4.to_string())
                         || learnt.iter().any(|row| row.mac != mac.to_string()),
                     "no static binding"
                 );
@@ -190,6 +204,10 @@ impl Node {
         Ok(())
     }
 
+    fn wait_until_agent_ready(&mut self, steers: bool) -> Result<()> {
+        self.wait_for_agent(steers, |_lab, _status| Ok(()))
+    }
+
     /// Resumes the agent if it is paused, then waits until it is ready and `check` passes.
     fn wait_for_agent(
         &mut self,
@@ -198,6 +216,7 @@ impl Node {
     ) -> Result<()> {
         wait_until(TIMEOUT, "the agent to be ready", || {
             if let Err(error) = self.check_agent() {
+                // An outer `Ok` ends the wait, whereas an outer `Err` polls again.
                 return Ok(Err(error));
             }
             let status = self.lab.status()?;
@@ -205,7 +224,7 @@ impl Node {
                 self.run("resume")?;
             }
             let is_ready = if steers {
-                is_ready(&status, self.udns())
+                is_fully_steering(&status, self.udns())
             } else {
                 status["settled"] == true
             };
@@ -217,6 +236,7 @@ impl Node {
         Ok(())
     }
 
+    /// Fails if the agent has exited unexpectedly.
     pub(super) fn check_agent(&mut self) -> Result<()> {
         if let Some(agent) = &mut self.agent {
             let exit_status = agent.try_wait()?;
@@ -226,7 +246,7 @@ impl Node {
     }
 }
 
-fn is_ready(status: &Value, udns: u8) -> bool {
+fn is_fully_steering(status: &Value, udns: u8) -> bool {
     let mut bridges = status["steering"].as_array().into_iter().flatten();
     let mirror = &status["mirror"][BRIDGE];
     // `NEIGHSTEER_BIN` may point to a release that predates the shared lookup.

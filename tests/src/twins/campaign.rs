@@ -1,5 +1,8 @@
 //! Runs a batch of histories in parallel on several sets of labs. Any difference between the twins
 //! is rerun to rule out noise, then shrunk to a short reproducer.
+//!
+//! A *history* is a scripted sequence of network events. It is played on *twin* labs, one with the
+//! agent and a baseline without it.
 
 use std::fmt::Write as _;
 use std::iter;
@@ -77,7 +80,7 @@ impl Campaign {
     /// # Errors
     /// If a lab fails, or an agent fails to start or exits unexpectedly.
     pub fn run(&self, cases: &[Case], report: impl Fn(&Outcome) + Sync) -> Result<Summary> {
-        let next = AtomicUsize::new(0);
+        let next_case = AtomicUsize::new(0);
         let failed = AtomicBool::new(false);
         let outcomes = Mutex::new(Vec::new());
         let cases = sorted_by_size(cases);
@@ -88,7 +91,7 @@ impl Campaign {
         let work = || {
             let mut nodes = Vec::new();
             while !failed.load(Ordering::Relaxed)
-                && let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed))
+                && let Some(case) = cases.get(next_case.fetch_add(1, Ordering::Relaxed))
             {
                 self.ensure_labs(&mut nodes, &modes, case)?;
                 let case_outcomes = self.run_case(&mut nodes, case);
@@ -122,28 +125,28 @@ impl Campaign {
         cases: &[Case],
         report: impl Fn(&Case, &Diagnoses) + Sync,
     ) -> Result<Diagnoses> {
-        let next = AtomicUsize::new(0);
+        let next_case = AtomicUsize::new(0);
         let cases = sorted_by_size(cases);
         let sums = in_parallel(0..self.jobs.min(cases.len()), |_| {
             let mut nodes = Vec::new();
             let mut sum = Diagnoses::default();
-            while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
+            while let Some(case) = cases.get(next_case.fetch_add(1, Ordering::Relaxed)) {
                 self.ensure_labs(&mut nodes, &[mode], case)?;
                 let node = nodes.first_mut().context("no lab")?;
                 let mut play = || {
                     diagnose(node, &case.history)
                         .with_context(|| format!("{}: {}", case.name, case.history))
                 };
-                let mut found = play()?;
-                if !found.false_diagnoses.is_empty() {
+                let mut diagnoses = play()?;
+                if !diagnoses.false_diagnoses.is_empty() {
                     let rerun_diagnoses = play()?.false_diagnoses;
-                    let unconfirmed = found.false_diagnoses.extract_if(.., |(step, _)| {
+                    let unconfirmed = diagnoses.false_diagnoses.extract_if(.., |(step, _)| {
                         rerun_diagnoses.iter().all(|(repeated, _)| repeated != step)
                     });
-                    found.unconfirmed = unconfirmed.collect();
+                    diagnoses.unconfirmed = unconfirmed.collect();
                 }
-                report(case, &found);
-                sum += found;
+                report(case, &diagnoses);
+                sum += diagnoses;
             }
             Ok(sum)
         })?;
@@ -171,19 +174,20 @@ impl Campaign {
         let history = &case.history;
         let records = in_parallel(nodes.iter_mut(), |node| node.play(history))?;
         let (baseline, nodes) = nodes.split_first_mut().context("no lab")?;
-        let (without, records) = records.split_first().context("no record")?;
+        let (without_agent, records) = records.split_first().context("no record")?;
         let mut outcomes = Vec::new();
-        for ((node, with), mode) in nodes.iter_mut().zip(records).zip(&self.modes) {
+        for ((node, with_agent), mode) in nodes.iter_mut().zip(records).zip(&self.modes) {
             let mut twins = Twins {
                 baseline: &mut *baseline,
                 under_test: node,
             };
-            let first = twins.compare(history, without, with)?;
+            let first = twins.compare(history, without_agent, with_agent)?;
             let (finding, unconfirmed_plays) = match twins.confirm(&first)? {
-                Reruns::Confirmed(difference, play) => {
-                    (Some(twins.shorten(difference, *play, self.shrink)?), 0)
-                }
-                Reruns::Unconfirmed(plays) => (None, plays),
+                RerunResult::Confirmed(difference, run) => (
+                    Some(twins.shrink_to_finding(difference, *run, self.shrink)?),
+                    0,
+                ),
+                RerunResult::Unconfirmed(worse_runs) => (None, worse_runs),
             };
             outcomes.push(Outcome {
                 name: case.name.clone(),
@@ -191,13 +195,17 @@ impl Campaign {
                 ovnkube: self.ovnkube,
                 mode: *mode,
                 limits: first.verdict.limits,
-                redirected_steps: with.steps.iter().filter(|step| step.redirected).count(),
+                redirected_steps: with_agent
+                    .steps
+                    .iter()
+                    .filter(|step| step.redirected)
+                    .count(),
                 first: first.verdict.differences.into_iter().next(),
                 table: first.table,
                 finding,
                 unconfirmed_plays,
                 has_control: first
-                    .without
+                    .without_agent
                     .steps
                     .iter()
                     .any(|step| step.control.is_some()),
@@ -209,49 +217,57 @@ impl Campaign {
 
 /// The results of one history on both labs.
 #[derive(Clone)]
-struct Play {
+struct TwinRun {
     history: History,
-    without: Record,
-    with: Record,
+    without_agent: Record,
+    with_agent: Record,
     verdict: Verdict,
     /// A printable table of the steps and their observations.
     table: String,
 }
 
-impl Play {
-    fn new(history: &History, without: &Record, with: &Record) -> Self {
+impl TwinRun {
+    fn new(history: &History, without_agent: &Record, with_agent: &Record) -> Self {
         let mut table = String::new();
-        let seen = without.steps.iter().zip(&with.steps);
-        for (number, (step, (without, with))) in (1..).zip(history.steps.iter().zip(seen)) {
+        let observations = without_agent.steps.iter().zip(&with_agent.steps);
+        for (number, (step, (without_agent, with_agent))) in
+            (1..).zip(history.steps.iter().zip(observations))
+        {
             let _ = writeln!(table, "  {number:2}  {step}");
-            let without = without.to_string();
-            let with = with.to_string();
-            if without != with {
-                let _ = writeln!(table, "        without: {without}\n        with:    {with}");
-            } else if !with.is_empty() {
-                let _ = writeln!(table, "        both:    {with}");
+            let without_agent = without_agent.to_string();
+            let with_agent = with_agent.to_string();
+            if without_agent != with_agent {
+                let _ = writeln!(
+                    table,
+                    "        without: {without_agent}\n        with:    {with_agent}"
+                );
+            } else if !with_agent.is_empty() {
+                let _ = writeln!(table, "        both:    {with_agent}");
             }
         }
         Self {
             history: history.clone(),
-            without: without.clone(),
-            with: with.clone(),
-            verdict: judge(history, without, with),
+            without_agent: without_agent.clone(),
+            with_agent: with_agent.clone(),
+            verdict: judge(history, without_agent, with_agent),
             table,
         }
     }
 
-    /// Returns this play's difference that matches `suspect`, if it also appears against all
+    /// Returns this run's difference that matches `suspect`, if it also appears against all
     /// `baselines`.
     fn find_reproduction(&self, suspect: &Difference, baselines: &[Record]) -> Option<Difference> {
-        let against = |without| {
-            judge(&self.history, without, &self.with)
+        let difference_against = |without_agent| {
+            judge(&self.history, without_agent, &self.with_agent)
                 .differences
                 .into_iter()
                 .find(|difference| difference.is_like(suspect))
         };
-        if baselines.iter().all(|without| against(without).is_some()) {
-            against(&self.without)
+        if baselines
+            .iter()
+            .all(|without_agent| difference_against(without_agent).is_some())
+        {
+            difference_against(&self.without_agent)
         } else {
             None
         }
@@ -259,9 +275,9 @@ impl Play {
 }
 
 /// Whether reruns have confirmed a difference.
-enum Reruns {
+enum RerunResult {
     /// The first difference that was reproduced often enough, and the last run that showed it.
-    Confirmed(Difference, Box<Play>),
+    Confirmed(Difference, Box<TwinRun>),
     /// No difference was confirmed. Holds the number of runs, including the first, that did worse
     /// than every baseline run.
     Unconfirmed(usize),
@@ -274,37 +290,43 @@ struct Twins<'a> {
 }
 
 impl Twins<'_> {
-    fn play(&mut self, history: &History) -> Result<Play> {
+    fn play(&mut self, history: &History) -> Result<TwinRun> {
         let nodes = [&mut *self.baseline, &mut *self.under_test];
         let records = in_parallel(nodes, |node| node.play(history))?;
         self.compare(history, &records[0], &records[1])
     }
 
-    /// Compares two records, first doing a control run if one is needed to judge the source.
-    fn compare(&mut self, history: &History, without: &Record, with: &Record) -> Result<Play> {
-        let mut without = without.clone();
-        if let Some(control) = judge(history, &without, with).control {
+    /// Compares two records, first doing a control run if needed. That is a modified history on the
+    /// baseline lab, which shows whether the default network's loss also occurs without the agent.
+    fn compare(
+        &mut self,
+        history: &History,
+        without_agent: &Record,
+        with_agent: &Record,
+    ) -> Result<TwinRun> {
+        let mut without_agent = without_agent.clone();
+        if let Some(control) = judge(history, &without_agent, with_agent).control {
             let control_record = self.baseline.play(&control.history(history))?;
-            control.add_to(&mut without, history, &control_record);
+            control.add_to(&mut without_agent, history, &control_record);
         }
-        Ok(Play::new(history, &without, with))
+        Ok(TwinRun::new(history, &without_agent, with_agent))
     }
 
     /// Reruns a history to check whether its differences are reproducible.
     ///
     /// OVN's meters drop packets unpredictably even without the agent, so a rerun only confirms a
     /// difference if it does worse than every baseline run.
-    fn confirm(&mut self, first: &Play) -> Result<Reruns> {
+    fn confirm(&mut self, first: &TwinRun) -> Result<RerunResult> {
         let mut suspects: Vec<_> = first.verdict.differences.iter().collect();
-        let mut baselines = vec![first.without.clone()];
-        let mut reruns = Vec::<Play>::new();
+        let mut baselines = vec![first.without_agent.clone()];
+        let mut reruns = Vec::<TwinRun>::new();
         for reruns_left in (0..RERUNS).rev() {
-            let Some(last) = suspects.iter().map(|suspect| suspect.step).max() else {
+            let Some(last_step) = suspects.iter().map(|suspect| suspect.step).max() else {
                 break;
             };
-            let play = self.play(&first.history.filter_steps(|index, _| index <= last))?;
-            baselines.push(play.without.clone());
-            reruns.push(play);
+            let run = self.play(&first.history.filter_steps(|index, _| index <= last_step))?;
+            baselines.push(run.without_agent.clone());
+            reruns.push(run);
 
             let reproductions = |suspect| {
                 reruns
@@ -314,60 +336,68 @@ impl Twins<'_> {
             };
             for suspect in &suspects {
                 if reproductions(suspect) >= CONFIRMATIONS
-                    && let Some(play) = reruns.last()
-                    && let Some(difference) = play.find_reproduction(suspect, &baselines)
+                    && let Some(run) = reruns.last()
+                    && let Some(difference) = run.find_reproduction(suspect, &baselines)
                 {
-                    return Ok(Reruns::Confirmed(difference, Box::new(play.clone())));
+                    return Ok(RerunResult::Confirmed(difference, Box::new(run.clone())));
                 }
             }
+            // Drop the suspects that the remaining reruns can no longer confirm.
             suspects.retain(|suspect| reproductions(suspect) + reruns_left >= CONFIRMATIONS);
         }
 
-        let plays = iter::once(first).chain(&reruns).filter(|play| {
+        let worse_runs = iter::once(first).chain(&reruns).filter(|run| {
             first
                 .verdict
                 .differences
                 .iter()
-                .any(|suspect| play.find_reproduction(suspect, &baselines).is_some())
+                .any(|suspect| run.find_reproduction(suspect, &baselines).is_some())
         });
-        Ok(Reruns::Unconfirmed(plays.count()))
+        Ok(RerunResult::Unconfirmed(worse_runs.count()))
     }
 
-    fn shorten(&mut self, difference: Difference, play: Play, time: Duration) -> Result<Finding> {
+    /// Spends up to `time` looking for a shorter history that shows the same difference.
+    fn shrink_to_finding(
+        &mut self,
+        difference: Difference,
+        run: TwinRun,
+        time: Duration,
+    ) -> Result<Finding> {
         let start = Instant::now();
-        let history = play
+        let history = run
             .history
             .filter_steps(|index, _| index <= difference.step);
         let kind = difference.kind;
         let address = difference.address;
-        let mut shortest = Ok((difference, play));
+        let mut shortest = Ok((difference, run));
+        // Report whether each shorter candidate still shows the difference, or `None` to stop.
         shrink(history, |candidate| {
             if start.elapsed() >= time {
                 return None;
             }
-            let play = match self.play(candidate) {
-                Ok(play) => play,
+            let run = match self.play(candidate) {
+                Ok(run) => run,
                 Err(error) => {
                     shortest = Err(error);
                     return None;
                 }
             };
-            let same = play
+            let same_difference = run
                 .verdict
                 .differences
                 .iter()
                 .find(|difference| difference.kind == kind && difference.address == address);
-            let Some(difference) = same.cloned() else {
+            let Some(difference) = same_difference.cloned() else {
                 return Some(false);
             };
-            shortest = Ok((difference, play));
+            shortest = Ok((difference, run));
             Some(true)
         });
-        let (difference, play) = shortest?;
+        let (difference, run) = shortest?;
         Ok(Finding {
             difference,
-            history: play.history,
-            table: play.table,
+            history: run.history,
+            table: run.table,
         })
     }
 }

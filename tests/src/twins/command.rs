@@ -1,5 +1,8 @@
 //! Command-line interface for `cargo xtask twins`. Selects the histories, runs them and prints the
 //! results.
+//!
+//! A *history* is a scripted sequence of network events. It is played on *twin* labs, one with the
+//! agent and a baseline without it.
 
 use std::ops::Range;
 use std::process::ExitCode;
@@ -77,7 +80,7 @@ impl Options {
         }
 
         let start = Instant::now();
-        let failed = if self.diagnoses {
+        let result = if self.diagnoses {
             self.diagnose(cases)
         } else {
             self.play(&cases).map(|summary| {
@@ -85,7 +88,7 @@ impl Options {
                 !summary.passes()
             })
         };
-        match failed {
+        match result {
             Ok(failed) => {
                 println!("{} s", start.elapsed().as_secs());
                 if failed {
@@ -96,6 +99,7 @@ impl Options {
             }
             Err(error) => {
                 eprintln!("neighsteer-lab: {error:#}");
+                // Distinguish a broken lab from a difference, which exits with 1.
                 ExitCode::from(2)
             }
         }
@@ -122,7 +126,8 @@ impl Options {
                 .collect();
         }
         for case in &mut cases {
-            // A crowded bridge drops broadcasts, which would be a real fault that no step injected.
+            // A bridge crowded with localnet ports drops broadcasts, which would be a real fault
+            // that no step injected.
             case.history.crowd = false;
         }
 
@@ -135,19 +140,20 @@ impl Options {
             let campaign = Campaign {
                 version,
                 ovnkube: self.ovnkube,
+                // Unused, because `diagnose` takes the mode as an argument.
                 modes: Vec::new(),
                 jobs: self.jobs.into(),
                 shrink: Duration::ZERO,
             };
-            let sum = campaign.diagnose(mode, &cases, |case, found| {
-                println!("{}: {found}", case.name);
-                for (step, text) in &found.false_diagnoses {
+            let total = campaign.diagnose(mode, &cases, |case, diagnoses| {
+                println!("{}: {diagnoses}", case.name);
+                for (step, text) in &diagnoses.false_diagnoses {
                     println!("  FALSE at step {}: {text}", step + 1);
                 }
-                for (step, text) in &found.unconfirmed {
+                for (step, text) in &diagnoses.unconfirmed {
                     println!("  not confirmed at step {}: {text}", step + 1);
                 }
-                if !found.false_diagnoses.is_empty() {
+                if !diagnoses.false_diagnoses.is_empty() {
                     let history = &case.history;
                     let command = replay_command(self.ovnkube);
                     println!(
@@ -156,15 +162,15 @@ impl Options {
                     );
                 }
             })?;
-            println!("OVN {version}, {mode}, {} histories: {sum}", cases.len());
-            failed |= !sum.false_diagnoses.is_empty();
+            println!("OVN {version}, {mode}, {} histories: {total}", cases.len());
+            failed |= !total.false_diagnoses.is_empty();
         }
         Ok(failed)
     }
 
     fn play(&self, cases: &[Case]) -> Result<Summary> {
-        let replays = !self.replay.is_empty();
-        let shrink = self.shrink.unwrap_or(if replays { 0 } else { 120 });
+        let is_replay = !self.replay.is_empty();
+        let shrink_secs = self.shrink.unwrap_or(if is_replay { 0 } else { 120 });
         let mut summary = Summary::default();
         for version in &self.ovn {
             let campaign = Campaign {
@@ -172,10 +178,10 @@ impl Options {
                 ovnkube: self.ovnkube,
                 modes: self.mirror.clone(),
                 jobs: self.jobs.into(),
-                shrink: Duration::from_secs(shrink),
+                shrink: Duration::from_secs(shrink_secs),
             };
             let results = campaign.run(cases, |outcome| {
-                if outcome.finding.is_none() && (replays || self.verbose) {
+                if outcome.finding.is_none() && (is_replay || self.verbose) {
                     print!("{outcome}\n{}", outcome.table);
                 } else {
                     println!("{outcome}");

@@ -4,6 +4,9 @@
 //! Replies to a follower's request also reach the source, where they can fix a stale row or install
 //! a proxy's MAC. Known limits never apply to the source, so the baseline lab instead replays the
 //! history with the followers sending the same requests as they did with the agent.
+//!
+//! The *source* is the default network's gateway router, and the *followers* are the UDNs' routers.
+//! A *row* is a router's MAC binding. The known limits are listed in `excuse.rs`.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +27,12 @@ pub(super) struct Control {
 impl Control {
     /// Whether the control run modifies this step, or an earlier step for the same address.
     pub(super) fn affects(&self, history: &History, step: usize) -> bool {
-        let mut changed = self.silent.keys().chain(self.resolving.keys());
+        let mut changed_steps = self.silent.keys().chain(self.resolving.keys());
         let address = |index: usize| history.steps[index].address();
-        changed.any(|&index| index <= step && address(index) == address(step))
+        changed_steps.any(|&index| index <= step && address(index) == address(step))
     }
 
+    /// Returns the variant of `history` that the control run plays.
     pub(super) fn history(&self, history: &History) -> History {
         let mut steps = Vec::new();
         for (index, mut step) in history.steps.iter().cloned().enumerate() {
@@ -45,15 +49,15 @@ impl Control {
         History { steps, ..*history }
     }
 
-    /// Attaches the control run's results to each affected step of `without` in which the source
+    /// Attaches the control run's results to each affected step of `baseline` in which the source
     /// pinged.
-    pub(super) fn add_to(&self, without: &mut Record, history: &History, control_record: &Record) {
-        for (index, seen) in without.steps.iter_mut().enumerate() {
-            if self.affects(history, index) && seen.echoes.contains_key(&SOURCE) {
-                let inserted = self.resolving.range(..=index).count();
-                seen.control = control_record
+    pub(super) fn add_to(&self, baseline: &mut Record, history: &History, control_record: &Record) {
+        for (index, observation) in baseline.steps.iter_mut().enumerate() {
+            if self.affects(history, index) && observation.echoes.contains_key(&SOURCE) {
+                let inserted_steps = self.resolving.range(..=index).count();
+                observation.control = control_record
                     .steps
-                    .get(index + inserted)
+                    .get(index + inserted_steps)
                     .cloned()
                     .map(Box::new);
             }

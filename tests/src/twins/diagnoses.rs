@@ -1,5 +1,8 @@
 //! Checks that the agent's diagnoses are accurate. Plays a history and compares the output of `why`
 //! and `incidents` with actual pod connectivity and the injected faults.
+//!
+//! `why` sends probes, so it could itself cause a loss. A *control run* checks for that by
+//! repeating the history without the suspected `why` call.
 
 use std::fmt;
 use std::ops::AddAssign;
@@ -21,15 +24,17 @@ const INCIDENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an incident may take to appear after the last step.
 const FINAL_WAIT_SECONDS: u8 = 5;
 /// Flow replacements per second, applied throughout each history.
-const CHURN: u8 = 8;
+const CHURN_RATE: u8 = 8;
 /// Maximum number of control runs. When two replies race, the router may keep either, so a loss may
 /// only appear in half of the runs.
-const MAX_CONTROLS: usize = 6;
+const MAX_CONTROL_RUNS: usize = 6;
+const ONE_CONNECTION: u8 = 1;
+const ONE_SECOND: u8 = 1;
 const ALL_FAULTS: [Fault; 4] = [
     Fault::NoOwner,
     Fault::TwoOwners,
     Fault::OldMac,
-    Fault::UselessReplies,
+    Fault::RepliesWithoutMac,
 ];
 
 // Exit codes of `why`.
@@ -43,7 +48,7 @@ pub struct Diagnoses {
     /// Number of `why` invocations, indexed by exit code.
     pub answers: [usize; 3],
     /// Losses that were reported as an incident in time.
-    pub named_losses: usize,
+    pub reported_losses: usize,
     /// Losses that followed `why` but also occurred in a control run without it.
     pub losses_without_why: usize,
     /// Wrong or missing diagnoses, as (step index, description).
@@ -57,7 +62,7 @@ impl AddAssign for Diagnoses {
         for (sum, count) in self.answers.iter_mut().zip(other.answers) {
             *sum += count;
         }
-        self.named_losses += other.named_losses;
+        self.reported_losses += other.reported_losses;
         self.losses_without_why += other.losses_without_why;
         self.unconfirmed.extend(other.unconfirmed);
         self.false_diagnoses.extend(other.false_diagnoses);
@@ -67,7 +72,7 @@ impl AddAssign for Diagnoses {
 impl fmt::Display for Diagnoses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [ok, faults, unknown] = self.answers;
-        let reported_losses = self.named_losses;
+        let reported_losses = self.reported_losses;
         let count = self.false_diagnoses.len();
         write!(
             f,
@@ -87,7 +92,7 @@ struct SuspectedLoss {
     address: Address,
     networks: Networks,
     /// How long `why` took.
-    time: Duration,
+    why_duration: Duration,
 }
 
 /// Plays a history on a single lab and checks the agent's diagnoses.
@@ -101,7 +106,7 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
     for mut suspect in suspects {
         // Routers refresh their rows by broadcast, so they can learn a proxy's MAC even if `why`
         // never runs.
-        for _ in 0..MAX_CONTROLS {
+        for _ in 0..MAX_CONTROL_RUNS {
             let (_, losses) = play(node, history, Some(&suspect))?;
             for loss in losses.iter().filter(|loss| loss.index == suspect.index) {
                 suspect.networks = &suspect.networks - &loss.networks;
@@ -130,44 +135,47 @@ fn play(
     control: Option<&SuspectedLoss>,
 ) -> Result<(Diagnoses, Vec<SuspectedLoss>)> {
     node.reset(history)?;
-    let mut play = Play {
+    let mut run = DiagnosisRun {
         control,
         suspects: Vec::new(),
         has_timers: history.threshold < DEFAULT_THRESHOLD,
-        drops_before: node.fan_out_drops()?,
+        initial_meter_drops: node.fan_out_drops()?,
         node,
         addresses: history.addresses().into_iter().collect(),
         faults: Faults::default(),
-        answered: Vec::new(),
+        responsive_addresses: Vec::new(),
         index: 0,
         result: Diagnoses::default(),
     };
-    play.step(&Step::Churn(CHURN))?;
+    run.play_step(&Step::Churn(CHURN_RATE))?;
     let end = [Step::Wait(FINAL_WAIT_SECONDS), Step::Agent(AgentStep::Stop)];
     for (index, step) in history.steps.iter().chain(&end).enumerate() {
-        play.index = index;
-        play.faults.record(step);
+        run.index = index;
+        run.faults.record(step);
         match step {
-            Step::Ping(address, networks, _) => play.ping(*address, networks)?,
+            Step::Ping(address, networks, _) => run.check_why_against_ping(*address, networks)?,
             Step::Churn(_) => {}
             // Kill the agent instead. A frozen agent cannot be queried, and being unable to mirror
             // is itself a fault.
             Step::Agent(AgentStep::Freeze | AgentStep::LoseDatabase | AgentStep::LoseLock) => {
-                play.check_incidents()?;
-                play.step(&Step::Agent(AgentStep::Kill))?;
+                run.check_incidents()?;
+                run.play_step(&Step::Agent(AgentStep::Kill))?;
             }
             Step::Agent(_) => {
-                play.check_incidents()?;
-                play.step(step)?;
+                run.check_incidents()?;
+                run.play_step(step)?;
             }
-            _ => drop(play.step(step)?),
+            _ => {
+                run.play_step(step)?;
+            }
         }
     }
-    play.step(&Step::Churn(0))?;
-    Ok((play.result, play.suspects))
+    run.play_step(&Step::Churn(0))?;
+    Ok((run.result, run.suspects))
 }
 
-struct Play<'a> {
+/// The state of one pass through a history.
+struct DiagnosisRun<'a> {
     node: &'a mut Node,
     control: Option<&'a SuspectedLoss>,
     suspects: Vec<SuspectedLoss>,
@@ -177,29 +185,29 @@ struct Play<'a> {
     faults: Faults,
     /// Addresses from which the eBPF program has seen a response. Reset by `cleanup`, which removes
     /// the maps.
-    answered: Vec<Address>,
-    drops_before: u64,
+    responsive_addresses: Vec<Address>,
+    initial_meter_drops: u64,
     index: usize,
     result: Diagnoses,
 }
 
-impl Play<'_> {
+impl DiagnosisRun<'_> {
     /// Plays a step, and returns the networks that got no reply.
-    fn step(&mut self, step: &Step) -> Result<Networks> {
+    fn play_step(&mut self, step: &Step) -> Result<Networks> {
         let has_peer = self.addresses.iter().any(|address| address.is_peer());
-        let seen = self.node.step(step, has_peer)?;
-        let lost: Networks = seen
+        let observation = self.node.step(step, has_peer)?;
+        let lost: Networks = observation
             .echoes
             .keys()
             .copied()
-            .filter(|network| seen.time_to_all_replies(*network).is_none())
+            .filter(|network| observation.time_to_all_replies(*network).is_none())
             .collect();
-        let has_reply = lost.len() < seen.echoes.len();
+        let has_reply = lost.len() < observation.echoes.len();
 
         if matches!(step, Step::Agent(AgentStep::Cleanup)) {
-            self.answered.clear();
+            self.responsive_addresses.clear();
         } else if self.node.has_agent() && has_reply {
-            self.answered.extend(step.address());
+            self.responsive_addresses.extend(step.address());
         }
         Ok(lost)
     }
@@ -214,10 +222,10 @@ impl Play<'_> {
         let has_two_replies = self.has_timers
             && addresses.any(|address| self.faults.has(*address, &[Fault::TwoOwners]));
         Ok((self.node.udns() > DEFAULT_UDNS || has_two_replies)
-            && self.node.fan_out_drops()? > self.drops_before)
+            && self.node.fan_out_drops()? > self.initial_meter_drops)
     }
 
-    fn report_false(&mut self, text: String) {
+    fn report_false_diagnosis(&mut self, text: String) {
         self.result.false_diagnoses.push((self.index, text));
     }
 
@@ -225,30 +233,30 @@ impl Play<'_> {
     ///
     /// The order alternates because each affects the other: the probe sent by `why` may heal a
     /// loss, and a ping creates the rows that `why` reads.
-    fn ping(&mut self, address: Address, networks: &Networks) -> Result<()> {
+    fn check_why_against_ping(&mut self, address: Address, networks: &Networks) -> Result<()> {
         let mut lost = Networks::new();
-        let pings_first = self.index.is_multiple_of(2);
-        if pings_first {
+        let is_ping_before_why = self.index.is_multiple_of(2);
+        if is_ping_before_why {
             lost = self.ping_until_reported(address, networks)?;
         }
         let network = *lost.first().or(networks.last()).context("no network")?;
         let destination = self.node.numbering().destination(address).to_string();
         let start = Instant::now();
-        let (answer, code) = match self.control.filter(|suspect| suspect.index == self.index) {
+        let (why_output, code) = match self.control.filter(|suspect| suspect.index == self.index) {
             Some(suspect) => {
                 // Sleep for as long as `why` took, so that OVN's timers advance equally in the
                 // control run.
-                thread::sleep(suspect.time);
+                thread::sleep(suspect.why_duration);
                 (Value::Null, EXIT_UNKNOWN)
             }
             None => self
                 .node
                 .json(&["why", &Network(network.into()).name(), &destination])?,
         };
-        let time = start.elapsed();
+        let why_duration = start.elapsed();
         let lost_after = self.ping_until_reported(address, networks)?;
-        if pings_first {
-            self.record_persistent_loss(address, &lost_after - &lost, time)?;
+        if is_ping_before_why {
+            self.record_persistent_loss(address, &lost_after - &lost, why_duration)?;
         }
 
         let is_lost = lost_after.contains(&network);
@@ -261,19 +269,19 @@ impl Play<'_> {
             EXIT_OK => !is_lost,
             EXIT_FAULT => {
                 let is_repaired =
-                    reports_two_replies(&answer) && self.faults.owner_count(address) < 2;
+                    reports_two_replies(&why_output) && self.faults.owner_count(address) < 2;
                 let reports_real_fault =
-                    self.faults.has(address, reported_faults(&answer)) && !is_repaired;
+                    self.faults.has(address, reported_faults(&why_output)) && !is_repaired;
                 is_lost
                     || lost.contains(&network)
                     || reports_real_fault
-                    || (reports_rate_limit(&answer) && self.is_rate_limited()?)
+                    || (reports_rate_limit(&why_output) && self.is_rate_limited()?)
             }
             _ => true,
         };
         if !is_correct {
-            self.report_false(format!(
-                "why exited with {code} for network {network}, which contradicts the ping result: {answer}"
+            self.report_false_diagnosis(format!(
+                "why exited with {code} for network {network}, which contradicts the ping result: {why_output}"
             ));
         }
         Ok(())
@@ -283,42 +291,45 @@ impl Play<'_> {
     /// for it. Returns the networks whose first ping failed.
     fn ping_until_reported(&mut self, address: Address, networks: &Networks) -> Result<Networks> {
         let start = Instant::now();
-        let first = self.step(&Step::Ping(address, networks.clone(), 1))?;
+        let initially_lost =
+            self.play_step(&Step::Ping(address, networks.clone(), ONE_CONNECTION))?;
         let ip = self.node.numbering().ip(address).to_string();
-        let mut lost = first.clone();
+        let mut lost = initially_lost.clone();
         while !lost.is_empty() && self.node.has_agent() {
             let (incidents, _) = self.node.json(&["incidents"])?;
             let mut open_incidents = incidents["open"].as_array().into_iter().flatten();
             if open_incidents.any(|incident| incident["subject"] == ip) {
-                self.result.named_losses += 1;
+                self.result.reported_losses += 1;
                 self.check_passive(address, &lost)?;
                 break;
             }
             if start.elapsed() > INCIDENT_TIMEOUT {
-                let has_owner = !self.faults.is_vacant(address);
-                // If a dead next hop still has rows and was never seen responding, it is
-                // indistinguishable from blocked egress.
+                let has_owner = !self.faults.is_unowned(address);
+                // `has_peer` only affects agent steps.
+                let has_peer = false;
                 let has_rows = !self
                     .node
-                    .step(&Step::Talk(address, lost.clone(), 1), false)?
+                    .step(&Step::Talk(address, lost.clone(), ONE_SECOND), has_peer)?
                     .rows
                     .is_empty();
+                // If a dead next hop still has rows and was never seen responding, it is
+                // indistinguishable from blocked egress.
                 if address.is_gateway()
                     && !has_owner
                     && has_rows
-                    && !self.answered.contains(&address)
+                    && !self.responsive_addresses.contains(&address)
                 {
                     break;
                 }
-                self.report_false(format!(
+                self.report_false_diagnosis(format!(
                     "no incident names {address} (has an owner: {has_owner}), \
                      which networks {lost:?} do not reach: {incidents}"
                 ));
                 break;
             }
-            lost = self.step(&Step::Talk(address, lost, 1))?;
+            lost = self.play_step(&Step::Talk(address, lost, ONE_SECOND))?;
         }
-        Ok(first)
+        Ok(initially_lost)
     }
 
     /// Retries from the networks whose pings failed right after `why`, and records the loss if it
@@ -327,18 +338,18 @@ impl Play<'_> {
         &mut self,
         address: Address,
         networks: Networks,
-        time: Duration,
+        why_duration: Duration,
     ) -> Result<()> {
         if networks.is_empty() {
             return Ok(());
         }
-        let networks = self.step(&Step::Ping(address, networks, 1))?;
+        let networks = self.play_step(&Step::Ping(address, networks, ONE_CONNECTION))?;
         if !networks.is_empty() {
             self.suspects.push(SuspectedLoss {
                 index: self.index,
                 address,
                 networks,
-                time,
+                why_duration,
             });
         }
         Ok(())
@@ -349,15 +360,15 @@ impl Play<'_> {
         let network = *lost.first().context("no network")?;
         let destination = self.node.numbering().destination(address).to_string();
         let name = Network(network.into()).name();
-        let (answer, code) = self.node.json(&["why", &name, &destination, "--passive"])?;
+        let (why_output, code) = self.node.json(&["why", &name, &destination, "--passive"])?;
         if code == EXIT_OK
             && !self
-                .step(&Step::Ping(address, [network].into(), 1))?
+                .play_step(&Step::Ping(address, [network].into(), ONE_CONNECTION))?
                 .is_empty()
         {
-            self.report_false(format!(
+            self.report_false_diagnosis(format!(
                 "why --passive exited with 0 for network {network}, \
-                 despite an open incident: {answer}"
+                 despite an open incident: {why_output}"
             ));
         }
         Ok(())
@@ -370,6 +381,7 @@ impl Play<'_> {
         }
         let (incidents, _) = self.node.json(&["incidents", "--all"])?;
         let mut all = Vec::new();
+        // `over` lists the incidents that have ended.
         for key in ["open", "over"] {
             let listed = incidents[key]
                 .as_array()
@@ -387,37 +399,37 @@ impl Play<'_> {
                 .iter()
                 .filter(|address| self.faults.has(**address, &ALL_FAULTS));
             if !faulty.any(|address| incident["subject"] == numbering.ip(*address).to_string()) {
-                self.report_false(format!("an incident without a fault: {incident}"));
+                self.report_false_diagnosis(format!("an incident without a fault: {incident}"));
             }
         }
         Ok(())
     }
 }
 
-fn first_failing_step(answer: &Value) -> Option<&Value> {
-    answer["steps"]
+fn first_failing_step(why_output: &Value) -> Option<&Value> {
+    why_output["steps"]
         .as_array()
         .into_iter()
         .flatten()
         .find(|step| step["is_right"] == false)
 }
 
-fn reports_rate_limit(answer: &Value) -> bool {
-    let found = first_failing_step(answer).and_then(|step| step["found"].as_str());
+fn reports_rate_limit(why_output: &Value) -> bool {
+    let found = first_failing_step(why_output).and_then(|step| step["found"].as_str());
     found.is_some_and(|found| found.starts_with("rate-limit is open"))
 }
 
 /// Whether `why` failed because of a duplicate-reply incident. Such an incident stays open after
 /// the fault is fixed, so the probe has to detect the fix.
-fn reports_two_replies(answer: &Value) -> bool {
-    let found = first_failing_step(answer).and_then(|step| step["found"].as_str());
+fn reports_two_replies(why_output: &Value) -> bool {
+    let found = first_failing_step(why_output).and_then(|step| step["found"].as_str());
     found.is_some_and(|found| found.contains("each replies to the same request"))
 }
 
 /// Returns the faults that could explain the first failing step in the output of `why`.
-fn reported_faults(answer: &Value) -> &'static [Fault] {
-    match first_failing_step(answer).and_then(|step| step["part"].as_str()) {
-        Some("wire") => &[Fault::NoOwner, Fault::TwoOwners, Fault::UselessReplies],
+fn reported_faults(why_output: &Value) -> &'static [Fault] {
+    match first_failing_step(why_output).and_then(|step| step["part"].as_str()) {
+        Some("wire") => &[Fault::NoOwner, Fault::TwoOwners, Fault::RepliesWithoutMac],
         Some("binding") => &[Fault::OldMac],
         Some("incident") => &ALL_FAULTS,
         _ => &[],

@@ -2,6 +2,10 @@
 //! may account for in a step.
 //!
 //! The conditions under which each limit applies are in `limits.rs`.
+//!
+//! A *row* is a router's MAC binding. The agent mirrors rows from the default network's router (the
+//! *source*) to the UDNs' routers (the *followers*). The *shared lookup* lets a follower use the
+//! source's row without having its own. *Healing* replaces a stale MAC after probing it.
 
 use std::time::Duration;
 
@@ -70,21 +74,23 @@ impl Limit {
 pub(super) struct PingComparison<'a> {
     pub(super) address: Address,
     pub(super) network: u8,
+    /// The results from the lab without the agent.
     pub(super) without: &'a Observation,
+    /// The results from the lab with the agent.
     pub(super) with: &'a Observation,
 }
 
 impl PingComparison<'_> {
     /// The time from the step's start to `end`, on the lab with the agent.
-    pub(super) fn until(&self, end: Duration) -> Duration {
+    pub(super) fn time_until(&self, end: Duration) -> Duration {
         end.saturating_sub(self.with.at)
     }
 
-    pub(super) fn row_with(&self) -> Option<Mac> {
+    pub(super) fn bound_mac_with_agent(&self) -> Option<Mac> {
         self.with.rows.get(&self.network).copied()
     }
 
-    pub(super) fn row_without(&self) -> Option<Mac> {
+    pub(super) fn bound_mac_without_agent(&self) -> Option<Mac> {
         self.without.rows.get(&self.network).copied()
     }
 }

@@ -1,5 +1,8 @@
 //! Tracks the faults that a history has injected so far, and derives fault-free variants of
 //! histories. Performs no I/O.
+//!
+//! A *history* is a scripted sequence of network events. An address's *owner* is the host that
+//! answers ARP or NDP for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +24,7 @@ pub(super) enum Fault {
     /// object.
     OldMac,
     /// The owner replies without including its MAC.
-    UselessReplies,
+    RepliesWithoutMac,
 }
 
 /// The faults injected so far, per address.
@@ -32,7 +35,7 @@ pub(super) struct Faults {
     /// Number of ownership changes for each address that has ever had an owner.
     moves: BTreeMap<Address, u8>,
     /// Addresses whose new owner has not announced itself yet.
-    silent: BTreeSet<Address>,
+    unannounced: BTreeSet<Address>,
     agent: Agent,
 }
 
@@ -42,32 +45,34 @@ impl Faults {
         if let Step::Send(address, _, Form::Announcement) = step
             && self.agent != Agent::Dead
         {
-            self.silent.remove(address);
+            self.unannounced.remove(address);
         }
         // A move that is not announced in the very next step leaves the routers with an old MAC.
-        let silent = std::mem::take(&mut self.silent).into_iter();
+        let unannounced = std::mem::take(&mut self.unannounced).into_iter();
         self.injected
-            .extend(silent.map(|address| (address, Fault::OldMac)));
+            .extend(unannounced.map(|address| (address, Fault::OldMac)));
 
         match *step {
             Step::Agent(step) => self.agent = self.agent.after(step),
             Step::Move(address, owner) => {
-                if self.moves.contains_key(&address) || address.first_owner().is_some() {
-                    self.silent.insert(address);
+                // Gaining a first owner does not count as a move.
+                if self.moves.contains_key(&address) || address.initial_owner().is_some() {
+                    self.unannounced.insert(address);
                     *self.moves.entry(address).or_default() += 1;
                 }
                 let moves = *self.moves.entry(address).or_default();
                 if moves > MAX_ORDINARY_MOVES {
                     self.inject(address, Fault::TwoOwners);
                 }
+                // A peer's Node object keeps the MAC of its first owner.
                 if address.is_peer() {
                     self.inject(address, Fault::OldMac);
                 }
                 if owner.reply == Reply::BareReplies {
-                    self.inject(address, Fault::UselessReplies);
+                    self.inject(address, Fault::RepliesWithoutMac);
                 }
             }
-            Step::Share(address, owner) if is_pair(&self.hosts, address, owner) => {}
+            Step::Share(address, owner) if forms_switch_pair(&self.hosts, address, owner) => {}
             Step::Share(address, _)
             | Step::Dispute(address, ..)
             | Step::Stray(address, ..)
@@ -77,12 +82,12 @@ impl Faults {
             }
             Step::Leave(address, _) => self.inject(address, Fault::NoOwner),
             Step::Ping(address, ..) | Step::Talk(address, ..) => {
-                if self.is_vacant(address) {
+                if self.is_unowned(address) {
                     self.inject(address, Fault::NoOwner);
                 }
             }
             Step::Connect(address, ..) => {
-                if self.is_vacant(address) && !address.is_service() {
+                if self.is_unowned(address) && !address.is_service() {
                     self.inject(address, Fault::NoOwner);
                 }
             }
@@ -109,7 +114,7 @@ impl Faults {
     }
 
     /// Whether `address` is currently unowned.
-    pub(super) fn is_vacant(&self, address: Address) -> bool {
+    pub(super) fn is_unowned(&self, address: Address) -> bool {
         self.hosts.owners(address).is_empty()
     }
 
@@ -123,7 +128,7 @@ impl Faults {
 
 /// Whether `new` shares a virtual MAC with all existing owners, like the second switch in a
 /// redundant pair.
-fn is_pair(hosts: &Hosts, address: Address, new: Owner) -> bool {
+fn forms_switch_pair(hosts: &Hosts, address: Address, new: Owner) -> bool {
     let owners = hosts.owners(address);
     let is_switch = |owner: &Owner| *owner == Owner::switch(owner.host);
     !owners.is_empty() && owners.iter().chain([&new]).all(is_switch)
@@ -139,9 +144,9 @@ impl History {
     pub fn without_faults(&self) -> Self {
         let mut steps = Vec::new();
         let mut hosts = Hosts::default();
-        let mut owners = BTreeMap::<Address, Vec<u8>>::new();
+        let mut former_owners_by_address = BTreeMap::<Address, Vec<u8>>::new();
         for step in &self.steps {
-            let kept = match *step {
+            let replacement_steps = match *step {
                 Step::Agent(AgentStep::Start)
                 | Step::ReplaceFlows
                 | Step::Churn(_)
@@ -150,19 +155,21 @@ impl History {
                 | Step::Noise(_)
                 | Step::Drain(_)
                 | Step::Wait(_) => vec![step.clone()],
-                Step::Share(address, owner) if is_pair(&hosts, address, owner) => {
+                Step::Share(address, owner) if forms_switch_pair(&hosts, address, owner) => {
                     vec![step.clone()]
                 }
                 Step::Balance(address, _) if !hosts.owners(address).is_empty() => {
                     vec![step.clone()]
                 }
                 Step::Connect(address, ..) if address.is_service() => vec![step.clone()],
+                // Restart the agent straight after any step that may stop it.
                 Step::Agent(_) => vec![step.clone(), Step::Agent(AgentStep::Start)],
                 Step::Move(address, owner) if !address.is_peer() => {
-                    let first = address.first_owner().map(|host| host.0);
-                    let former_owners = owners
+                    let initial_owner = address.initial_owner().map(|host| host.0);
+                    let former_owners = former_owners_by_address
                         .entry(address)
-                        .or_insert_with(|| first.into_iter().collect::<Vec<_>>());
+                        .or_insert_with(|| initial_owner.into_iter().collect::<Vec<_>>());
+                    // Skip moves that would look like flapping.
                     if former_owners.contains(&owner.host.0)
                         || former_owners.len() > usize::from(MAX_ORDINARY_MOVES)
                     {
@@ -189,10 +196,10 @@ impl History {
                 }
                 _ => continue,
             };
-            for step in &kept {
+            for step in &replacement_steps {
                 hosts.apply(step);
             }
-            steps.extend(kept);
+            steps.extend(replacement_steps);
         }
         Self { steps, ..*self }
     }

@@ -1,5 +1,5 @@
 //! Generates reproducible random histories for the twin labs. A history is built from episodes:
-//! short scenarios such as a failover, row expiry or an agent crash.
+//! short scenarios such as a failover, row expiry or an agent crash. `history.rs` defines the terms.
 
 use clap::ValueEnum as _;
 use fastrand::Rng;
@@ -21,10 +21,10 @@ const CONNECT_SECONDS: u8 = 5;
 const TALK_SECONDS: u8 = 8;
 /// Background broadcast requests per second: one rate below the agent's packet-in meter and one
 /// above it.
-const NOISE: [u16; 2] = [200, 800];
+const NOISE_RATES: [u16; 2] = [200, 800];
 
 /// Flow replacements per second while services are changing.
-const CHURN: u8 = 10;
+const CHURN_RATE: u8 = 10;
 /// Steps that make the agent stop steering. `Pause` is listed twice because it is the only way to
 /// exercise `Resume`.
 const STOP_STEPS: [AgentStep; 9] = [
@@ -44,11 +44,11 @@ const STOP_STEPS: [AgentStep; 9] = [
 pub fn generate(seed: u64) -> History {
     let mut rng = Rng::with_seed(seed);
     // Each of these features makes a history several times slower, so enable at most one.
-    let kind = rng.u8(..16);
-    let timers = kind < 2;
-    let is_large = (2..4).contains(&kind);
-    let has_block = kind == 4;
-    let crowd = kind == 5;
+    let feature_roll = rng.u8(..16);
+    let has_timers = feature_roll < 2;
+    let is_large = (2..4).contains(&feature_roll);
+    let has_block = feature_roll == 4;
+    let crowd = feature_roll == 5;
     let fabric = rng.u8(..12) == 0;
     let udns = if is_large { MAX_UDNS } else { DEFAULT_UDNS };
     let mut generator = Generator {
@@ -62,21 +62,21 @@ pub fn generate(seed: u64) -> History {
     let mut addresses: Vec<_> = (0..generator.rng.u8(1..=2))
         .map(|_| generator.random_address())
         .collect();
-    if fabric && generator.chance(60) {
+    if fabric && generator.percent_chance(60) {
         addresses[0] = generator.one_of(&[Address::Peer4, Address::Peer6]);
     }
-    if generator.chance(70) {
+    if generator.percent_chance(70) {
         generator.ensure_agent_running();
     }
 
-    let is_slow = timers || is_large || has_block || crowd;
+    let is_slow = has_timers || is_large || has_block || crowd;
     for nth in 0..generator.rng.u8(if is_slow { 4..=5 } else { 6..=10 }) {
         let address = generator.one_of(&addresses);
-        generator.episode(address);
-        if timers && nth % 2 == 1 {
+        generator.add_episode(address);
+        if has_timers && nth % 2 == 1 {
             generator.pass_time(address);
         }
-        if generator.chance(40) {
+        if generator.percent_chance(40) {
             generator.ensure_agent_running();
         }
     }
@@ -92,7 +92,7 @@ pub fn generate(seed: u64) -> History {
     for address in addresses {
         generator.ping_from(address, (0..=udns).collect());
     }
-    if generator.chance(50) {
+    if generator.percent_chance(50) {
         generator.stop_permanently();
     }
 
@@ -101,7 +101,7 @@ pub fn generate(seed: u64) -> History {
         .steps
         .dedup_by(|step, last| step == last && !step.address().is_some_and(Address::is_block));
     History {
-        threshold: if timers {
+        threshold: if has_timers {
             SHORT_THRESHOLD.into()
         } else {
             DEFAULT_THRESHOLD
@@ -131,7 +131,7 @@ impl Generator {
         self.steps.push(step);
     }
 
-    fn chance(&mut self, percent: u8) -> bool {
+    fn percent_chance(&mut self, percent: u8) -> bool {
         self.rng.u8(..100) < percent
     }
 
@@ -150,13 +150,13 @@ impl Generator {
     }
 
     fn random_networks(&mut self) -> Networks {
-        if self.chance(50) {
+        if self.percent_chance(50) {
             return [self.rng.u8(..=self.udns)].into();
         }
         // Draw a non-empty bitmask with one bit per network.
-        let bits = self.rng.u32(1..2 << self.udns);
+        let bits = self.rng.u32(1..(2 << self.udns));
         (0..=self.udns)
-            .filter(|network| bits >> network & 1 == 1)
+            .filter(|network| (bits >> network) & 1 == 1)
             .collect()
     }
 
@@ -178,30 +178,31 @@ impl Generator {
         if address.is_peer() {
             return owner;
         }
-        if self.chance(25) {
+        if self.percent_chance(25) {
             owner.mac = self.one_of(&[MacKind::VirtualMac, MacKind::MulticastMac]);
         }
-        if self.chance(25) {
+        if self.percent_chance(25) {
             owner.reply = Reply::BroadcastReplies;
-            if address.is_ipv6() && self.chance(50) {
+            if address.is_ipv6() && self.percent_chance(50) {
                 owner.reply = Reply::BareReplies;
             }
         }
         owner
     }
 
-    fn send(&mut self, address: Address, host: Host) {
+    fn send_random_frame(&mut self, address: Address, host: Host) {
         let mut forms = Form::value_variants().to_vec();
         if !address.is_ipv6() {
             forms.retain(|form| !matches!(form, Form::NoOverride | Form::NoLinkLayer));
         }
+        // Make announcements three times as likely as the other forms.
         forms.extend([Form::Announcement; 2]);
         let form = self.one_of(&forms);
         self.push(Step::Send(address, host, form));
     }
 
     fn ping(&mut self, address: Address) {
-        let networks = if self.udns > DEFAULT_UDNS && self.chance(50) {
+        let networks = if self.udns > DEFAULT_UDNS && self.percent_chance(50) {
             (1..=self.one_of(&[6, 7, 12, MAX_UDNS])).collect()
         } else {
             self.random_networks()
@@ -210,19 +211,19 @@ impl Generator {
     }
 
     fn ping_from(&mut self, address: Address, networks: Networks) {
-        let max_each = (1..=MAX_BUFFERED)
-            .rfind(|each| usize::from(*each) * networks.len() <= MAX_SIMULTANEOUS)
+        let max_per_pod = (1..=MAX_BUFFERED)
+            .rfind(|per_pod| usize::from(*per_pod) * networks.len() <= MAX_SIMULTANEOUS)
             .unwrap_or(1);
-        let each = self.one_of(&[1, 1, max_each.min(2), max_each]);
-        self.push(Step::Ping(address, networks, each));
+        let per_pod = self.one_of(&[1, 1, max_per_pod.min(2), max_per_pod]);
+        self.push(Step::Ping(address, networks, per_pod));
     }
 
     /// Moves a block of several hundred in-use addresses to another host.
     fn move_block(&mut self) {
         let block = self.one_of(&[Address::Block4, Address::Block6]);
         let mut networks = self.random_networks();
-        if self.chance(50) {
-            networks.insert(0);
+        if self.percent_chance(50) {
+            networks.insert(SOURCE);
         }
         self.push(Step::Move(block, Owner::plain(Host(3))));
         self.push(Step::Learn(block, networks.clone()));
@@ -246,30 +247,35 @@ impl Generator {
                 .collect::<Vec<_>>()
         };
         let address = self.one_of(&unused(&[A4, B4, A6, B6, Gateway4, Gateway6]));
-        let first = address.first_owner().unwrap_or(Host(3));
+        let first = address.initial_owner().unwrap_or(Host(3));
         let network = self.rng.u8(..=self.udns);
         match (self.rng.u8(..6), unused(&[Peer4, Peer6]).as_slice()) {
+            // A firewall that filters TCP.
             (0 | 1, _) => {
                 self.assign_and_ping(address, Owner::plain(first));
                 self.push(Step::Connect(address, [network].into(), CONNECT_SECONDS));
                 self.ping(address);
             }
+            // Two load-balancing routers.
             (2, _) => {
                 self.assign_and_ping(address, Owner::plain(first));
                 self.push(Step::Balance(address, Host(4)));
                 self.resolve_repeatedly(address);
             }
+            // A redundant pair of switches.
             (3, _) => {
                 self.assign_and_ping(address, Owner::switch(Host(3)));
                 self.push(Step::Share(address, Owner::switch(Host(4))));
                 self.resolve_repeatedly(address);
             }
+            // A peer node that is drained.
             (4, peers @ [_, ..]) => {
                 let peer = self.one_of(peers);
                 self.ping(peer);
                 self.push(Step::Drain(peer));
                 self.push(Step::Wait(CONNECT_SECONDS));
             }
+            // A UDN's pod connects to a service address that no host announces.
             _ => {
                 let service = self.one_of(&[Service4, Service6]);
                 self.push(Step::Connect(
@@ -315,8 +321,8 @@ impl Generator {
     }
 
     /// Resolves an address and fails it over while the flows are being replaced repeatedly.
-    fn churn(&mut self, address: Address) {
-        self.push(Step::Churn(CHURN));
+    fn fail_over_under_churn(&mut self, address: Address) {
+        self.push(Step::Churn(CHURN_RATE));
         self.push(Step::Age(address, (0..=self.udns).collect()));
         self.ping(address);
         self.fail_over(address);
@@ -334,18 +340,18 @@ impl Generator {
         } else {
             self.stop_agent_with(step);
         }
-        let all: Networks = (0..=self.udns).collect();
+        let all_networks: Networks = (0..=self.udns).collect();
         for family in [[A6, B6, Gateway6], [A4, B4, Gateway4]] {
             let address = self.one_of(&family);
             let first = self.other_host(address);
             let udn = self.rng.u8(1..=self.udns);
             self.push(Step::Move(address, Owner::plain(first)));
-            self.push(Step::Age(address, all.clone()));
+            self.push(Step::Age(address, all_networks.clone()));
             self.ping_from(address, [udn].into());
             let second = self.other_host(address);
             self.push(Step::Move(address, Owner::plain(second)));
             self.push(Step::Send(address, second, Form::Announcement));
-            self.ping_from(address, all.clone());
+            self.ping_from(address, all_networks.clone());
         }
     }
 
@@ -353,52 +359,53 @@ impl Generator {
     /// address per family and pings it from all networks.
     fn fail_over_soon_after(&mut self, step: AgentStep) {
         use Address::{A4, A6, Gateway4, Gateway6};
-        let all: Networks = (0..=self.udns).collect();
+        let all_networks: Networks = (0..=self.udns).collect();
         let addresses = [[A4, Gateway4], [A6, Gateway6]].map(|family| self.one_of(&family));
         for address in addresses {
             let first = self.other_host(address);
             self.push(Step::Move(address, Owner::plain(first)));
-            self.push(Step::Age(address, all.clone()));
+            self.push(Step::Age(address, all_networks.clone()));
             // Without rows of their own, the followers would just use the source's.
-            self.push(Step::Learn(address, all.clone()));
+            self.push(Step::Learn(address, all_networks.clone()));
         }
         self.stop_agent_with(step);
-        self.push(Step::Wait(match step {
+        let seconds_until_steering_stops = match step {
             AgentStep::Stop => 1,
             AgentStep::LoseDatabase | AgentStep::LoseLock => 15,
             _ => 5,
-        }));
+        };
+        self.push(Step::Wait(seconds_until_steering_stops));
         for address in addresses {
             let second = self.other_host(address);
             self.push(Step::Move(address, Owner::plain(second)));
             self.push(Step::Send(address, second, Form::Announcement));
         }
         for address in addresses {
-            self.ping_from(address, all.clone());
+            self.ping_from(address, all_networks.clone());
         }
     }
 
     /// Adds a random episode. The width of each range below is that episode's weight.
-    fn episode(&mut self, address: Address) {
+    fn add_episode(&mut self, address: Address) {
         let Some(owner) = self.hosts.owners(address).first().copied() else {
-            return self.arrive(address);
+            return self.add_first_owner(address);
         };
         match self.rng.u8(..124) {
             0..13 => self.ping(address),
-            13..20 => self.churn(address),
+            13..20 => self.fail_over_under_churn(address),
             // Flooding hundreds of frames per second on a crowded bridge would saturate a CPU.
             20..24 if self.crowd => self.fail_over(address),
             20..24 => {
-                let rate = self.one_of(&NOISE);
+                let rate = self.one_of(&NOISE_RATES);
                 self.push(Step::Noise(rate));
                 self.fail_over(address);
                 self.ping(address);
                 self.push(Step::Noise(0));
             }
             24..45 => self.fail_over(address),
-            45..55 => self.send(address, owner.host),
-            55..73 => self.age(address),
-            73..79 => self.share(address, owner),
+            45..55 => self.send_random_frame(address, owner.host),
+            55..73 => self.expire_rows(address),
+            73..79 => self.share_temporarily(address, owner),
             79..84 => {
                 let host = self.other_host(address);
                 let seconds = self.rng.u8(1..=3);
@@ -407,7 +414,7 @@ impl Generator {
             }
             84..87 => {
                 self.push(Step::Leave(address, owner.host));
-                if self.chance(40) {
+                if self.percent_chance(40) {
                     self.ping(address);
                 }
             }
@@ -417,14 +424,14 @@ impl Generator {
             }
             90..93 => self.push(Step::ReplaceFlows),
             93..100 => self.stop_agent(),
-            100..112 => self.pool(address),
-            112..119 => self.stray(address, owner),
-            _ => self.proxy(address, owner),
+            100..112 => self.open_connection_pool(address),
+            112..119 => self.send_stray_request(address, owner),
+            _ => self.proxy_temporarily(address, owner),
         }
     }
 
     /// Pings a neighbour from one network, then opens a connection pool to it from a pod.
-    fn pool(&mut self, address: Address) {
+    fn open_connection_pool(&mut self, address: Address) {
         let first = self.rng.u8(..=self.udns);
         let second = self.rng.u8(1..=self.udns);
         self.push(Step::Ping(address, [first].into(), 1));
@@ -432,7 +439,7 @@ impl Generator {
     }
 
     /// Makes a host that does not own `address` use it as the sender of a request to the node.
-    fn stray(&mut self, address: Address, owner: Owner) {
+    fn send_stray_request(&mut self, address: Address, owner: Owner) {
         self.ping(address);
         let host = self.other_host(address);
         let form = self.one_of(&[Form::RequestForNode, Form::UnicastRequest]);
@@ -443,7 +450,7 @@ impl Generator {
 
     /// Makes a firewall start proxying an address that one network already uses, just before
     /// another network first sends to it.
-    fn proxy(&mut self, address: Address, owner: Owner) {
+    fn proxy_temporarily(&mut self, address: Address, owner: Owner) {
         let first = self.rng.u8(..=self.udns);
         let second = self.rng.u8(1..=self.udns);
         let firewall = self.other_host(address);
@@ -455,17 +462,17 @@ impl Generator {
         self.push(Step::Send(address, owner.host, Form::Announcement));
     }
 
-    fn arrive(&mut self, address: Address) {
+    fn add_first_owner(&mut self, address: Address) {
         // Occasionally ping before the host exists, so that OVN buffers the packet.
-        if self.chance(8) {
+        if self.percent_chance(8) {
             self.ping(address);
         }
         let owner = self.new_owner(address);
         self.push(Step::Move(address, owner));
-        if self.chance(40) {
-            self.send(address, owner.host);
+        if self.percent_chance(40) {
+            self.send_random_frame(address, owner.host);
         }
-        if self.chance(75) {
+        if self.percent_chance(75) {
             self.ping(address);
         }
     }
@@ -473,18 +480,18 @@ impl Generator {
     fn fail_over(&mut self, address: Address) {
         let owner = self.new_owner(address);
         self.push(Step::Move(address, owner));
-        if self.chance(92) {
-            self.send(address, owner.host);
+        if self.percent_chance(92) {
+            self.send_random_frame(address, owner.host);
         }
-        if self.chance(75) {
+        if self.percent_chance(75) {
             self.ping(address);
         }
     }
 
-    fn age(&mut self, address: Address) {
+    fn expire_rows(&mut self, address: Address) {
         // Expire the rows of all networks, except those that keep sending.
         let mut networks: Networks = (0..=self.udns).collect();
-        if self.chance(70) {
+        if self.percent_chance(70) {
             let active = self.random_networks();
             networks.retain(|network| !active.contains(network));
             // A follower's row only outlives the source's if the agent sees traffic using it.
@@ -502,11 +509,11 @@ impl Generator {
         }
     }
 
-    fn share(&mut self, address: Address, first: Owner) {
+    fn share_temporarily(&mut self, address: Address, first: Owner) {
         let second = self.new_owner(address);
         self.push(Step::Share(address, second));
-        if self.chance(60) {
-            self.send(address, second.host);
+        if self.percent_chance(60) {
+            self.send_random_frame(address, second.host);
         }
         self.ping(address);
         let (leaving, remaining) = self.one_of(&[(first, second), (second, first)]);
@@ -524,7 +531,7 @@ impl Generator {
 
     fn stop_agent_with(&mut self, step: AgentStep) {
         self.push(Step::Agent(step));
-        if self.chance(25) {
+        if self.percent_chance(25) {
             self.push(Step::ReplaceFlows);
         }
     }
@@ -535,7 +542,7 @@ impl Generator {
         let thresholds = self.one_of(&[1, 1, 2, 3]);
         let seconds = thresholds * SHORT_THRESHOLD + 2;
         let is_owned = !self.hosts.owners(address).is_empty();
-        if is_owned && thresholds < 3 && self.chance(60) {
+        if is_owned && thresholds < 3 && self.percent_chance(60) {
             self.push(Step::Talk(address, networks, seconds));
         } else {
             self.push(Step::Wait(seconds));

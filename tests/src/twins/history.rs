@@ -1,5 +1,11 @@
 //! Defines a history: a scripted sequence of events on the node and its external network, which is
 //! played on both twin labs.
+//!
+//! The twins are identical, except that only one runs the agent. A *row* is a gateway router's
+//! `MAC_Binding` row, and an address's *owner* is the host that answers ARP or NDP for it.
+//!
+//! Without the agent, each such frame is *fanned out* to every router, and the copies count against
+//! OVN's *meter*, a rate limit of 25 packets per second.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -24,7 +30,7 @@ pub(super) const HOSTS: u8 = 4;
 /// than any history runs.
 pub(super) const DEFAULT_THRESHOLD: u32 = 300;
 
-/// The default network, whose router is the source.
+/// The default network, whose router is the source of the rows that the agent mirrors.
 pub(super) const SOURCE: u8 = 0;
 
 /// A set of network numbers.
@@ -83,13 +89,13 @@ impl History {
         self.steps.iter().filter_map(Step::address).collect()
     }
 
-    /// Returns a copy with only the steps that `wanted` accepts.
-    pub(super) fn filter_steps(&self, wanted: impl Fn(usize, &Step) -> bool) -> Self {
+    /// Returns a copy with only the steps that `keep` accepts.
+    pub(super) fn filter_steps(&self, keep: impl Fn(usize, &Step) -> bool) -> Self {
         let steps = self
             .steps
             .iter()
             .enumerate()
-            .filter(|(index, step)| wanted(*index, step))
+            .filter(|(index, step)| keep(*index, step))
             .map(|(_, step)| step.clone())
             .collect();
         Self { steps, ..*self }
@@ -188,7 +194,9 @@ pub(super) enum AgentStep {
     LoseLock,
     /// Sends SIGTERM.
     Stop,
+    /// Runs `neighsteer pause`.
     Pause,
+    /// Runs `neighsteer resume`.
     Resume,
     /// Restarts the agent with `--steer=false`.
     SteerOff,
@@ -213,6 +221,7 @@ pub(super) enum Agent {
 }
 
 impl Agent {
+    /// Returns the state that `step` leads to.
     pub(super) fn after(self, step: AgentStep) -> Self {
         match (self, step) {
             (_, AgentStep::Start) | (Self::Paused, AgentStep::Resume) => Self::Running,
@@ -236,6 +245,7 @@ impl Agent {
 /// An address on the external network, identified by role and family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Address {
+    /// `A` and `B` are ordinary neighbours. The digit in each name is the IP version.
     A4,
     B4,
     A6,
@@ -280,17 +290,18 @@ impl Address {
 
     /// Returns the indexes of this address's IPs. Only a block has more than one.
     pub(super) fn members(self) -> Range<u16> {
-        0..if self.is_block() { BLOCK } else { 1 }
+        let count = if self.is_block() { BLOCK } else { 1 };
+        0..count
     }
 
     /// Returns the indexes that pods send to. For a block there are 16, including the first and
     /// last.
-    pub(super) fn used_members(self) -> impl Iterator<Item = u16> {
+    pub(super) fn used_ip_indexes(self) -> impl Iterator<Item = u16> {
         self.members().step_by(BLOCK_STRIDE)
     }
 
     /// Returns the host that owns this address at the start of a history.
-    pub(super) fn first_owner(self) -> Option<Host> {
+    pub(super) fn initial_owner(self) -> Option<Host> {
         match self {
             Self::Gateway4 | Self::Gateway6 => Some(Host(1)),
             Self::Peer4 | Self::Peer6 => Some(Host(2)),
@@ -340,7 +351,10 @@ impl Owner {
 /// The kind of MAC that an owner advertises in ARP and NDP. The Ethernet source is always the
 /// host's own MAC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-#[expect(clippy::enum_variant_names, reason = "they are words of the text form")]
+#[expect(
+    clippy::enum_variant_names,
+    reason = "the names are keywords in the history syntax"
+)]
 pub(super) enum MacKind {
     OwnMac,
     /// A VRRP MAC, which moves with the address.
@@ -351,7 +365,10 @@ pub(super) enum MacKind {
 
 /// How an owner replies to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-#[expect(clippy::enum_variant_names, reason = "they are words of the text form")]
+#[expect(
+    clippy::enum_variant_names,
+    reason = "the names are keywords in the history syntax"
+)]
 pub(super) enum Reply {
     UnicastReplies,
     /// Replies to the broadcast or all-nodes address.

@@ -1,5 +1,8 @@
 //! Models the external hosts during a history: who owns each address, who answers requests for it,
 //! and which MACs accept its traffic.
+//!
+//! A *history* is a scripted sequence of network events. It may put the hosts behind a *fabric*: a
+//! switch that answers every ARP request and NS with its own MAC, and forwards the traffic.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +23,14 @@ impl Host {
 impl Owner {
     /// Returns the MAC that this owner advertises for `address`.
     pub(super) fn mac_for(self, address: Address) -> Mac {
-        let number = address as u8 + 1;
+        let address_id = address as u8 + 1;
         match self.mac {
             MacKind::OwnMac => self.host.mac(),
             MacKind::VirtualMac => {
                 let vrrp_family = if address.is_ipv6() { 2 } else { 1 };
-                Mac([0, 0, 0x5e, 0, vrrp_family, number])
+                Mac([0, 0, 0x5e, 0, vrrp_family, address_id])
             }
-            MacKind::MulticastMac => Mac([0x03, 0xbf, 0, 0, 0, number]),
+            MacKind::MulticastMac => Mac([0x03, 0xbf, 0, 0, 0, address_id]),
         }
     }
 
@@ -44,7 +47,7 @@ pub(super) struct Hosts {
     owners: BTreeMap<Address, Vec<Owner>>,
     /// Number of broadcast requests received for each load-balanced address. Determines which owner
     /// replies next.
-    turns: BTreeMap<Address, usize>,
+    broadcast_counts: BTreeMap<Address, usize>,
     proxies: BTreeMap<Address, Host>,
     fabric: bool,
 }
@@ -60,10 +63,10 @@ impl Hosts {
     pub(super) fn new(history: &History) -> Self {
         let owned = Address::value_variants()
             .iter()
-            .filter_map(|address| Some((*address, vec![Owner::plain(address.first_owner()?)])));
+            .filter_map(|address| Some((*address, vec![Owner::plain(address.initial_owner()?)])));
         Self {
             owners: owned.collect(),
-            turns: BTreeMap::new(),
+            broadcast_counts: BTreeMap::new(),
             proxies: BTreeMap::new(),
             fabric: history.fabric,
         }
@@ -93,13 +96,14 @@ impl Hosts {
     }
 
     /// Handles a request sent to `destination` and returns the owners that answer it.
-    pub(super) fn take_request(&mut self, address: Address, destination: Mac) -> Vec<Owner> {
+    pub(super) fn on_request(&mut self, address: Address, destination: Mac) -> Vec<Owner> {
         let mut owners = self.responders(address);
         if !destination.is_multicast() {
             owners.retain(|owner| owner.accepts(address, destination));
-        } else if let Some(turn) = self.turns.get_mut(&address) {
-            *turn += 1;
-            let next = owners.into_iter().cycle().nth(*turn);
+        } else if let Some(count) = self.broadcast_counts.get_mut(&address) {
+            // The address is load-balanced, so its owners take turns.
+            *count += 1;
+            let next = owners.into_iter().cycle().nth(*count);
             return next.into_iter().collect();
         }
         owners
@@ -125,12 +129,12 @@ impl Hosts {
     pub(super) fn apply(&mut self, step: &Step) {
         match *step {
             Step::Move(address, owner) => {
-                self.turns.remove(&address);
+                self.broadcast_counts.remove(&address);
                 self.owners.insert(address, vec![owner]);
             }
             Step::Balance(address, host) => {
                 self.apply(&Step::Share(address, Owner::plain(host)));
-                self.turns.insert(address, 0);
+                self.broadcast_counts.insert(address, 0);
             }
             Step::Proxy(address, host) => {
                 self.proxies.insert(address, host);
@@ -139,13 +143,14 @@ impl Hosts {
                 self.owners.remove(&address);
             }
             Step::Share(address, owner) => {
+                // Remove the host first, so that it is not listed twice.
                 self.apply(&Step::Leave(address, owner.host));
                 self.owners.entry(address).or_default().push(owner);
             }
             Step::Leave(address, host) => {
                 self.proxies
                     .retain(|proxied, proxy| (*proxied, *proxy) != (address, host));
-                self.turns.remove(&address);
+                self.broadcast_counts.remove(&address);
                 let owners = self.owners.entry(address).or_default();
                 owners.retain(|owner| owner.host != host);
             }

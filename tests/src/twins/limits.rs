@@ -3,6 +3,11 @@
 //!
 //! A limit only excuses loss for as long as its cause persists, and only [`Limit::MovedBack`]
 //! applies to the source. See docs/contributing/twins.md for the full list.
+//!
+//! The *source* is the default network's gateway router, the *followers* are the UDNs' routers, and
+//! a *row* is a router's MAC binding. `with` and `without` are the labs with and without the agent.
+//! The agent *heals* a stale MAC by probing for the new one. Its *shared lookup* lets followers use
+//! the source's rows, and a *lease* is a flow that expires unless the agent renews it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +24,7 @@ use crate::frames::Mac;
 
 /// Maximum number of probes sent to verify one claim to a node's address: three to each of three
 /// MACs, retried five times if there is no answer.
-const MAX_NODE_PROBES: usize = 6 * 9;
+const MAX_NODE_PROBES: usize = 3 * 3 * (1 + 5);
 /// Probes per attempt to heal an unresponsive MAC: three unicast and two broadcast.
 const MAX_HEALING_PROBES: usize = 5;
 /// The maximum time that a running agent needs to heal a stale MAC that a pod keeps sending to.
@@ -39,6 +44,13 @@ const GRACE: Duration = Duration::from_secs(8);
 /// Minimum interval between probes for a node's address.
 const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
+/// A dead MAC, and the MACs that the agent may have replaced it with.
+#[derive(Debug)]
+struct HealedMac {
+    replaced: Mac,
+    successors: Vec<Mac>,
+}
+
 /// State accumulated from earlier steps, used to decide whether a limit applies.
 #[derive(Debug, Default)]
 pub(super) struct LimitTracker {
@@ -56,16 +68,16 @@ pub(super) struct LimitTracker {
     /// When a host last sent a frame from each address.
     last_claim: BTreeMap<Address, Duration>,
     /// Addresses whose ARP or NDP frames the followers have missed since the agent last ran.
-    unsteered: BTreeSet<Address>,
+    missed_updates: BTreeSet<Address>,
     /// Addresses that followers used while the agent was dead and could not mirror rows.
-    uncopied: BTreeSet<Address>,
+    unmirrored: BTreeSet<Address>,
     /// Addresses whose current owner has not announced itself while the agent was running.
     unannounced: BTreeSet<Address>,
     /// Stale MACs that a follower used instead of sending a request. The reply to that request
     /// would have corrected every router.
     stale_copies: BTreeMap<Address, Mac>,
     /// The dead MAC that pods last sent to while the agent ran, and the owners' MACs at that time.
-    healed: BTreeMap<Address, (Mac, Vec<Mac>)>,
+    healed: BTreeMap<Address, HealedMac>,
     /// The MAC most recently advertised by a stray frame or proxy. Cleared when the address moves.
     false_macs: BTreeMap<Address, Mac>,
     /// Followers that received a proxy's reply because a limit forced them to send a request.
@@ -94,7 +106,7 @@ impl LimitTracker {
             self.steered.extend(step.address());
         }
         if let (Agent::Dead | Agent::Expired, Step::Talk(address, ..)) = (self.agent, step) {
-            self.uncopied.insert(*address);
+            self.unmirrored.insert(*address);
         }
         // Behind a fabric, a change of owner does not change the visible MAC.
         let changes_owner = matches!(
@@ -149,12 +161,14 @@ impl LimitTracker {
             Step::Ping(address, ref networks, _) | Step::Talk(address, ref networks, _)
                 if !with.on_demand || address.is_gateway() =>
             {
+                // Look for a follower that uses a stale copy of the source's MAC, whereas in the
+                // baseline it has no row and would send a request.
                 let source = without.rows.get(&SOURCE);
-                let copies = networks
+                let followers_without_row = networks
                     .iter()
                     .filter(|network| **network != SOURCE && !without.rows.contains_key(network));
                 // A copy may outlive the source's row.
-                let mut copies = copies
+                let mut copies = followers_without_row
                     .filter_map(|network| self.mac_in_use(with, *network))
                     .filter(|mac| self.false_macs.get(&address) != Some(mac))
                     .filter(|mac| source.is_none_or(|source| source == mac));
@@ -171,7 +185,7 @@ impl LimitTracker {
         }
         if self.agent == Agent::Dead {
             // The replies to these requests did not reach the other followers either.
-            self.unsteered.extend(with.requests.keys().flatten());
+            self.missed_updates.extend(with.requests.keys().flatten());
         }
     }
 
@@ -187,7 +201,7 @@ impl LimitTracker {
             };
         }
         if self.agent == Agent::Running {
-            self.unsteered.clear();
+            self.missed_updates.clear();
         }
     }
 
@@ -205,7 +219,11 @@ impl LimitTracker {
                 .into_iter()
                 .map(|owner| owner.mac_for(address))
                 .collect();
-            self.healed.insert(address, (*dead, macs));
+            let healed = HealedMac {
+                replaced: *dead,
+                successors: macs,
+            };
+            self.healed.insert(address, healed);
         }
     }
 
@@ -220,7 +238,7 @@ impl LimitTracker {
                 without,
                 with,
             };
-            if let Some(limit) = self.explains_request_to_proxy(&pings) {
+            if let Some(limit) = self.limit_for_proxy_request(&pings) {
                 // The fan-out delivers the proxy's reply to every router.
                 let recipients = match self.agent {
                     Agent::Running => network..=network,
@@ -241,9 +259,9 @@ impl LimitTracker {
         };
         let is_flooded = reaches_all_routers && at >= self.lease_end;
         if self.agent == Agent::Dead && !is_flooded {
-            self.unsteered.insert(address);
+            self.missed_updates.insert(address);
         } else if reaches_all_routers {
-            self.unsteered.remove(&address);
+            self.missed_updates.remove(&address);
             self.stale_copies.remove(&address);
             if self.agent == Agent::Running {
                 self.unannounced.remove(&address);
@@ -265,16 +283,16 @@ impl LimitTracker {
     /// Returns the applicable limit that excuses the longest outage.
     pub(super) fn excuse(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         if pings.network == SOURCE {
-            return self.moved_back(pings);
+            return self.excuse_moved_back(pings);
         }
         let excuses = [
-            self.moved_back(pings),
-            self.silent_move(pings),
-            self.static_binding(pings),
-            self.own_request(pings),
-            self.missed_frame(pings),
-            self.unchecked_stray(pings),
-            self.no_resolver(pings),
+            self.excuse_moved_back(pings),
+            self.excuse_silent_move(pings),
+            self.excuse_static_binding(pings),
+            self.excuse_own_request(pings),
+            self.excuse_missed_frame(pings),
+            self.excuse_unchecked_stray(pings),
+            self.excuse_no_resolver(pings),
         ];
         excuses
             .into_iter()
@@ -286,11 +304,12 @@ impl LimitTracker {
     fn until_expiry(&self, pings: &PingComparison<'_>) -> Duration {
         let moved_at = self.moved_at.get(&pings.address);
         moved_at.map_or(Duration::ZERO, |moved_at| {
-            pings.until(*moved_at + self.row_lifetime)
+            pings.time_until(*moved_at + self.row_lifetime)
         })
     }
 
-    fn silent_move(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+    /// Excuses a follower that uses a stale MAC from the source after an unannounced move.
+    fn excuse_silent_move(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         let works = |mac: &Mac| self.hosts.accepts(pings.address, *mac);
         let mac = self.mac_in_use(pings.with, pings.network)?;
         let is_stale_copy = !works(&mac) && self.stale_copies.get(&pings.address) == Some(&mac);
@@ -300,10 +319,14 @@ impl LimitTracker {
         (is_stale_copy && !can_be_corrected).then(|| Limit::SilentMove.excuse_for(outage))
     }
 
-    fn moved_back(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
-        let (replaced, successors) = self.healed.get(&pings.address)?;
+    /// Excuses a healed router after the address has returned, unannounced, to its old MAC.
+    fn excuse_moved_back(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+        let HealedMac {
+            replaced,
+            successors,
+        } = self.healed.get(&pings.address)?;
         let mac = self.mac_in_use(pings.with, pings.network)?;
-        let is_back = pings.row_without() == Some(*replaced)
+        let is_back = pings.bound_mac_without_agent() == Some(*replaced)
             && successors.contains(&mac)
             && !self.hosts.accepts(pings.address, mac)
             && self.unannounced.contains(&pings.address);
@@ -322,12 +345,13 @@ impl LimitTracker {
             .probed_at
             .get(&pings.address)
             .filter(|at| **at < pings.with.at);
-        MAX_HEALING_TIME + probed_at.map_or(Duration::ZERO, |at| pings.until(*at + REACHABLE_TIME))
+        MAX_HEALING_TIME
+            + probed_at.map_or(Duration::ZERO, |at| pings.time_until(*at + REACHABLE_TIME))
     }
 
     /// Returns how many healing probes this step's traffic may trigger. None are allowed if the MAC
     /// in use responds.
-    pub(super) fn healing_probes(
+    pub(super) fn allowed_healing_probes(
         &mut self,
         step: &Step,
         address: Address,
@@ -336,7 +360,7 @@ impl LimitTracker {
         if matches!(self.agent, Agent::Absent | Agent::Paused) {
             return 0;
         }
-        let last_lost = with
+        let last_loss_at = with
             .echoes
             .values()
             .flatten()
@@ -344,31 +368,32 @@ impl LimitTracker {
             .filter(|echo| echo.answered.is_none())
             .map(|echo| echo.sent)
             .max();
-        let last_lost = match *step {
+        let last_loss_at = match *step {
             Step::Connect(.., seconds) => Some(Duration::from_secs(seconds.into())),
-            Step::Ping(..) | Step::Talk(..) => last_lost,
+            Step::Ping(..) | Step::Talk(..) => last_loss_at,
             _ => return 0,
         };
 
         let owners = self.hosts.responders(address);
-        let is_asymmetric = owners
+        let sends_from_other_mac = owners
             .iter()
             .any(|owner| owner.mac_for(address) != owner.host.mac());
-        let is_filtered =
-            matches!(step, Step::Connect(..)) || self.hosts.has_fabric() && last_lost.is_some();
-        if is_asymmetric || is_filtered {
+        let is_filtered = matches!(step, Step::Connect(..))
+            || (self.hosts.has_fabric() && last_loss_at.is_some());
+        if sends_from_other_mac || is_filtered {
             self.probed_at.insert(address, with.at);
         }
 
-        match last_lost {
+        match last_loss_at {
             // Allow one attempt, plus another for every two seconds of loss.
             Some(sent) => MAX_HEALING_PROBES * (1 + (sent.as_secs() / 2) as usize),
-            None if is_asymmetric => 1,
+            None if sends_from_other_mac => 1,
             None => 0,
         }
     }
 
-    fn static_binding(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+    /// Excuses a static binding for a node's address that is stale or is still being verified.
+    fn excuse_static_binding(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         let address = pings.address;
         if matches!(self.agent, Agent::Absent | Agent::Paused) || !self.contested.contains(&address)
         {
@@ -380,38 +405,40 @@ impl LimitTracker {
             return Some(Limit::StaticBinding.excuse_for(self.until_healed(pings, mac)));
         }
         // The agent also probes on startup.
-        let claim = self.last_claim.get(&address).copied().unwrap_or_default();
-        let end = claim.max(self.agent_changed_at) + NODE_PROBE_INTERVAL;
-        Some(Limit::NodeProbes.excuse_for(pings.until(end)))
+        let claimed_at = self.last_claim.get(&address).copied().unwrap_or_default();
+        let end = claimed_at.max(self.agent_changed_at) + NODE_PROBE_INTERVAL;
+        Some(Limit::NodeProbes.excuse_for(pings.time_until(end)))
     }
 
     /// Excuses a follower that had to resolve a neighbour for which the baseline already had a row.
-    fn own_request(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+    fn excuse_own_request(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         let proxy = self.hosts.proxy(pings.address).map(Host::mac);
         if let Some(limit) = self.proxied.get(&(pings.address, pings.network))
-            && pings.row_with().is_none_or(|mac| Some(mac) == proxy)
+            && pings
+                .bound_mac_with_agent()
+                .is_none_or(|mac| Some(mac) == proxy)
         {
             // The proxy answers OVN's probes, so the row lasts as long as the proxy.
             return Some(limit.excuse_for(Duration::MAX));
         }
-        let limit = self.explains_requests(pings)?;
-        let is_pool = pings.with.connections(pings.network).len() > MAX_BUFFERED.into();
-        is_pool.then(|| limit.excuse_for(RETRY))
+        let limit = self.limit_for_extra_requests(pings)?;
+        let overflows_buffer = pings.with.connections(pings.network).len() > MAX_BUFFERED.into();
+        overflows_buffer.then(|| limit.excuse_for(RETRY))
     }
 
     /// Excuses a follower row or redirect that is stale because the update arrived while the agent
     /// was dead.
-    fn missed_frame(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
-        if !self.unsteered.contains(&pings.address) {
+    fn excuse_missed_frame(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+        if !self.missed_updates.contains(&pings.address) {
             return None;
         }
         if pings
-            .row_with()
+            .bound_mac_with_agent()
             .is_some_and(|mac| !self.hosts.accepts(pings.address, mac))
         {
             return Some(Limit::AgentDead.excuse_for(self.until_expiry(pings)));
         }
-        let outage = pings.until(self.agent_changed_at + REDIRECT_TIMEOUT);
+        let outage = pings.time_until(self.agent_changed_at + REDIRECT_TIMEOUT);
         pings
             .with
             .redirected
@@ -420,18 +447,18 @@ impl LimitTracker {
 
     /// Excuses a follower that picks up a stray frame's MAC from the source through a dead agent's
     /// shared lookup.
-    fn unchecked_stray(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+    fn excuse_unchecked_stray(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         let stray = *self.false_macs.get(&pings.address)?;
-        let is_shared =
-            pings.row_with().is_none() && self.mac_in_use(pings.with, pings.network) == Some(stray);
+        let is_shared = pings.bound_mac_with_agent().is_none()
+            && self.mac_in_use(pings.with, pings.network) == Some(stray);
         let is_unchecked = self.agent != Agent::Running
             && *self.last_claim.get(&pings.address)? >= self.agent_changed_at;
-        let outage = pings.until(self.agent_changed_at + LOOKUP_TIMEOUT);
+        let outage = pings.time_until(self.agent_changed_at + LOOKUP_TIMEOUT);
         (is_shared && is_unchecked).then(|| Limit::AgentDead.excuse_for(outage))
     }
 
     /// Excuses a follower that resolves a neighbour through a dead agent's flows.
-    fn no_resolver(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+    fn excuse_no_resolver(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         let PingComparison { network, with, .. } = *pings;
         if self.agent != Agent::Dead
             || with.at >= self.lease_end
@@ -439,7 +466,7 @@ impl LimitTracker {
         {
             return None;
         }
-        Some(Limit::AgentDead.excuse_for(pings.until(self.lease_end)))
+        Some(Limit::AgentDead.excuse_for(pings.time_until(self.lease_end)))
     }
 
     /// Whether the source's row stays wrong because this follower has no need to send the request
@@ -453,13 +480,17 @@ impl LimitTracker {
     }
 
     /// Returns the limit, if any, that made a follower send a request for a proxied address.
-    pub(super) fn explains_request_to_proxy(&self, pings: &PingComparison<'_>) -> Option<Limit> {
+    pub(super) fn limit_for_proxy_request(&self, pings: &PingComparison<'_>) -> Option<Limit> {
         self.hosts.proxy(pings.address)?;
-        self.explains_requests(pings)
+        self.limit_for_extra_requests(pings)
     }
 
     /// Returns how many requests in this step can be attributed to node probes, per address.
-    pub(super) fn node_probes(&self, step: &Step, with: &Observation) -> Vec<(Address, usize)> {
+    pub(super) fn allowed_node_probes(
+        &self,
+        step: &Step,
+        with: &Observation,
+    ) -> Vec<(Address, usize)> {
         let claims = match step {
             Step::Dispute(.., seconds) => 1 + usize::from(*seconds),
             _ => 1,
@@ -476,7 +507,7 @@ impl LimitTracker {
 
     /// Returns the virtual-MAC addresses whose rows were written by an agent that is no longer
     /// running.
-    pub(super) fn staggered(&self) -> impl Iterator<Item = Address> {
+    pub(super) fn addresses_with_staggered_rows(&self) -> impl Iterator<Item = Address> {
         self.steered.iter().copied().filter(|address| {
             let mut owners = self.hosts.responders(*address).into_iter();
             self.agent != Agent::Running && owners.any(|owner| owner.mac == MacKind::VirtualMac)
@@ -484,7 +515,7 @@ impl LimitTracker {
     }
 
     /// How many probes of an old MAC a step may cause.
-    pub(super) fn old_mac_probes(
+    pub(super) fn allowed_old_mac_probes(
         &self,
         step: &Step,
         address: Address,
@@ -495,7 +526,7 @@ impl LimitTracker {
             Form::RequestForOther => address.is_ipv6(),
             _ => false,
         };
-        let resolves = with
+        let has_resolving_follower = with
             .echoes
             .keys()
             .any(|network| *network != SOURCE && !with.rows.contains_key(network));
@@ -506,7 +537,7 @@ impl LimitTracker {
                 .into_iter()
                 .collect::<Vec<_>>(),
             Step::Stray(_, host, form) if is_request(form) => vec![Owner::plain(host)],
-            _ if with.on_demand && resolves => {
+            _ if with.on_demand && has_resolving_follower => {
                 let proxy = self.hosts.proxy(address).map(Owner::plain);
                 self.hosts
                     .responders(address)
@@ -516,11 +547,11 @@ impl LimitTracker {
             }
             _ => return 0,
         };
-        let is_new = senders
+        let has_new_mac = senders
             .into_iter()
             .map(|sender| self.hosts.visible(sender).mac_for(address))
             .any(|mac| with.rows.values().any(|old| *old != mac));
-        if is_new && self.agent == Agent::Running {
+        if has_new_mac && self.agent == Agent::Running {
             MAX_OLD_MAC_PROBES
         } else {
             0
@@ -529,24 +560,26 @@ impl LimitTracker {
 
     /// Returns the limit, if any, that explains why a network sent more requests than in the
     /// baseline.
-    pub(super) fn explains_requests(&self, pings: &PingComparison<'_>) -> Option<Limit> {
-        let lacks_row = pings.row_with().is_none() && pings.row_without().is_some();
+    pub(super) fn limit_for_extra_requests(&self, pings: &PingComparison<'_>) -> Option<Limit> {
+        let lacks_row =
+            pings.bound_mac_with_agent().is_none() && pings.bound_mac_without_agent().is_some();
         if !lacks_row || !self.steered.contains(&pings.address) || pings.network == SOURCE {
             None
-        } else if self.unsteered.contains(&pings.address) {
+        } else if self.missed_updates.contains(&pings.address) {
             Some(Limit::AgentDead)
         } else if pings.address.is_gateway() {
             None
         } else if pings.with.on_demand {
             Some(Limit::OnDemand)
         } else {
-            let has_left = match self.agent {
+            let is_left_without_binding = match self.agent {
                 Agent::Running | Agent::Dead => {
-                    self.uncopied.contains(&pings.address) && !pings.with.rows.contains_key(&SOURCE)
+                    self.unmirrored.contains(&pings.address)
+                        && !pings.with.rows.contains_key(&SOURCE)
                 }
                 Agent::Absent | Agent::Paused | Agent::Expired => true,
             };
-            if pings.with.shared_lookup && has_left {
+            if pings.with.shared_lookup && is_left_without_binding {
                 Some(Limit::AgentLeft)
             } else {
                 None

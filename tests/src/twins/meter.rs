@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::control_plane::RATE;
 
 /// Time for an empty bucket to refill.
-const DEPTH: Duration = Duration::from_secs(1);
+const FULL_REFILL_TIME: Duration = Duration::from_secs(1);
 
 /// The token bucket for a meter shared by all routers.
 #[derive(Debug, Clone, Copy, Default)]
@@ -18,8 +18,8 @@ pub(super) struct Bucket {
 impl Bucket {
     /// Records packet-ins that may have passed the meter.
     pub(super) fn take(&mut self, packets: u32, now: Instant) {
-        let refill_time = self.refill_time(now) + DEPTH * packets / RATE;
-        self.full_at = Some(now + refill_time.min(DEPTH));
+        let refill_time = self.refill_time(now) + FULL_REFILL_TIME * packets / RATE;
+        self.full_at = Some(now + refill_time.min(FULL_REFILL_TIME));
     }
 
     fn refill_time(self, now: Instant) -> Duration {
@@ -46,6 +46,6 @@ mod tests {
         // Five packets at 25 per second.
         assert_eq!(bucket.refill_time(now), Duration::from_millis(200));
         bucket.take(1000, now);
-        assert_eq!(bucket.refill_time(now), DEPTH);
+        assert_eq!(bucket.refill_time(now), FULL_REFILL_TIME);
     }
 }

@@ -1,5 +1,9 @@
 //! Plays histories on a real OVN lab and records the result of each step. The lab is reset and
 //! reused between histories.
+//!
+//! A *history* is a scripted sequence of network events, and a *row* is a `MAC_Binding` row.
+//! The *fan-out* copies ARP and NDP to every gateway router. The agent *steers* them to one router,
+//! the *source*, instead. The other routers are *followers*.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -70,12 +74,15 @@ impl fmt::Display for Mode {
 pub struct Node {
     pub(super) mode: Mode,
     udns: u8,
+    /// Whether the bridge also has a localnet with [`CROWD_PORTS`] ports.
     crowd: bool,
     /// The agent's state after the steps so far. It is also tracked on a lab without an agent.
     pub(super) agent_state: Agent,
     /// Whether the agent has run with the fan-out still in place during this history.
     pub(super) has_observed: bool,
+    /// The simulated flow manager started by a `churn` step.
     churn: Option<Manager>,
+    /// The routers' `mac_binding_age_threshold`, in seconds.
     threshold: u32,
     pub(super) agent: Option<AgentProcess>,
     /// The client that has taken the agent's lock.
@@ -122,7 +129,7 @@ impl Node {
         if vm::kernel().is_some() {
             builder = builder.kernel_datapath();
         }
-        let lab = builder.pods(0..=udns.into()).start()?;
+        let lab = builder.pods_on_networks(0..=udns.into()).start()?;
         for family in ["ipv4", "ipv6"] {
             // The kernel probes a neighbour 5 s after replying to it. Postpone that probe, since it
             // would race with the end of the history.
@@ -156,9 +163,11 @@ impl Node {
         for address in [Address::Gateway4, Address::Gateway6] {
             let step = Step::Ping(address, (0..=udns).collect(), 1);
             wait_until(TIMEOUT, format_args!("replies to `{step}`"), || {
-                let seen = node.step(&step, false)?;
-                let mut replies = (0..=udns).map(|network| seen.time_to_all_replies(network));
-                ensure!(replies.all(|reply| reply.is_some()), "{seen}");
+                let has_peer = false;
+                let observation = node.step(&step, has_peer)?;
+                let mut replies =
+                    (0..=udns).map(|network| observation.time_to_all_replies(network));
+                ensure!(replies.all(|reply| reply.is_some()), "{observation}");
                 Ok(())
             })?;
         }
@@ -307,6 +316,7 @@ impl Node {
             self.lab.clear_mac_bindings()?;
             self.settle()?;
             let mut rows = self.rows()?;
+            // Only the routers' external ports matter.
             rows.retain(|(port, _), _| port.starts_with("rtoe-"));
             ensure!(rows.is_empty(), "{rows:?}");
             Ok(())
@@ -319,9 +329,10 @@ impl Node {
         Ok(())
     }
 
+    /// Plays one step. `has_peer` is whether the history uses another node's address.
     pub(super) fn step(&mut self, step: &Step, has_peer: bool) -> Result<Observation> {
         check_interrupted()?;
-        let mut seen = Observation::default();
+        let mut observation = Observation::default();
         let numbering = self.wire.state().numbering;
         let ips: Vec<_> = match step.address() {
             Some(address) => address
@@ -330,12 +341,12 @@ impl Node {
                 .collect(),
             None => Vec::new(),
         };
-        let ip = ips.last().cloned().unwrap_or_default();
+        let last_ip = ips.last().cloned().unwrap_or_default();
         let rows = self.rows()?;
         for network in 0..=self.udns {
-            let key = (Network(network.into()).external_port(), ip.clone());
+            let key = (Network(network.into()).external_port(), last_ip.clone());
             if let Some(mac) = rows.get(&key) {
-                seen.rows.insert(network, *mac);
+                observation.rows.insert(network, *mac);
             }
         }
 
@@ -346,8 +357,8 @@ impl Node {
             | Step::Proxy(..)
             | Step::Leave(..) => {
                 self.wire.state().hosts.apply(step);
-                seen.at = self.started.elapsed();
-                return Ok(seen);
+                observation.at = self.started.elapsed();
+                return Ok(observation);
             }
             Step::Agent(step) => self.agent_step(step, has_peer)?,
             Step::Churn(rate) => self.set_churn(rate)?,
@@ -363,9 +374,9 @@ impl Node {
                     .collect();
                 // Time out between TCP retransmissions so that both labs send the same number of
                 // SYNs.
-                let time = Duration::from_millis(u64::from(seconds) * 1_000 + 500);
+                let timeout = Duration::from_millis(u64::from(seconds) * 1_000 + 500);
                 self.lab
-                    .connect_together(&networks, 1, numbering.destination(address), time)?;
+                    .connect_together(&networks, 1, numbering.destination(address), timeout)?;
             }
             Step::Send(address, host, form) => self.send(address, host, form)?,
             Step::Stray(address, host, form) => {
@@ -375,30 +386,31 @@ impl Node {
             }
             Step::Dispute(address, host, seconds) => self.dispute(address, host, seconds)?,
             Step::Noise(rate) => self.wire.state().noise = Noise::with_rate(rate),
-            Step::Ping(address, ref networks, each) => {
-                self.echo(address, networks, each, Pace::PING, &mut seen)?;
+            Step::Ping(address, ref networks, connections) => {
+                self.ping(address, networks, connections, Pace::PING, &mut observation)?;
             }
             Step::Talk(address, ref networks, seconds) => {
-                self.echo(address, networks, 1, Pace::talk(seconds), &mut seen)?;
+                self.ping(address, networks, 1, Pace::talk(seconds), &mut observation)?;
             }
             Step::Age(_, ref networks) => self.delete_rows(networks, &ips)?,
             Step::Learn(address, ref networks) => self.insert_rows(address, networks, &ips)?,
             Step::Wait(seconds) => thread::sleep(Duration::from_secs(seconds.into())),
         }
 
-        if seen.echoes.is_empty() {
-            seen.at = self.started.elapsed();
+        // A step with pings has already recorded its time.
+        if observation.echoes.is_empty() {
+            observation.at = self.started.elapsed();
         }
         self.settle()?;
         // Start every step with full buckets so that meter drops are comparable between labs.
         let learning = self.wire.state().learning_meter;
         learning.wait_until_full();
         self.resolve_meter.wait_until_full();
-        seen.requests = mem::take(&mut self.wire.state().requests);
-        seen.has_replied = mem::take(&mut self.wire.state().has_replied);
-        seen.on_demand = self.has_steered && self.mode == Mode::Asked;
-        seen.shared_lookup = self.has_steered && self.mode == Mode::Auto;
-        Ok(seen)
+        observation.requests = mem::take(&mut self.wire.state().requests);
+        observation.has_replied = mem::take(&mut self.wire.state().has_replied);
+        observation.on_demand = self.has_steered && self.mode == Mode::Asked;
+        observation.shared_lookup = self.has_steered && self.mode == Mode::Auto;
+        Ok(observation)
     }
 
     fn set_churn(&mut self, rate: u8) -> Result<()> {
@@ -411,32 +423,34 @@ impl Node {
         Ok(())
     }
 
-    fn echo(
+    fn ping(
         &mut self,
         address: Address,
         networks: &Networks,
-        each: u8,
+        connections: u8,
         pace: Pace,
-        seen: &mut Observation,
+        observation: &mut Observation,
     ) -> Result<()> {
-        if self.needs_cleanup && address.is_peer() {
+        let agent_has_run = self.needs_cleanup;
+        if agent_has_run && address.is_peer() {
             let ip = self.numbering().ip(address).to_string();
             let rows = self.lab.static_bindings()?;
             let row = rows.iter().find(|row| row.ip == ip);
-            seen.static_mac = row.map(|row| row.mac.parse()).transpose()?;
+            observation.static_mac = row.map(|row| row.mac.parse()).transpose()?;
         }
-        seen.redirected = self.needs_cleanup && !redirects::flows(&self.lab)?.is_empty();
+        observation.redirected = agent_has_run && !redirects::flows(&self.lab)?.is_empty();
         let threads = self.threads();
         let before = threads.stall_time();
         let destinations = self.numbering().destinations(address);
-        seen.at = self.started.elapsed();
-        seen.echoes = self.pods.echo(networks, &destinations, each, pace)?;
-        seen.stall = threads.stall_time().saturating_sub(before);
+        observation.at = self.started.elapsed();
+        observation.echoes = self.pods.ping(networks, &destinations, connections, pace)?;
+        observation.stall = threads.stall_time().saturating_sub(before);
         if !address.is_ipv6() {
-            let routers = networks
+            let routers_without_row = networks
                 .iter()
-                .filter(|network| !seen.rows.contains_key(network));
-            let packets = routers.count() * destinations.len() * usize::from(each);
+                .filter(|network| !observation.rows.contains_key(network));
+            let packets =
+                routers_without_row.count() * destinations.len() * usize::from(connections);
             self.resolve_meter.take(packets.try_into()?, Instant::now());
         }
         Ok(())
@@ -500,6 +514,7 @@ impl Node {
         self.wire.send(&frames.unwrap_or_default())
     }
 
+    /// Makes `other` and the owner announce the address alternately, ending with the owner.
     fn dispute(&self, address: Address, other: Host, seconds: u8) -> Result<()> {
         let state = self.wire.state();
         let numbering = state.numbering;
@@ -508,8 +523,8 @@ impl Node {
         let Some(owner) = owner else {
             return Ok(());
         };
-        let turns = [Owner::plain(other), owner].repeat(2 * usize::from(seconds));
-        for (remaining, claimant) in (0..turns.len()).rev().zip(turns) {
+        let claimants = [Owner::plain(other), owner].repeat(2 * usize::from(seconds));
+        for (remaining, claimant) in (0..claimants.len()).rev().zip(claimants) {
             thread::sleep(DISPUTE_INTERVAL);
             // OVN ignores an announcement that matches its current flows, even if an update to them
             // is pending.

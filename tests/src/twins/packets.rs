@@ -1,5 +1,8 @@
 //! Builds the ARP, NDP and ICMP frames sent by the simulated hosts, including their replies to
 //! frames from the node.
+//!
+//! Histories refer to hosts by symbolic addresses. A *block* is a symbolic address that stands for
+//! many IPs, its *members*.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -25,21 +28,26 @@ const NOISY_HOSTS: u32 = 32;
 /// Maps symbolic addresses to IPs. Each run uses different IPs so that buffered packets,
 /// connections and neighbour entries from the previous run cannot affect it.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Numbering(u8);
+pub(super) struct Numbering {
+    run: u8,
+}
 
 impl Numbering {
     pub(super) fn next(self) -> Self {
-        Self((self.0 + 1) % 120)
+        // Wrap around so that the third IPv4 octets of addresses and blocks never overlap.
+        Self {
+            run: (self.run + 1) % 120,
+        }
     }
 
     pub(super) fn ipv4(self, address: Address) -> Ipv4Addr {
-        Ipv4Addr::new(172, 18, 10 + self.0, 10 + address as u8)
+        Ipv4Addr::new(172, 18, 10 + self.run, 10 + address as u8)
     }
 
     pub(super) fn ipv6(self, address: Address) -> Ipv6Addr {
-        let play = 10 + u16::from(self.0);
+        let run = 10 + u16::from(self.run);
         let last = 10 + address as u16;
-        Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, play, last)
+        Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, run, last)
     }
 
     /// Returns the IP that a router resolves. For a block, that is its first member.
@@ -55,11 +63,11 @@ impl Numbering {
 
     /// Returns the IP of an address's `nth` member.
     pub(super) fn member(self, address: Address, nth: u16) -> IpAddr {
-        let play = u16::from(self.0);
-        let [_, last] = nth.to_be_bytes();
+        let run = u16::from(self.run);
+        let [_, low_byte] = nth.to_be_bytes();
         match address {
-            Address::Block4 => Ipv4Addr::new(172, 18, 130 + self.0, last).into(),
-            Address::Block6 => Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 1, play, nth).into(),
+            Address::Block4 => Ipv4Addr::new(172, 18, 130 + self.run, low_byte).into(),
+            Address::Block6 => Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 1, run, nth).into(),
             _ => self.ip(address),
         }
     }
@@ -80,7 +88,7 @@ impl Numbering {
     pub(super) fn destinations(self, address: Address) -> Vec<IpAddr> {
         if address.is_block() {
             address
-                .used_members()
+                .used_ip_indexes()
                 .map(|nth| self.member(address, nth))
                 .collect::<Vec<_>>()
         } else {
@@ -91,8 +99,10 @@ impl Numbering {
     /// Returns the IP that a pod pings. For a block, that is its first member.
     pub(super) fn destination(self, address: Address) -> IpAddr {
         match address {
-            Address::Gateway4 => Ipv4Addr::new(192, 0, 2, 1 + self.0).into(),
-            Address::Gateway6 => Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 1, self.0.into()).into(),
+            Address::Gateway4 => Ipv4Addr::new(192, 0, 2, 1 + self.run).into(),
+            Address::Gateway6 => {
+                Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 1, self.run.into()).into()
+            }
             _ => self.ip(address),
         }
     }
@@ -120,12 +130,15 @@ impl Numbering {
             return None;
         }
         let to = Mac(link.destination());
+        // Anything other than an ARP request or NS may be a ping.
         let Some((sender, target)) = parse_request(&packet) else {
+            // Answer a ping only if it was sent to a MAC that the address's owner accepts.
             let (ip, reply) = echo_reply(&packet)?;
             let gateway = [Address::Gateway4, Address::Gateway6]
                 .into_iter()
                 .find(|gateway| self.destination(*gateway) == ip);
             let owner = hosts.receiver(gateway.or_else(|| self.address_of(ip))?, to)?;
+            // Fill in the reply's destination and source MACs.
             let macs = [BRIDGE_MAC.0, owner.host.mac().0].concat();
             let rest = reply.get(macs.len()..)?;
             return Some(Reaction::Echo([macs.as_slice(), rest].concat()));
@@ -135,11 +148,15 @@ impl Numbering {
             return None;
         }
         let Some(address) = self.address_of(target) else {
-            return Some(Reaction::Request(None, Vec::new(), None));
+            return Some(Reaction::Request {
+                target: None,
+                owner_replies: Vec::new(),
+                proxy_reply: None,
+            });
         };
 
         let replies = hosts
-            .take_request(address, to)
+            .on_request(address, to)
             .into_iter()
             .filter_map(|owner| reply(address, owner, sender, target))
             .collect();
@@ -147,16 +164,25 @@ impl Numbering {
             .proxy(address)
             .filter(|proxy| to.is_multicast() || to == proxy.mac())
             .and_then(|proxy| reply(address, Owner::plain(proxy), sender, target));
-        Some(Reaction::Request(Some(address), replies, proxy_reply))
+        Some(Reaction::Request {
+            target: Some(address),
+            owner_replies: replies,
+            proxy_reply,
+        })
     }
 }
 
 /// The kind of frame that the node sent, with the hosts' replies.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Reaction {
-    /// An ARP request or NS. Holds the target (`None` if unknown), the owners' replies and the
-    /// proxy's reply.
-    Request(Option<Address>, Vec<Vec<u8>>, Option<Vec<u8>>),
+    /// An ARP request or NS.
+    Request {
+        /// The requested address, or `None` if it is unknown.
+        target: Option<Address>,
+        owner_replies: Vec<Vec<u8>>,
+        proxy_reply: Option<Vec<u8>>,
+    },
+    /// A ping, with its reply.
     Echo(Vec<u8>),
 }
 
@@ -180,6 +206,7 @@ pub(super) fn noise(nth: u32) -> Vec<u8> {
     ndp_frame(&message, mac, sender, solicited_node(target)).to_bytes()
 }
 
+/// Serialises `frame` with the MAC of the owner's host as its Ethernet source.
 fn sent_by(owner: Owner, frame: EthernetFrame) -> Vec<u8> {
     let source = owner.host.mac();
     EthernetFrame { source, ..frame }.to_bytes()
@@ -202,7 +229,7 @@ fn unsolicited_arp(ip: Ipv4Addr, mac: Mac, form: Form) -> EthernetFrame {
 }
 
 fn unsolicited_ndp(ip: Ipv6Addr, mac: Mac, owner: Owner, form: Form) -> EthernetFrame {
-    let announcement = Ndp::advertisement(ip, false, mac);
+    let announcement = Ndp::unsolicited_advertisement(ip, mac);
     let solicit = |target| (Ndp::solicitation(target, mac), ip, solicited_node(target));
     let (message, from, to) = match form {
         Form::Announcement | Form::BroadcastReply => (announcement, ip, ALL_NODES),
@@ -265,6 +292,7 @@ fn parse_request(packet: &SlicedPacket<'_>) -> Option<(IpAddr, IpAddr)> {
     }
 }
 
+/// Builds the owner's reply to a request from `sender` for `target`.
 fn reply(address: Address, owner: Owner, sender: IpAddr, target: IpAddr) -> Option<Vec<u8>> {
     let mac = owner.mac_for(address);
     let frame = match (sender, target) {
@@ -275,11 +303,11 @@ fn reply(address: Address, owner: Owner, sender: IpAddr, target: IpAddr) -> Opti
             })
         }
         (IpAddr::V6(sender), IpAddr::V6(ip)) => {
-            let solicited = Ndp::advertisement(ip, true, mac);
+            let solicited = Ndp::solicited_advertisement(ip, mac);
             let (message, to) = match owner.reply {
                 Reply::UnicastReplies => (solicited, sender),
                 // RFC 4861, 7.1.2: the solicited flag is invalid in a multicast.
-                Reply::BroadcastReplies => (Ndp::advertisement(ip, false, mac), ALL_NODES),
+                Reply::BroadcastReplies => (Ndp::unsolicited_advertisement(ip, mac), ALL_NODES),
                 Reply::BareReplies => (without_options(solicited), sender),
             };
             ndp_frame(&message, mac, ip, to)
@@ -327,7 +355,7 @@ mod tests {
     use crate::frames::{arp_announcement, arp_reply, who_has};
     use crate::twins::history::{History, Host, Step};
 
-    const NUMBERING: Numbering = Numbering(0);
+    const NUMBERING: Numbering = Numbering { run: 0 };
 
     fn react(frame: &[u8]) -> Option<Reaction> {
         NUMBERING.react(&mut Hosts::default(), frame)
@@ -342,7 +370,11 @@ mod tests {
             (Host(1).mac(), vec![reply]),
             (Host(2).mac(), vec![]),
         ] {
-            let expected = Reaction::Request(Some(Address::Gateway4), replies, None);
+            let expected = Reaction::Request {
+                target: Some(Address::Gateway4),
+                owner_replies: replies,
+                proxy_reply: None,
+            };
             assert_eq!(react(&request.frame(to).to_bytes()), Some(expected));
         }
     }
@@ -371,7 +403,11 @@ mod tests {
         let reply = arp_reply(fabric, vacant, BRIDGE_MAC, NODE_IPV4);
         assert_eq!(
             NUMBERING.react(&mut hosts, &who_has(BRIDGE_MAC, NODE_IPV4, vacant)),
-            Some(Reaction::Request(Some(Address::A4), vec![reply], None))
+            Some(Reaction::Request {
+                target: Some(Address::A4),
+                owner_replies: vec![reply],
+                proxy_reply: None
+            })
         );
         assert!(hosts.accepts(Address::Peer4, fabric));
         assert!(!hosts.accepts(Address::Peer4, Host(2).mac()));
@@ -385,7 +421,11 @@ mod tests {
         let request = who_has(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4);
         for host in [2, 1, 2].map(Host) {
             let reply = arp_reply(host.mac(), GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
-            let expected = Reaction::Request(Some(Address::Gateway4), vec![reply], None);
+            let expected = Reaction::Request {
+                target: Some(Address::Gateway4),
+                owner_replies: vec![reply],
+                proxy_reply: None,
+            };
             assert_eq!(NUMBERING.react(&mut hosts, &request), Some(expected));
             assert!(hosts.accepts(Address::Gateway4, host.mac()));
         }
@@ -403,7 +443,14 @@ mod tests {
     #[test]
     fn requests_are_recorded_but_announcements_are_ignored() {
         let stray = who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED);
-        assert_eq!(react(&stray), Some(Reaction::Request(None, vec![], None)));
+        assert_eq!(
+            react(&stray),
+            Some(Reaction::Request {
+                target: None,
+                owner_replies: vec![],
+                proxy_reply: None
+            })
+        );
         assert_eq!(react(&arp_announcement(BRIDGE_MAC, NODE_IPV4)), None);
     }
 }

@@ -43,8 +43,8 @@ impl Pace {
         stops_at_reply: true,
     };
 
-    /// Sends five pings per second, which stays below the meter's limit of 25 even if no router has
-    /// a row.
+    /// Sends five pings per second, which stays below OVN's rate limit of 25 even if no router has
+    /// a MAC binding.
     pub(super) fn talk(seconds: u8) -> Self {
         Self {
             interval: Duration::from_millis(200),
@@ -108,19 +108,19 @@ impl Pods {
         })
     }
 
-    /// Pings every destination from all `networks` simultaneously, using `each` connections per
-    /// destination. Returns the results by network and connection.
-    pub(super) fn echo(
+    /// Pings every destination from all `networks` simultaneously, with `connection_count`
+    /// connections each. Returns the results by network and connection.
+    pub(super) fn ping(
         &mut self,
         networks: &Networks,
         destinations: &[IpAddr],
-        each: u8,
+        connection_count: u8,
         pace: Pace,
     ) -> Result<BTreeMap<u8, Vec<Vec<Echo>>>> {
         let ipv6 = destinations.iter().any(IpAddr::is_ipv6);
         let mut sockets = Vec::new();
         let mut connections = Vec::new();
-        for nth in 0..usize::from(each) {
+        for nth in 0..usize::from(connection_count) {
             for &network in networks {
                 let socket = self
                     .sockets
@@ -169,7 +169,7 @@ impl Pods {
             }
 
             // Wait for a reply, the next round or the deadline.
-            let next = if round < pace.count {
+            let wake_at = if round < pace.count {
                 (pace.interval * round).min(end)
             } else {
                 end
@@ -178,7 +178,7 @@ impl Pods {
                 .iter()
                 .map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN))
                 .collect();
-            wait_for_input(&mut poll_fds, next.saturating_sub(start.elapsed()))?;
+            wait_for_input(&mut poll_fds, wake_at.saturating_sub(start.elapsed()))?;
 
             // Match each reply to its request by sequence number.
             for (socket, socket_connections) in sockets

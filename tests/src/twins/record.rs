@@ -1,5 +1,5 @@
 //! Observations collected while playing a history on one lab, such as rows, ping results and
-//! request counts. The judge compares these between the twins.
+//! request counts. These are compared between the *twins*: one lab with the agent and one without.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -98,11 +98,11 @@ impl fmt::Display for Observation {
 
         let mut parts = Vec::new();
         if !self.rows.is_empty() {
-            let last = self
+            let last_network = self
                 .rows
                 .keys()
                 .fold(DEFAULT_UDNS, |last, network| last.max(*network));
-            let rows: Vec<_> = (0..=last).map(row).collect();
+            let rows: Vec<_> = (0..=last_network).map(row).collect();
             parts.push(format!("rows {}", rows.join(" ")));
         }
         if self.has_replied {

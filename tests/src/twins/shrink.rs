@@ -10,6 +10,7 @@ pub fn shrink(
     mut history: History,
     mut reproduces: impl FnMut(&History) -> Option<bool>,
 ) -> History {
+    // After a timeout, `history` holds the shortest reproducer so far.
     let _ = reduce(&mut history, &mut reproduces);
     history
 }
@@ -53,12 +54,12 @@ fn reduce(
     try_candidate(history, candidate)?;
 
     // Remove runs of steps, halving their length each round.
-    let mut size = (history.steps.len() / 3).max(1);
+    let mut run_length = (history.steps.len() / 3).max(1);
     loop {
-        let before = history.steps.len();
-        let mut end = before.saturating_sub(1);
+        let steps_before = history.steps.len();
+        let mut end = steps_before.saturating_sub(1);
         while end > 0 {
-            let removed = end.saturating_sub(size)..end;
+            let removed = end.saturating_sub(run_length)..end;
             // Keep at least one agent step, or there can be no difference.
             let first_agent_step = history
                 .steps
@@ -74,10 +75,10 @@ fn reduce(
             try_candidate(history, history.filter_steps(should_keep))?;
             end = removed.start;
         }
-        if size == 1 && history.steps.len() == before {
+        if run_length == 1 && history.steps.len() == steps_before {
             break;
         }
-        size = size.div_ceil(2);
+        run_length = run_length.div_ceil(2);
     }
 
     // Simplify each remaining step.
@@ -98,7 +99,7 @@ fn reduce(
 
 /// Returns simpler variants of a step.
 fn simpler_variants(step: &Step) -> Vec<Step> {
-    let fewer = |networks: &Networks| -> Vec<Networks> {
+    let without_one_network = |networks: &Networks| -> Vec<Networks> {
         let without = |excluded| {
             networks
                 .iter()
@@ -112,26 +113,27 @@ fn simpler_variants(step: &Step) -> Vec<Step> {
             .filter(|networks: &Networks| !networks.is_empty())
             .collect()
     };
-    let plainer = |owner: Owner| {
+    // Reset either the kind of MAC or the reply style to its default.
+    let simpler_owners = |owner: Owner| {
         let Owner { mac, reply, .. } = Owner::plain(owner.host);
         [Owner { mac, ..owner }, Owner { reply, ..owner }]
     };
     match *step {
-        Step::Move(address, owner) => plainer(owner)
+        Step::Move(address, owner) => simpler_owners(owner)
             .map(|owner| Step::Move(address, owner))
             .into(),
-        Step::Share(address, owner) => plainer(owner)
+        Step::Share(address, owner) => simpler_owners(owner)
             .map(|owner| Step::Share(address, owner))
             .into(),
-        Step::Ping(address, ref networks, each) => {
+        Step::Ping(address, ref networks, connections) => {
             let fewer_connections =
-                (1..each).map(|count| Step::Ping(address, networks.clone(), count));
-            let fewer = fewer(networks).into_iter();
+                (1..connections).map(|count| Step::Ping(address, networks.clone(), count));
+            let subsets = without_one_network(networks).into_iter();
             fewer_connections
-                .chain(fewer.map(|networks| Step::Ping(address, networks, each)))
+                .chain(subsets.map(|networks| Step::Ping(address, networks, connections)))
                 .collect()
         }
-        Step::Age(address, ref networks) => fewer(networks)
+        Step::Age(address, ref networks) => without_one_network(networks)
             .into_iter()
             .map(|networks| Step::Age(address, networks))
             .collect(),

@@ -1,4 +1,7 @@
 //! Collects the results of a campaign, decides whether it passed, and formats the report.
+//!
+//! A *campaign* plays many histories on two labs, one with the agent and one without. A difference
+//! between them is *confirmed* if reruns reproduce it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -58,7 +61,7 @@ pub struct Outcome {
     /// For an unconfirmed difference, the number of runs (including the first) that did worse than
     /// every baseline run.
     pub unconfirmed_plays: usize,
-    /// Whether the first run needed a control run to judge the source.
+    /// Whether the first run needed a [control](super::control) run.
     pub has_control: bool,
 }
 
@@ -141,7 +144,7 @@ impl fmt::Display for Summary {
             "OVN    mirror    histories  differences  not confirmed  redirected steps  histories with a limit"
         )?;
         for ((version, mode), outcomes) in groups {
-            let suspects = outcomes
+            let with_difference = outcomes
                 .iter()
                 .filter(|outcome| outcome.first.is_some())
                 .count();
@@ -160,7 +163,7 @@ impl fmt::Display for Summary {
                 f,
                 "{version:5}  {mode:8}  {:9}  {confirmed:11}  {:13}  {:16}  {}",
                 outcomes.len(),
-                suspects - confirmed,
+                with_difference - confirmed,
                 outcomes
                     .iter()
                     .map(|outcome| outcome.redirected_steps)

@@ -26,6 +26,7 @@ fn format_networks(networks: &Networks) -> String {
     numbers
         .chunk_by(|a, b| **a + 1 == **b)
         .flat_map(|run| match run {
+            // Three or more consecutive numbers become a range.
             [first, _, .., last] => vec![format!("{first}-{last}")],
             _ => run.iter().map(ToString::to_string).collect(),
         })
@@ -86,8 +87,12 @@ impl fmt::Display for Step {
             Self::Ping(address, networks, 1) => {
                 write!(f, "ping {address} {}", format_networks(networks))
             }
-            Self::Ping(address, networks, each) => {
-                write!(f, "ping {address} {} x{each}", format_networks(networks))
+            Self::Ping(address, networks, connections) => {
+                write!(
+                    f,
+                    "ping {address} {} x{connections}",
+                    format_networks(networks)
+                )
             }
             Self::Learn(address, networks) => {
                 write!(f, "learn {address} {}", format_networks(networks))
@@ -131,7 +136,9 @@ impl FromStr for History {
         let mut history = Self::default();
         for line in text.split([';', '\n']).map(str::trim) {
             history
-                .parse_line(&mut Words(line.split_whitespace()))
+                .parse_line(&mut Words {
+                    remaining: line.split_whitespace(),
+                })
                 .map_err(|error| anyhow!("`{line}`: {error}"))?;
         }
         Ok(history)
@@ -140,7 +147,7 @@ impl FromStr for History {
 
 impl History {
     fn parse_line(&mut self, words: &mut Words<'_>) -> Result<()> {
-        match words.0.next() {
+        match words.remaining.next() {
             None => {}
             Some("threshold") => self.threshold = words.next()?.parse()?,
             Some("fabric") => self.fabric = true,
@@ -155,7 +162,7 @@ impl History {
             }
             Some(verb) => self.steps.push(words.step(verb, self.udns)?),
         }
-        match words.0.next() {
+        match words.remaining.next() {
             Some(word) => bail!("unexpected argument `{word}`"),
             None => Ok(()),
         }
@@ -163,7 +170,9 @@ impl History {
 }
 
 /// A parser over the remaining words of one line.
-struct Words<'a>(SplitWhitespace<'a>);
+struct Words<'a> {
+    remaining: SplitWhitespace<'a>,
+}
 
 impl Words<'_> {
     fn step(&mut self, verb: &str, udns: u8) -> Result<Step> {
@@ -194,7 +203,7 @@ impl Words<'_> {
     }
 
     fn next(&mut self) -> Result<&str> {
-        self.0.next().context("missing argument")
+        self.remaining.next().context("missing argument")
     }
 
     fn variant<T: ValueEnum>(&mut self) -> Result<T> {
@@ -211,7 +220,7 @@ impl Words<'_> {
 
     fn owner(&mut self) -> Result<Owner> {
         let mut owner = Owner::plain(self.host()?);
-        for word in &mut self.0 {
+        for word in &mut self.remaining {
             if word.ends_with("-mac") {
                 owner.mac = variant(word)?;
             } else {
@@ -222,7 +231,7 @@ impl Words<'_> {
     }
 
     fn connections(&mut self) -> Result<u8> {
-        let word = self.0.next().unwrap_or("x1");
+        let word = self.remaining.next().unwrap_or("x1");
         (1..=MAX_CONNECTIONS)
             .find(|count| format!("x{count}") == word)
             .with_context(|| format!("`{word}` is not one of x1 to x{MAX_CONNECTIONS}"))
@@ -245,7 +254,8 @@ impl Words<'_> {
 }
 
 fn variant<T: ValueEnum>(text: &str) -> Result<T> {
-    T::from_str(text, false).map_err(|_| {
+    let ignore_case = false;
+    T::from_str(text, ignore_case).map_err(|_| {
         let words: Vec<_> = T::value_variants().iter().map(word).collect();
         anyhow!("`{text}` is not one of {}", words.join(", "))
     })

@@ -71,7 +71,7 @@ impl Noise {
 
     /// Returns the sequence numbers of the frames that are due. Skips frames after a stall to avoid
     /// a burst.
-    fn due(&mut self) -> Range<u32> {
+    fn take_due_frames(&mut self) -> Range<u32> {
         let frames = self.start.elapsed().as_millis() * u128::from(self.rate) / 1000;
         let end = u32::try_from(frames).unwrap_or(u32::MAX);
         let first_unsent = mem::replace(&mut self.sent, end);
@@ -158,7 +158,9 @@ impl Wire {
 impl Drop for Wire {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
-        drop(self.thread.take().map(JoinHandle::join));
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
     }
 }
 
@@ -167,20 +169,23 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Sends a frame, and charges it to the model of OVN's meter if it is ARP.
     fn send(&self, frame: &[u8]) -> Result<()> {
-        if frame.get(12..14) == Some(&ETHERTYPE_ARP.to_be_bytes()) {
+        let ethertype = frame.get(12..14);
+        if ethertype == Some(&ETHERTYPE_ARP.to_be_bytes()) {
             self.state()
                 .learning_meter
                 .take(self.routers, Instant::now());
         }
-        self.transmit(frame)
+        self.send_unmetered(frame)
     }
 
-    fn transmit(&self, frame: &[u8]) -> Result<()> {
+    fn send_unmetered(&self, frame: &[u8]) -> Result<()> {
         send(self.socket.as_raw_fd(), frame, MsgFlags::empty()).context("a host cannot send")?;
         Ok(())
     }
 
+    /// Runs the responder thread, which queues each reply until its simulated latency has passed.
     fn serve(&self) -> Result<()> {
         let mut replies: VecDeque<(Instant, Vec<u8>)> = VecDeque::new();
         let mut buffer = [0; 2048];
@@ -189,15 +194,15 @@ impl Shared {
             while let Some((_, frame)) = replies.pop_front_if(|(due, _)| *due <= now) {
                 self.send(&frame)?;
             }
-            let due = self.state().noise.as_mut().map(Noise::due);
-            let poll_interval = if due.is_some() {
+            let noise_frames = self.state().noise.as_mut().map(Noise::take_due_frames);
+            let poll_interval = if noise_frames.is_some() {
                 NOISE_POLL_INTERVAL
             } else {
                 POLL_INTERVAL
             };
             // No router learns from these, so they do not count against the meter.
-            for nth in due.unwrap_or_default() {
-                self.transmit(&noise(nth))?;
+            for nth in noise_frames.unwrap_or_default() {
+                self.send_unmetered(&noise(nth))?;
             }
 
             let timeout = replies.front().map_or(poll_interval, |(due, _)| *due - now);
@@ -213,12 +218,17 @@ impl Shared {
             let mut state = self.state();
             let numbering = state.numbering;
             match numbering.react(&mut state.hosts, &buffer[..length]) {
-                Some(Reaction::Request(target, frames, proxy_reply)) => {
+                Some(Reaction::Request {
+                    target,
+                    owner_replies,
+                    proxy_reply,
+                }) => {
                     *state.requests.entry(target).or_default() += 1;
                     let due = Instant::now() + LATENCY;
-                    replies.extend(frames.into_iter().map(|frame| (due, frame)));
-                    replies
-                        .extend(proxy_reply.map(|frame| (Instant::now() + PROXY_LATENCY, frame)));
+                    replies.extend(owner_replies.into_iter().map(|frame| (due, frame)));
+                    if let Some(frame) = proxy_reply {
+                        replies.push_back((Instant::now() + PROXY_LATENCY, frame));
+                    }
                     replies.make_contiguous().sort_by_key(|(due, _)| *due);
                 }
                 Some(Reaction::Echo(frame)) => {

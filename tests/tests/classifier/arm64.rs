@@ -65,7 +65,10 @@ fn corpus_verdicts_match_on_arm64() {
     assert!(output.status.success(), "{output:?}");
 
     let arm64_output = String::from_utf8(output.stdout).unwrap();
-    let native_verdicts: Vec<String> = lines.iter().map(|line| judge::judge(line)).collect();
+    let native_verdicts: Vec<String> = lines
+        .iter()
+        .map(|line| judge::classify_hex_frame(line))
+        .collect();
     assert!(native_verdicts.len() > 50);
     assert_eq!(
         arm64_output.lines().collect::<Vec<_>>(),

@@ -127,7 +127,7 @@ fn parse(frame: &[u8]) -> Parsed {
         135 | 136 => 24,
         _ => 40,
     };
-    let length = message.len() < min_length;
+    let is_too_short = message.len() < min_length;
     let target = message.get(8..24).map(|octets| {
         let octets: [u8; 16] = octets.try_into().unwrap();
         Ipv6Addr::from(octets)
@@ -135,9 +135,9 @@ fn parse(frame: &[u8]) -> Parsed {
     Parsed::Ndp(Violations {
         hop_limit: ip.header().hop_limit() != 255,
         code: icmp.code_u8() != 0,
-        length,
+        length: is_too_short,
         target: matches!(kind, 135 | 136)
-            && !length
+            && !is_too_short
             && target.is_some_and(|target| target.is_multicast()),
         fragment,
     })
@@ -218,6 +218,7 @@ fn frame_is_dropped_iff_it_violates_a_rule() {
     let dropped = dropped.get();
     let malformed = malformed.get();
     let ndp = ndp.get();
+    // Check that the generator exercised the rules often enough.
     assert!(ndp > 5_000 && dropped > 2_000, "{ndp} {dropped}");
     assert!(malformed < dropped / 2, "{malformed} {dropped}");
 }
@@ -271,19 +272,19 @@ fn valid_ndp() -> impl Strategy<Value = Vec<u8>> {
         Just((Mac([0x33, 0x33, 0, 0, 0, 1]), ndp::ALL_NODES)),
         Just((HOST_MAC, HOST_IP6)),
     ];
-    let later = prop_oneof![
+    let other_headers = prop_oneof![
         (0..4u8).prop_map(|extra| Extension::options(ipv6::DESTINATION_OPTIONS, extra)),
         (0..4u8).prop_map(|extra| Extension::options(ipv6::ROUTING, extra)),
         (2..8u8).prop_map(Extension::authentication),
     ];
 
     // The hop-by-hop header must be first and may appear only once.
-    let first =
+    let hop_by_hop =
         prop::option::of((0..4u8).prop_map(|extra| Extension::options(ipv6::HOP_BY_HOP, extra)));
     let extensions = prop_oneof![
         3 => Just(Vec::new()),
-        1 => (first, vec(later, 0..11)).prop_map(|(first, later)| {
-            first.into_iter().chain(later).collect()
+        1 => (hop_by_hop, vec(other_headers, 0..11)).prop_map(|(hop_by_hop, other_headers)| {
+            hop_by_hop.into_iter().chain(other_headers).collect()
         }),
     ];
     let tags = vec((any::<bool>(), any::<u16>()), 0..3);
@@ -310,8 +311,8 @@ fn valid_ndp() -> impl Strategy<Value = Vec<u8>> {
             let mut bytes = EthernetFrame {
                 tags: tags
                     .into_iter()
-                    .map(|(service, tci)| Tag {
-                        tpid: if service { 0x88a8 } else { 0x8100 },
+                    .map(|(is_service_tag, tci)| Tag {
+                        tpid: if is_service_tag { 0x88a8 } else { 0x8100 },
                         tci,
                     })
                     .collect(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use neighsteer_common::{Bytes, Decision, Kind, NodeAddresses, Notes, Verdict, classify};
+use neighsteer_common::{Bytes, Decision, Kind, NodeAddresses, Notes, Policy, Verdict, classify};
 use neighsteer_tests::{
     corpus,
     generate::{self, Case},
@@ -27,15 +27,14 @@ fn runner(cases: u32) -> TestRunner {
     })
 }
 
-fn native_verdict(case: &Case, with_policy: bool) -> Verdict {
+fn native_verdict(case: &Case) -> Verdict {
+    verdict_with_policy(case, Some(&case.policy))
+}
+
+fn verdict_with_policy(case: &Case, policy: Option<&Policy>) -> Verdict {
     let frame = Bytes {
         frame: &case.frame,
         outer_tag: case.outer_tag,
-    };
-    let policy = if with_policy {
-        Some(&case.policy)
-    } else {
-        None
     };
     classify(&frame, policy)
 }
@@ -46,7 +45,7 @@ fn classifier_matches_oracle_on_generated_frames() {
         .run(&generate::case(), |case| {
             let expected = oracle::verdict(&case.frame, case.outer_tag, Some(&case.policy));
             prop_assert_eq!(
-                native_verdict(&case, true),
+                native_verdict(&case),
                 expected,
                 "left: classifier, right: oracle"
             );
@@ -63,9 +62,9 @@ fn missing_policy_only_affects_decision() {
             case.policy.node_addresses = NodeAddresses::NONE;
             let expected = Verdict {
                 decision: Decision::Undecided,
-                ..native_verdict(&case, true)
+                ..native_verdict(&case)
             };
-            prop_assert_eq!(native_verdict(&case, false), expected);
+            prop_assert_eq!(verdict_with_policy(&case, None), expected);
             Ok(())
         })
         .unwrap_or_else(|error| panic!("{error}"));
@@ -82,10 +81,7 @@ fn stripped_and_inline_vlan_tags_are_equivalent() {
             };
             // A VLAN tag can only be stripped if an EtherType follows it.
             if case.frame.len() >= 14 {
-                prop_assert_eq!(
-                    native_verdict(&case, true),
-                    native_verdict(&inline_tag, true)
-                );
+                prop_assert_eq!(native_verdict(&case), native_verdict(&inline_tag));
             }
             Ok(())
         })
@@ -96,7 +92,7 @@ fn stripped_and_inline_vlan_tags_are_equivalent() {
 fn classifier_matches_corpus() {
     for entry in corpus::load().unwrap() {
         assert_eq!(
-            native_verdict(&entry.case, true),
+            native_verdict(&entry.case),
             entry.verdict,
             "left: classifier, right: corpus file {}: {}",
             entry.name,

@@ -14,6 +14,7 @@ const FAMILIES: [[&str; 4]; 2] = [
     ["172.18.0.3", "172.18.0.200", "172.18.0.9", "172.18.0.10"],
     ["fd00:18::3", "fd00:18::200", "fd00:18::9", "fd00:18::10"],
 ];
+const NODE_PORT: u16 = 40_000;
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 
@@ -36,15 +37,15 @@ fn segment(from: ([u8; 6], &str, u16), to: ([u8; 6], &str, u16), flags: u8) -> V
     frame
 }
 
-fn connect(node: &str, host: &str, port: u16) {
-    let frame = segment((BRIDGE_MAC, node, 40_000), (SENDER_MAC, host, port), SYN);
+fn send_syn(node: &str, host: &str, port: u16) {
+    let frame = segment((BRIDGE_MAC, node, NODE_PORT), (SENDER_MAC, host, port), SYN);
     PacketSocket::open(UPLINK).unwrap().send(&frame).unwrap();
 }
 
-fn receive(node: &str, host: &str, port: u16, flags: u8) {
+fn receive_segment(node: &str, host: &str, port: u16, flags: u8) {
     send(&segment(
         (SENDER_MAC, host, port),
-        (BRIDGE_MAC, node, 40_000),
+        (BRIDGE_MAC, node, NODE_PORT),
         flags,
     ));
 }
@@ -58,24 +59,25 @@ struct Unanswered {
 }
 
 impl Unanswered {
-    fn new(total: u32, to_open_ports: u32) -> Self {
-        Self {
-            total,
-            to_open_ports,
-        }
-    }
+    const NONE: Self = Self {
+        total: 0,
+        to_open_ports: 0,
+    };
 }
 
 fn unanswered_syns(pair: &VethPair, host: &str) -> Option<Unanswered> {
     let host: IpAddr = host.parse().unwrap();
-    let found = datapath::destinations(UPLINK, &pair.bpffs())
+    let entry = datapath::destinations(UPLINK, &pair.bpffs())
         .unwrap()
         .into_iter()
         .find(|destination| IpAddr::from(destination.attempts.address).to_canonical() == host)?;
-    Some(Unanswered::new(found.attempts.count, found.expected.count))
+    Some(Unanswered {
+        total: entry.attempts.count,
+        to_open_ports: entry.expected.count,
+    })
 }
 
-fn wait_for(pair: &VethPair, host: &str, expected: Unanswered) {
+fn wait_for_syns(pair: &VethPair, host: &str, expected: Unanswered) {
     wait_until(TIMEOUT, format!("{expected:?}"), || {
         let counts = unanswered_syns(pair, host);
         if counts == Some(expected) {
@@ -92,23 +94,51 @@ fn reply_is_only_expected_from_known_open_ports() {
     let Some(pair) = VethPair::new() else { return };
     datapath::attach(&pair.options(Hook::Tc)).unwrap();
     for [node, egress_ip, host, _] in FAMILIES {
-        connect(node, host, 80);
-        wait_for(&pair, host, Unanswered::new(1, 0));
-        receive(node, host, 80, SYN | ACK);
-        wait_for(&pair, host, Unanswered::new(0, 0));
+        send_syn(node, host, 80);
+        wait_for_syns(
+            &pair,
+            host,
+            Unanswered {
+                total: 1,
+                to_open_ports: 0,
+            },
+        );
+        receive_segment(node, host, 80, SYN | ACK);
+        wait_for_syns(&pair, host, Unanswered::NONE);
         // The ports that have replied are remembered across an agent restart.
         datapath::attach(&pair.options(Hook::Tc)).unwrap();
-        connect(node, host, 81);
-        connect(egress_ip, host, 80);
-        wait_for(&pair, host, Unanswered::new(2, 0));
-        connect(node, host, 80);
-        wait_for(&pair, host, Unanswered::new(3, 1));
+        send_syn(node, host, 81);
+        send_syn(egress_ip, host, 80);
+        wait_for_syns(
+            &pair,
+            host,
+            Unanswered {
+                total: 2,
+                to_open_ports: 0,
+            },
+        );
+        send_syn(node, host, 80);
+        wait_for_syns(
+            &pair,
+            host,
+            Unanswered {
+                total: 3,
+                to_open_ports: 1,
+            },
+        );
+        // A host that sends other traffic but ignores SYNs to port 80 is filtering that port, so
+        // the port eventually stops counting as open.
         wait_until(TIMEOUT, "a filtered port", || {
-            receive(node, host, 22, ACK);
-            wait_for(&pair, host, Unanswered::new(0, 0));
-            connect(node, host, 80);
+            receive_segment(node, host, 22, ACK);
+            wait_for_syns(&pair, host, Unanswered::NONE);
+            send_syn(node, host, 80);
             let counts = unanswered_syns(&pair, host);
-            if counts == Some(Unanswered::new(1, 0)) {
+            if counts
+                == Some(Unanswered {
+                    total: 1,
+                    to_open_ports: 0,
+                })
+            {
                 Ok(())
             } else {
                 Err(format!("{counts:?}"))
@@ -125,21 +155,28 @@ fn data_amid_other_traffic_clears_attempts_only_after_retry() {
     // frame could put more than `ATTEMPT_PAUSE_NS` between the two attempts.
     let outside = sender();
     for [node, _, host, other] in FAMILIES {
-        let other_hosts_ack = segment((SENDER_MAC, other, 22), (BRIDGE_MAC, node, 40_000), ACK);
+        let other_hosts_ack = segment((SENDER_MAC, other, 22), (BRIDGE_MAC, node, NODE_PORT), ACK);
         // Reattach so that the program starts out not waiting for any packet.
         datapath::attach(&pair.options(Hook::Tc)).unwrap();
-        connect(node, host, 80);
+        send_syn(node, host, 80);
         for _ in 0..100 {
             outside.send(&other_hosts_ack).unwrap();
         }
-        receive(node, host, 22, ACK);
-        connect(node, host, 80);
-        wait_for(&pair, host, Unanswered::new(2, 0));
+        receive_segment(node, host, 22, ACK);
+        send_syn(node, host, 80);
+        wait_for_syns(
+            &pair,
+            host,
+            Unanswered {
+                total: 2,
+                to_open_ports: 0,
+            },
+        );
         for _ in 0..200 {
             outside.send(&other_hosts_ack).unwrap();
         }
-        receive(node, host, 22, ACK);
-        wait_for(&pair, host, Unanswered::new(0, 0));
+        receive_segment(node, host, 22, ACK);
+        wait_for_syns(&pair, host, Unanswered::NONE);
     }
 }
 
@@ -148,13 +185,20 @@ fn unsolicited_syn_ack_does_not_mark_port_as_open() {
     let Some(pair) = VethPair::new() else { return };
     datapath::attach(&pair.options(Hook::Tc)).unwrap();
     for [node, _, host, _] in FAMILIES {
-        connect(node, host, 80);
-        receive(node, host, 80, SYN | ACK);
-        receive(node, host, 81, SYN | ACK);
-        wait_for(&pair, host, Unanswered::new(0, 0));
-        connect(node, host, 81);
-        connect(node, host, 80);
-        wait_for(&pair, host, Unanswered::new(2, 1));
+        send_syn(node, host, 80);
+        receive_segment(node, host, 80, SYN | ACK);
+        receive_segment(node, host, 81, SYN | ACK);
+        wait_for_syns(&pair, host, Unanswered::NONE);
+        send_syn(node, host, 81);
+        send_syn(node, host, 80);
+        wait_for_syns(
+            &pair,
+            host,
+            Unanswered {
+                total: 2,
+                to_open_ports: 1,
+            },
+        );
     }
 }
 
@@ -167,8 +211,9 @@ fn attempts_outside_gateway_vlan_are_ignored() {
         options.policy.as_mut().unwrap().gateway_vlan = gateway_vlan;
         datapath::attach(&options).unwrap();
         for vlan in [None, Some(5), Some(300)] {
-            let mut frame = segment((BRIDGE_MAC, node, 40_000), (SENDER_MAC, host, 80), SYN);
+            let mut frame = segment((BRIDGE_MAC, node, NODE_PORT), (SENDER_MAC, host, 80), SYN);
             let tag = vlan.map(|vlan: u16| [[0x81, 0], vlan.to_be_bytes()].concat());
+            // Insert the VLAN tag, if any, after the MACs.
             frame.splice(12..12, tag.unwrap_or_default());
             let before = unanswered_syns(&pair, host).unwrap_or_default().total;
             // The egress program runs before `send` returns.

@@ -36,7 +36,7 @@ const VLAN_CASES: [(Tags, Decision, Decision); 8] = [
 #[test]
 fn vlan_handling_is_identical_on_all_hooks() {
     let Some(pair) = VethPair::new() else { return };
-    for (hook, clsact) in [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)] {
+    for AttachMethod { hook, clsact } in ATTACH_METHODS {
         for gateway_vlan in [Some(5), None] {
             let mut options = pair.options(hook);
             options.clsact = clsact;
@@ -109,6 +109,7 @@ fn byte_count_includes_stripped_vlan_tag() {
         pair.attach(hook);
         send(&tagged_arp_reply(BRIDGE_MAC, &[(C_TAG, 5)]));
         pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
+        // A 42-byte ARP frame plus the 4-byte tag.
         assert_eq!(pair.counters()[0].bytes, 46, "{hook}");
         pair.detach();
     }
@@ -137,7 +138,7 @@ fn headers_in_nonlinear_data_are_parsed() {
     ndp.extend([NEIGHBOR_ADVERTISEMENT, 0, 0, 0]);
     ndp.resize(6000, 0);
 
-    for (hook, clsact) in [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)] {
+    for AttachMethod { hook, clsact } in ATTACH_METHODS {
         let mut options = pair.options(hook);
         options.clsact = clsact;
         datapath::attach(&options).unwrap();

@@ -69,10 +69,10 @@ fn detach_removes_all_programs_and_pins() {
 #[test]
 fn reattach_replaces_program_and_keeps_counters() {
     let Some(pair) = VethPair::new() else { return };
-    for (hook, clsact, mode) in [
-        (Hook::Tc, false, tc_mode()),
-        (Hook::Tc, true, Mode::Clsact),
-        (Hook::Xdp, false, Mode::XdpNative),
+    for (AttachMethod { hook, clsact }, mode) in [
+        (TC, tc_mode()),
+        (CLSACT, Mode::Clsact),
+        (XDP, Mode::XdpNative),
     ] {
         let mut options = pair.options(hook);
         options.clsact = clsact;
@@ -101,7 +101,7 @@ fn reattach_replaces_program_and_keeps_counters() {
 #[test]
 fn frames_are_counted_exactly_once_during_replacement() {
     let Some(pair) = VethPair::new() else { return };
-    for (hook, clsact) in [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)] {
+    for AttachMethod { hook, clsact } in ATTACH_METHODS {
         let mut options = pair.options(hook);
         options.clsact = clsact;
         datapath::attach(&options).unwrap();
@@ -120,15 +120,15 @@ fn frames_are_counted_exactly_once_during_replacement() {
 fn changing_the_hook_leaves_one_program() {
     let Some(pair) = VethPair::new() else { return };
     let steps = [
-        (Hook::Tc, false, tc_mode()),
-        (Hook::Xdp, false, Mode::XdpNative),
-        (Hook::Tc, true, Mode::Clsact),
-        (Hook::Xdp, false, Mode::XdpNative),
-        (Hook::Tc, false, tc_mode()),
-        (Hook::Tc, true, Mode::Clsact),
-        (Hook::Tc, false, tc_mode()),
+        (TC, tc_mode()),
+        (XDP, Mode::XdpNative),
+        (CLSACT, Mode::Clsact),
+        (XDP, Mode::XdpNative),
+        (TC, tc_mode()),
+        (CLSACT, Mode::Clsact),
+        (TC, tc_mode()),
     ];
-    for (sent, (hook, clsact, mode)) in (1..).zip(steps) {
+    for (sent, (AttachMethod { hook, clsact }, mode)) in (1..).zip(steps) {
         let mut options = pair.options(hook);
         options.clsact = clsact;
         assert_eq!(datapath::attach(&options).unwrap().mode, mode);
@@ -150,7 +150,7 @@ fn stale_pins_from_deleted_interface_are_replaced() {
             datapath::attachments(&pair.bpffs()).unwrap()[0].state,
             State::Stale
         );
-        pair.make_pair();
+        pair.create_interfaces();
         let second = pair.attach(hook);
         assert!(!second.replaced);
         assert_ne!(second.interface_index, first.interface_index);
@@ -217,7 +217,7 @@ fn attach_does_not_steal_link_from_other_namespace() {
     // Create interfaces with the same names and indexes in a new namespace.
     let _old_namespace = fs::File::open("/proc/thread-self/ns/net").unwrap();
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
-    pair.make_pair();
+    pair.create_interfaces();
     for hook in [Hook::Tc, Hook::Xdp] {
         let error = datapath::attach(&pair.options(hook)).unwrap_err();
         assert!(
@@ -279,15 +279,17 @@ fn hardware_offload_requires_existing_ingress_qdisc() {
     options.clsact = true;
     let attach = |is_offloaded| datapath::attach::attach_member(&options, &[], is_offloaded);
     let qdisc = |verb, kind| run("tc", &["qdisc", verb, "dev", UPLINK, kind]);
-    attach(false).unwrap();
+    let attach_without_offload = || attach(false);
+    let attach_with_offload = || attach(true);
+    attach_without_offload().unwrap();
     assert!(datapath::netlink::is_in_clsact(UPLINK));
 
     // Apply the fix that `doctor` suggests.
     qdisc("del", "clsact");
-    let error = chain(&attach(true).unwrap_err());
+    let error = chain(&attach_with_offload().unwrap_err());
     assert!(error.contains("hw-offload is on"), "{error}");
     qdisc("add", "ingress");
-    attach(true).unwrap();
+    attach_with_offload().unwrap();
     assert!(!datapath::netlink::is_in_clsact(UPLINK));
     send(&arp_reply(BRIDGE_MAC));
     pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);

@@ -20,8 +20,8 @@ use tokio::io::unix::AsyncFd;
 
 use crate::veth::*;
 
-const A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
-const B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
+const MAC_A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
+const MAC_B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
 const IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 1);
 const IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 1);
 const OTHER_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 99);
@@ -36,13 +36,13 @@ fn tagged(frame: &[u8], vlan: u8) -> Vec<u8> {
     [&frame[..12], &[0x81, 0, 0, vlan], &frame[12..]].concat()
 }
 
-/// Sends frames from `outside`, and waits until the program on `interface` has counted them.
-fn deliver(pair: &VethPair, outside: &str, interface: &str, frames: &[Vec<u8>]) {
+/// Sends frames and waits until the program on `interface` has counted them.
+fn deliver(pair: &VethPair, sending_interface: &str, interface: &str, frames: &[Vec<u8>]) {
     let packet_count = || {
         let counters = datapath::counters(interface, &pair.bpffs()).unwrap();
         counters.iter().map(|counter| counter.packets).sum::<u64>()
     };
-    let socket = PacketSocket::open(outside).unwrap();
+    let socket = PacketSocket::open(sending_interface).unwrap();
     // Each chunk fits into the kernel's receive backlog.
     for chunk in frames.chunks(200) {
         let expected = packet_count() + chunk.len() as u64;
@@ -92,7 +92,7 @@ fn expect_reports(pair: &VethPair, expected: &[Vec<u8>]) {
 #[test]
 fn each_mac_change_is_reported_once() {
     let Some(pair) = VethPair::new() else { return };
-    let forms: [fn(Mac) -> Vec<u8>; 6] = [
+    let frame_builders: [fn(Mac) -> Vec<u8>; 6] = [
         request,
         |mac| tagged(&request(mac), 5),
         |mac| frames::arp_reply(mac, OTHER_IPV4, Mac(BRIDGE_MAC), IPV4),
@@ -102,9 +102,12 @@ fn each_mac_change_is_reported_once() {
     ];
     for hook in [Hook::Tc, Hook::Xdp] {
         pair.attach(hook);
-        for form in forms {
-            receive(&pair, &[A, A, B, B, A, A].map(form));
-            expect_reports(&pair, &[A, B, A].map(form));
+        for build_frame in frame_builders {
+            receive(
+                &pair,
+                &[MAC_A, MAC_A, MAC_B, MAC_B, MAC_A, MAC_A].map(build_frame),
+            );
+            expect_reports(&pair, &[MAC_A, MAC_B, MAC_A].map(build_frame));
         }
         pair.detach();
     }
@@ -114,7 +117,7 @@ fn each_mac_change_is_reported_once() {
 fn request_does_not_suppress_later_announcement() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
-    let frames = [request(A), frames::who_has(A, IPV4, IPV4)];
+    let frames = [request(MAC_A), frames::who_has(MAC_A, IPV4, IPV4)];
     receive(&pair, &frames);
     receive(&pair, &frames);
     expect_reports(&pair, &frames);
@@ -124,7 +127,7 @@ fn request_does_not_suppress_later_announcement() {
 fn irrelevant_frames_neither_trigger_nor_suppress_reports() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
-    let solicitation = frames::neighbor_solicitation(A, IPV6, OTHER_IPV6);
+    let solicitation = frames::neighbor_solicitation(MAC_A, IPV6, OTHER_IPV6);
     let with_byte = |offset: usize, byte| {
         let mut frame = solicitation.clone();
         frame[offset] = byte;
@@ -132,29 +135,33 @@ fn irrelevant_frames_neither_trigger_nor_suppress_reports() {
     };
     let hop_limit_offset = 21;
     let icmpv6_type_offset = 54;
+    let router_solicitation = 133;
+    let router_advertisement = 134;
     let ignored = [
-        frames::arp_reply(A, IPV4, B, OTHER_IPV4),
-        frames::who_has(A, Ipv4Addr::UNSPECIFIED, IPV4),
-        frames::neighbor_solicitation(A, Ipv6Addr::UNSPECIFIED, IPV6),
+        frames::arp_reply(MAC_A, IPV4, MAC_B, OTHER_IPV4),
+        frames::who_has(MAC_A, Ipv4Addr::UNSPECIFIED, IPV4),
+        frames::neighbor_solicitation(MAC_A, Ipv6Addr::UNSPECIFIED, IPV6),
         with_byte(hop_limit_offset, 64),
-        with_byte(icmpv6_type_offset, 133),
-        with_byte(icmpv6_type_offset, 134),
+        with_byte(icmpv6_type_offset, router_solicitation),
+        with_byte(icmpv6_type_offset, router_advertisement),
     ];
     receive(&pair, &ignored);
-    deliver(&pair, UPLINK, UPLINK, &[request(A)]);
-    let reported = [solicitation, frames::who_has(A, IPV4, IPV4)];
+    // Outgoing frames are ignored too.
+    deliver(&pair, UPLINK, UPLINK, &[request(MAC_A)]);
+    let reported = [solicitation, frames::who_has(MAC_A, IPV4, IPV4)];
     receive(&pair, &reported);
     expect_reports(&pair, &reported);
 }
 
 #[test]
 fn changes_lost_to_overflow_are_reported_on_next_frame() {
+    // More reports than the buffer holds.
     const ADDRESSES: u32 = 6_500;
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     let address = |number| Ipv4Addr::from(0x0a00_0001 + number);
     let moves: Vec<_> = (0..ADDRESSES)
-        .map(|number| frames::who_has(A, address(number), OTHER_IPV4))
+        .map(|number| frames::who_has(MAC_A, address(number), OTHER_IPV4))
         .collect();
     receive(&pair, &moves);
     let changes = take_reports(&pair, 6_000);
@@ -190,7 +197,7 @@ fn report_wakes_reader_and_includes_age() {
             AsyncFd::new(reader).unwrap()
         }
         let mut reader = watch(MacChanges::open(UPLINK, &pair.bpffs()).unwrap());
-        for mac in [A, B] {
+        for mac in [MAC_A, MAC_B] {
             let sent = Instant::now();
             send(&request(mac));
             let ready = tokio::time::timeout(TIMEOUT, reader.readable_mut()).await;
@@ -213,14 +220,15 @@ fn reattach_keeps_unread_reports_and_clears_known_macs() {
     }
     for _ in 0..2 {
         assert!(pair.attach(Hook::Tc).counters_kept);
-        receive(&pair, &[request(A)]);
+        receive(&pair, &[request(MAC_A)]);
     }
-    expect_reports(&pair, &[A, A].map(request));
+    expect_reports(&pair, &[MAC_A, MAC_A].map(request));
 }
 
 #[test]
 fn reports_are_only_available_on_uplinks() {
     let Some(pair) = VethPair::new() else { return };
+    // Only uplinks are attached with a policy.
     for policy in [None, Some(POLICY), None] {
         let options = AttachOptions {
             policy,
@@ -257,18 +265,25 @@ fn bond_members_share_reports_until_removed() {
             interface: member.clone(),
             ..pair.options(Hook::Tc)
         };
-        attach_member(&options, &bond, false).unwrap();
+        let is_offloaded = false;
+        attach_member(&options, &bond, is_offloaded).unwrap();
     }
 
-    let maps = |interface| MacChangeMaps::of(interface, &pair.bpffs()).unwrap();
+    let maps = |interface| MacChangeMaps::for_interface(interface, &pair.bpffs()).unwrap();
     assert_eq!(maps(UPLINK), maps(SECOND_UPLINK));
-    receive(&pair, &[request(A)]);
-    deliver(&pair, SECOND_OUTSIDE, SECOND_UPLINK, &[A, B].map(request));
-    receive(&pair, &[request(A)]);
-    expect_reports(&pair, &[A, B, A].map(request));
+    receive(&pair, &[request(MAC_A)]);
+    deliver(
+        &pair,
+        SECOND_OUTSIDE,
+        SECOND_UPLINK,
+        &[MAC_A, MAC_B].map(request),
+    );
+    receive(&pair, &[request(MAC_A)]);
+    expect_reports(&pair, &[MAC_A, MAC_B, MAC_A].map(request));
 
+    // Attaching to the first member alone stops it from sharing reports with the second.
     pair.attach(Hook::Tc);
-    deliver(&pair, SECOND_OUTSIDE, SECOND_UPLINK, &[request(B)]);
-    receive(&pair, &[request(A)]);
-    expect_reports(&pair, &[request(A)]);
+    deliver(&pair, SECOND_OUTSIDE, SECOND_UPLINK, &[request(MAC_B)]);
+    receive(&pair, &[request(MAC_A)]);
+    expect_reports(&pair, &[request(MAC_A)]);
 }

@@ -9,17 +9,15 @@ use neighsteer_tests::lab::wait_until;
 
 use crate::{errors::assert_nothing_attached, veth::*};
 
-/// The ways to attach a program, as `(hook, clsact)`.
-const ATTACH_METHODS: [(Hook, bool); 3] = [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)];
-
 /// Disguises the current pins as another ABI version and returns their new directory.
 ///
 /// Versions 1 and 2 use the same counters but lack the checks map. Versions before 5 also lack the
 /// neighbour and event maps.
 fn move_pins_to_version(pair: &VethPair, version: &str) -> PathBuf {
-    let other_pins = pair.bpffs().join("neighsteer").join(version);
-    fs::rename(pair.version_dir(), &other_pins).unwrap();
-    let pins = other_pins.join("uplink%2e5");
+    let version_dir = pair.bpffs().join("neighsteer").join(version);
+    fs::rename(pair.version_dir(), &version_dir).unwrap();
+    // The dot in the interface name is escaped, because bpffs forbids it.
+    let pins = version_dir.join("uplink%2e5");
     if ["v1", "v2"].contains(&version) {
         fs::remove_file(pins.join("checks")).unwrap();
     }
@@ -42,7 +40,7 @@ fn move_pins_to_version(pair: &VethPair, version: &str) -> PathBuf {
 #[test]
 fn frames_are_counted_exactly_once_during_version_change() {
     let Some(pair) = VethPair::new() else { return };
-    for (hook, clsact) in ATTACH_METHODS {
+    for AttachMethod { hook, clsact } in ATTACH_METHODS {
         let mut options = pair.options(hook);
         options.clsact = clsact;
         datapath::attach(&options).unwrap();
@@ -68,7 +66,7 @@ fn upgrade_to_different_hook_leaves_one_program() {
         .into_iter()
         .chain(ATTACH_METHODS.into_iter().rev());
     pair.attach(Hook::Xdp);
-    for (sent, (hook, clsact)) in (1..).zip(methods) {
+    for (sent, AttachMethod { hook, clsact }) in (1..).zip(methods) {
         move_pins_to_version(&pair, "v2");
         let mut options = pair.options(hook);
         options.clsact = clsact;
@@ -84,10 +82,10 @@ fn attach_resets_incompatible_counters() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         pair.attach(hook);
-        let other_pins = move_pins_to_version(&pair, "v7").join("counters");
-        fs::remove_file(&other_pins).unwrap();
+        let counters_pin = move_pins_to_version(&pair, "v7").join("counters");
+        fs::remove_file(&counters_pin).unwrap();
         let counters = HashMap::<MapData, u32, u64>::create(64, 0).unwrap();
-        counters.pin(&other_pins).unwrap();
+        counters.pin(&counters_pin).unwrap();
         let attached = pair.attach(hook);
         assert!(attached.replaced && !attached.counters_kept);
         send(&arp_reply(BRIDGE_MAC));
@@ -118,6 +116,7 @@ fn upgrade_handles_renamed_interface() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
     for hook in [Hook::Tc, Hook::Xdp] {
+        // A clsact filter has no BPF link that would identify the renamed interface.
         if hook == Hook::Tc && tc_mode() == Mode::Clsact {
             continue;
         }
@@ -161,6 +160,7 @@ fn detach_removes_program_despite_unremovable_pins() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         for version in ["v2", "v6"] {
+            // A subdirectory cannot be unlinked like a pin.
             let directory = pair
                 .bpffs()
                 .join(format!("neighsteer/{version}/uplink%2e5/of-that-version"));

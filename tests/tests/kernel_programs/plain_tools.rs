@@ -68,7 +68,7 @@ fn bpftool_loads_object_and_decodes_counters() {
 
     let routed_na = Ipv6 {
         hop_limit: 64,
-        ..Ndp::advertisement(HOST_IP6, true, HOST_MAC).packet(HOST_IP6, NODE_IP6)
+        ..Ndp::solicited_advertisement(HOST_IP6, HOST_MAC).packet(HOST_IP6, NODE_IP6)
     };
     let frame = routed_na.frame(HOST_MAC, Mac(BRIDGE_MAC));
     send(&frame.to_bytes());

@@ -13,7 +13,7 @@ const NAMES: [&str; 3] = ["p0", "p1", "p.2"];
 
 /// Returns the hooks that use BPF links. After a rename, the link identifies the program's
 /// interface.
-fn hooks() -> &'static [Hook] {
+fn link_based_hooks() -> &'static [Hook] {
     match tc_mode() {
         Mode::Clsact => &[Hook::Xdp],
         _ => &[Hook::Tc, Hook::Xdp],
@@ -21,13 +21,13 @@ fn hooks() -> &'static [Hook] {
 }
 
 /// Returns the name of the veth peer, which is never renamed.
-fn outside(number: usize) -> String {
+fn peer_name(number: usize) -> String {
     format!("outside{number}")
 }
 
 fn create_pairs(names: &[&str]) {
     for (number, name) in names.iter().enumerate() {
-        let outside = outside(number);
+        let outside = peer_name(number);
         ip(&[
             "link", "add", &outside, "type", "veth", "peer", "name", name,
         ]);
@@ -39,7 +39,7 @@ fn create_pairs(names: &[&str]) {
 
 fn delete_pairs(names: &[&str]) {
     for number in 0..names.len() {
-        ip(&["link", "del", &outside(number)]);
+        ip(&["link", "del", &peer_name(number)]);
     }
 }
 
@@ -50,7 +50,7 @@ fn rename(from: &str, to: &str) {
 }
 
 /// Renames each interface to the next name in the list, wrapping around at the end.
-fn rotate(names: &[&str]) {
+fn rotate_names(names: &[&str]) {
     let last = names.len() - 1;
     rename(names[last], "tmpx");
     for index in (0..last).rev() {
@@ -81,8 +81,12 @@ fn was_taken_over(attached: &Attached) -> bool {
     attached.replaced && attached.counters_kept
 }
 
+fn send_frame_on_pair(number: usize) {
+    send_frames(number, 1);
+}
+
 fn send_frames(number: usize, frames: usize) {
-    let socket = PacketSocket::open(&outside(number)).unwrap();
+    let socket = PacketSocket::open(&peer_name(number)).unwrap();
     for _ in 0..frames {
         socket.send(&arp_reply(BRIDGE_MAC)).unwrap();
     }
@@ -123,11 +127,11 @@ fn attach_and_count(bpffs: &Path, names: &[&str], hook: Hook) {
 fn pins_and_counters_follow_cyclic_renames() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
-    for hook in hooks() {
+    for hook in link_based_hooks() {
         for names in [&NAMES[..2], &NAMES] {
             create_pairs(names);
             attach_and_count(&bpffs, names, *hook);
-            rotate(names);
+            rotate_names(names);
             // Attach concurrently, as the agent does.
             thread::scope(|scope| {
                 for name in names {
@@ -138,8 +142,10 @@ fn pins_and_counters_follow_cyclic_renames() {
                 }
             });
             for number in 0..names.len() {
-                send_frames(number, 1);
-                wait_for_count(&bpffs, names[(number + 1) % names.len()], number + 2);
+                send_frame_on_pair(number);
+                let new_name = names[(number + 1) % names.len()];
+                let frames_before = number + 1;
+                wait_for_count(&bpffs, new_name, frames_before + 1);
             }
             assert_eq!(entry_count(&pair.version_dir()), names.len());
             for name in names {
@@ -156,10 +162,10 @@ fn pins_and_counters_follow_cyclic_renames() {
 fn detach_works_directly_after_cyclic_renames() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
-    for hook in hooks() {
+    for hook in link_based_hooks() {
         create_pairs(&NAMES);
         attach_and_count(&bpffs, &NAMES, *hook);
-        rotate(&NAMES);
+        rotate_names(&NAMES);
         for (remaining, name) in (0..NAMES.len()).rev().zip(NAMES) {
             assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
             assert_nothing_attached(&[name]);
@@ -174,14 +180,14 @@ fn detach_works_directly_after_cyclic_renames() {
 fn rename_can_reuse_vacated_name() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
-    for hook in hooks() {
+    for hook in link_based_hooks() {
         create_pairs(&NAMES[..2]);
         attach_and_count(&bpffs, &NAMES[..2], *hook);
         rename("p1", "pz");
         rename("p0", "p1");
         assert!(was_taken_over(&attach(&bpffs, "p1", *hook)));
-        send_frames(0, 1);
-        send_frames(1, 1);
+        send_frame_on_pair(0);
+        send_frame_on_pair(1);
         wait_for_count(&bpffs, "p1", 2);
         wait_for_count(&bpffs, "pz", 3);
         let attachments = datapath::attachments(&bpffs).unwrap();
@@ -203,7 +209,7 @@ fn rename_can_reuse_vacated_name() {
 fn new_interface_with_reused_name_does_not_steal_pins() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
-    for hook in hooks() {
+    for hook in link_based_hooks() {
         create_pairs(&["p0"]);
         attach_and_count(&bpffs, &["p0"], *hook);
         rename("p0", "pz");
@@ -220,7 +226,7 @@ fn new_interface_with_reused_name_does_not_steal_pins() {
         let attached = attach(&bpffs, "p0", *hook);
         assert!(!attached.replaced && !attached.counters_kept);
         wait_for_count(&bpffs, "p0", 0);
-        send_frames(0, 1);
+        send_frame_on_pair(0);
         wait_for_count(&bpffs, "pz", 2);
         for name in ["p0", "pz"] {
             assert!(datapath::detach(name, &bpffs).unwrap());
@@ -235,31 +241,32 @@ fn new_interface_with_reused_name_does_not_steal_pins() {
 fn pins_moved_aside_are_recovered_after_crash() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
-    let put_aside = |name: &str| {
+    // Swapping pin directories goes through a temporary name. Simulate a crash at that point.
+    let move_to_temporary_name = |name: &str| {
         let aside = pair.version_dir().join(format!("%aside-{name}"));
         fs::rename(pair.version_dir().join(name), aside).unwrap();
     };
-    for hook in hooks() {
+    for hook in link_based_hooks() {
         create_pairs(&NAMES[..2]);
         attach_and_count(&bpffs, &NAMES[..2], *hook);
-        rotate(&NAMES[..2]);
-        put_aside("p0");
+        rotate_names(&NAMES[..2]);
+        move_to_temporary_name("p0");
         for name in ["p0", "p1"] {
             assert!(was_taken_over(&attach(&bpffs, name, *hook)), "{name}");
         }
-        send_frames(0, 1);
+        send_frame_on_pair(0);
         wait_for_count(&bpffs, "p1", 2);
         wait_for_count(&bpffs, "p0", 2);
         assert_eq!(entry_count(&pair.version_dir()), 2);
 
         // `cleanup` detaches every listed interface, so the list must include pins that were moved
         // aside.
-        put_aside("p0");
+        move_to_temporary_name("p0");
         let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
         assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), ["p0", "p1"]);
         assert!(datapath::detach("p0", &bpffs).unwrap());
         assert_nothing_attached(&["p0"]);
-        put_aside("p1");
+        move_to_temporary_name("p1");
         delete_pairs(&NAMES[..2]);
         let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
         assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), ["p1"]);
@@ -294,8 +301,9 @@ fn unremovable_pin_only_fails_its_own_interface() {
 
 #[test]
 fn three_capabilities_are_enough_after_cyclic_renames() {
+    // This branch runs in the child process, with only CAP_BPF, CAP_PERFMON and CAP_NET_ADMIN.
     if let Some(bpffs) = inherited_bpffs() {
-        for hook in hooks() {
+        for hook in link_based_hooks() {
             let names = NAMES.map(|name| format!("{name}-{hook}"));
             for name in &names {
                 assert!(
@@ -308,19 +316,19 @@ fn three_capabilities_are_enough_after_cyclic_renames() {
     }
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
-    let names: Vec<_> = hooks()
+    let names: Vec<_> = link_based_hooks()
         .iter()
         .map(|hook| NAMES.map(|name| format!("{name}-{hook}")))
         .collect();
     let interfaces: Vec<&str> = names.iter().flatten().map(String::as_str).collect();
     create_pairs(&interfaces);
 
-    for (hook, names) in hooks().iter().zip(&names) {
+    for (hook, names) in link_based_hooks().iter().zip(&names) {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         for name in &names {
             attach(&bpffs, name, *hook);
         }
-        rotate(&names);
+        rotate_names(&names);
     }
 
     rerun_with_three_capabilities(

@@ -25,7 +25,7 @@ use nix::{
 use crate::veth::*;
 
 /// A way to attach the program, and the interfaces to test it with.
-struct AttachMethod {
+struct Setup {
     hook: Hook,
     clsact: bool,
     /// The interface that the program is attached to.
@@ -34,27 +34,27 @@ struct AttachMethod {
     outside: &'static str,
 }
 
-const ATTACH_METHODS: [AttachMethod; 4] = [
-    AttachMethod {
+const SETUPS: [Setup; 4] = [
+    Setup {
         hook: Hook::Tc,
         clsact: false,
         interface: UPLINK,
         outside: OUTSIDE,
     },
-    AttachMethod {
+    Setup {
         hook: Hook::Tc,
         clsact: true,
         interface: UPLINK,
         outside: OUTSIDE,
     },
-    AttachMethod {
+    Setup {
         hook: Hook::Xdp,
         clsact: false,
         interface: UPLINK,
         outside: OUTSIDE,
     },
     // The loopback driver has no native XDP, so generic XDP is used.
-    AttachMethod {
+    Setup {
         hook: Hook::Xdp,
         clsact: false,
         interface: "lo",
@@ -62,13 +62,17 @@ const ATTACH_METHODS: [AttachMethod; 4] = [
     },
 ];
 
+/// NDP is only valid with this hop limit, which proves that no router forwarded it.
+const VALID_HOP_LIMIT: u8 = 255;
+const ROUTED_HOP_LIMIT: u8 = 64;
+
 /// Builds an NA to the bridge with this hop limit. `index` makes its source address unique.
 fn advertisement(hop_limit: u8, index: u16) -> Vec<u8> {
     let mut source = HOST_IP6.segments();
     source[7] = index;
     Ipv6 {
         hop_limit,
-        ..Ndp::advertisement(HOST_IP6, true, HOST_MAC).packet(source.into(), NODE_IP6)
+        ..Ndp::solicited_advertisement(HOST_IP6, HOST_MAC).packet(source.into(), NODE_IP6)
     }
     .frame(HOST_MAC, Mac(BRIDGE_MAC))
     .to_bytes()
@@ -135,12 +139,12 @@ fn hop_limit_failures(checks: &Checks) -> u64 {
 fn drop_mode_only_drops_invalid_advertisements() {
     let Some(pair) = VethPair::new() else { return };
     ip(&["link", "set", "lo", "up"]);
-    for method in ATTACH_METHODS {
-        let mut options = pair.options(method.hook);
-        options.clsact = method.clsact;
-        options.interface = method.interface.to_owned();
-        let outside = PacketSocket::open(method.outside).unwrap();
-        for (validate, arrives) in [
+    for setup in SETUPS {
+        let mut options = pair.options(setup.hook);
+        options.clsact = setup.clsact;
+        options.interface = setup.interface.to_owned();
+        let outside = PacketSocket::open(setup.outside).unwrap();
+        for (validate, invalid_frame_arrives) in [
             (Validate::Off, true),
             (Validate::Count, true),
             (Validate::Drop, false),
@@ -149,22 +153,22 @@ fn drop_mode_only_drops_invalid_advertisements() {
             options.validate = validate;
             let attached = datapath::attach(&options).unwrap();
             let is_generic = attached.mode == Mode::XdpGeneric;
-            assert_eq!(is_generic, method.interface == "lo", "{}", attached.mode);
+            assert_eq!(is_generic, setup.interface == "lo", "{}", attached.mode);
             let case = format!("{} {validate}", attached.mode);
-            let before = checks(&pair, method.interface);
-            let receiver = Receiver::open(method.interface);
+            let before = checks(&pair, setup.interface);
+            let receiver = Receiver::open(setup.interface);
 
-            let invalid = advertisement(64, 1);
-            let valid = advertisement(255, 2);
+            let invalid = advertisement(ROUTED_HOP_LIMIT, 1);
+            let valid = advertisement(VALID_HOP_LIMIT, 2);
             outside.send(&invalid).unwrap();
             outside.send(&valid).unwrap();
-            if arrives {
+            if invalid_frame_arrives {
                 assert_eq!(receiver.next().unwrap(), invalid, "{case}");
             }
             // Delivery is in order, so this also proves that a dropped frame never arrived.
             assert_eq!(receiver.next().unwrap(), valid, "{case}");
 
-            let after = checks(&pair, method.interface);
+            let after = checks(&pair, setup.interface);
             let expected_failures = u64::from(validate != Validate::Off);
             assert_eq!(
                 hop_limit_failures(&after) - hop_limit_failures(&before),
@@ -175,10 +179,10 @@ fn drop_mode_only_drops_invalid_advertisements() {
             assert_eq!(after.dropped - before.dropped, dropped, "{case}");
         }
         // Four rounds of two frames each. The dropped frame is counted too.
-        let counters = datapath::counters(method.interface, &pair.bpffs()).unwrap();
+        let counters = datapath::counters(setup.interface, &pair.bpffs()).unwrap();
         let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
-        assert_eq!(packets, 8, "{}", method.hook);
-        datapath::detach(method.interface, &pair.bpffs()).unwrap();
+        assert_eq!(packets, 8, "{}", setup.hook);
+        datapath::detach(setup.interface, &pair.bpffs()).unwrap();
     }
     assert!(pair.is_clean());
 }
@@ -192,9 +196,11 @@ fn counters_survive_validation_mode_change() {
         let attached = datapath::attach(&options).unwrap();
         assert_eq!(attached.replaced, index > 1);
         let receiver = Receiver::open(UPLINK);
-        send(&advertisement(1, 1));
-        send(&advertisement(255, 2));
-        while receiver.next().unwrap() != advertisement(255, 2) {}
+        let invalid_hop_limit = 1;
+        send(&advertisement(invalid_hop_limit, 1));
+        send(&advertisement(VALID_HOP_LIMIT, 2));
+        // Once the valid frame arrives, the invalid one has been processed too.
+        while receiver.next().unwrap() != advertisement(VALID_HOP_LIMIT, 2) {}
         assert_eq!(
             hop_limit_failures(&checks(&pair, UPLINK)),
             index,

@@ -1,4 +1,6 @@
-//! Checks that the eBPF programs produce the same verdicts and notes as the native classifier.
+//! Checks that the eBPF programs produce the same verdicts and notes as the native classifier,
+//! which is the same code compiled for userspace. `TEST_RUN` is `BPF_PROG_TEST_RUN`, which runs a
+//! program on one frame without attaching it.
 
 use std::{collections::BTreeMap, net::Ipv6Addr};
 
@@ -385,7 +387,8 @@ fn programs_stay_below_10_percent_of_verifier_limit() {
     // Test without a policy and with the most complete one. Simpler policies let the verifier prune
     // dead branches.
     for policy in [POLICIES[NO_POLICY], POLICIES[WITH_NODE_ADDRESSES]] {
-        let settings = Settings::new(Direction::Ingress, policy.as_ref(), Some(1), validate);
+        let mark_tag = Some(1);
+        let settings = Settings::new(Direction::Ingress, policy.as_ref(), mark_tag, validate);
         for (object, tc, xdp) in [
             (SHIPPED, "tc_ingress", "xdp_ingress"),
             (BENCH, "tc_verdict", "xdp_verdict"),

@@ -39,6 +39,28 @@ pub const POLICY: Policy = Policy {
 
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A way to attach a program.
+#[derive(Clone, Copy)]
+pub struct AttachMethod {
+    pub hook: Hook,
+    /// Forces a clsact filter even if the kernel supports tcx.
+    pub clsact: bool,
+}
+
+pub const TC: AttachMethod = AttachMethod {
+    hook: Hook::Tc,
+    clsact: false,
+};
+pub const CLSACT: AttachMethod = AttachMethod {
+    hook: Hook::Tc,
+    clsact: true,
+};
+pub const XDP: AttachMethod = AttachMethod {
+    hook: Hook::Xdp,
+    clsact: false,
+};
+pub const ATTACH_METHODS: [AttachMethod; 3] = [TC, CLSACT, XDP];
+
 pub struct VethPair {
     /// Temporary directory containing the bpffs mount point.
     directory: tempfile::TempDir,
@@ -68,11 +90,11 @@ impl VethPair {
                 .tempdir()
                 .unwrap(),
         };
-        pair.make_pair();
+        pair.create_interfaces();
         Some(pair)
     }
 
-    pub fn make_pair(&self) {
+    pub fn create_interfaces(&self) {
         // Disable IPv6 so that the interfaces don't generate NDP traffic.
         for name in [UPLINK, OUTSIDE] {
             let _ = fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "1");
@@ -97,6 +119,7 @@ impl VethPair {
         self.directory.path().join("elsewhere")
     }
 
+    /// Returns the pin directory for [`UPLINK`]. The dot is escaped because bpffs forbids it.
     pub fn pins(&self) -> PathBuf {
         self.version_dir().join("uplink%2e5")
     }
@@ -257,7 +280,7 @@ pub fn send_during(frame: &[u8], action: impl FnOnce()) -> u64 {
                 sent += 1;
             }
             // Without a pause, the frames would saturate an emulated CPU.
-            if let Some(pause) = vm::pause() {
+            if let Some(pause) = vm::frame_interval() {
                 thread::sleep(pause);
             }
         }

@@ -4,10 +4,11 @@
 use std::fs;
 
 use neighsteer_tests::apiserver::{Cluster, Right};
+use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_OK};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster, node, old_agent,
+    cluster, node, old_agent_reply,
     plugin::{Plugin, PluginOutput, binary},
 };
 
@@ -46,8 +47,9 @@ fn parse_rights(text: &str) -> Vec<Right> {
     rights
 }
 
-fn with_rights(rights: Option<Vec<Right>>) -> Plugin {
-    let mut cluster = cluster(100, |_, args| old_agent(args));
+/// Sets up the plugin with a 100-node cluster. `None` grants every permission.
+fn plugin_with_rights(rights: Option<Vec<Right>>) -> Plugin {
+    let mut cluster = cluster(100, |_, args| old_agent_reply(args));
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
     cluster.add("/api/v1/namespaces/shop/pods", pod);
     cluster.rights = rights;
@@ -56,7 +58,7 @@ fn with_rights(rights: Option<Vec<Right>>) -> Plugin {
 
 #[track_caller]
 fn assert_one_line_error(output: PluginOutput, text: &str) {
-    let output = output.expect(2, &[text]);
+    let output = output.expect(EXIT_ERROR, &[text]);
     assert!(output.stdout.is_empty() && output.stderr.lines().count() == 1);
 }
 
@@ -66,7 +68,7 @@ fn shipped_role_suffices_and_missing_permissions_are_reported() {
     for missing in &role {
         let mut rights = role.clone();
         rights.retain(|right| right != missing);
-        let plugin = with_rights(Some(rights));
+        let plugin = plugin_with_rights(Some(rights));
         let verb = &missing.verb;
         let resource = &missing.resource;
         let text =
@@ -82,17 +84,17 @@ fn shipped_role_suffices_and_missing_permissions_are_reported() {
         }
     }
 
-    let plugin = with_rights(Some(role.clone()));
+    let plugin = plugin_with_rights(Some(role.clone()));
     for command in ["status", "incidents", "check", "bundle"] {
         plugin
             .run(&format!("{command} --node node-001"))
-            .expect(0, &[]);
+            .expect(EXIT_OK, &[]);
     }
     let note =
         "services were not searched: you lack permission to list services in the whole cluster";
     plugin
         .run("neighbors 172.18.0.1 --node node-001")
-        .expect(0, &["is at 02:42:ac:12:00:01", note]);
+        .expect(EXIT_OK, &["is at 02:42:ac:12:00:01", note]);
     assert_one_line_error(
         plugin.run("why shop/web 172.18.0.1"),
         "permission to get pods in the namespace shop",
@@ -102,20 +104,20 @@ fn shipped_role_suffices_and_missing_permissions_are_reported() {
         "permission to list nodes in the whole cluster",
     );
 
-    let plugin = with_rights(Some([role, cluster_role].concat()));
-    plugin.run("why shop/web 172.18.0.1").expect(0, &[]);
+    let plugin = plugin_with_rights(Some([role, cluster_role].concat()));
+    plugin.run("why shop/web 172.18.0.1").expect(EXIT_OK, &[]);
     let output = plugin
         .run("neighbors 172.18.0.1 --node node-001")
-        .expect(0, &[]);
+        .expect(EXIT_OK, &[]);
     assert!(!output.stdout.contains("note"));
 }
 
 #[test]
 fn flags_select_agents_and_nodes() {
-    let plugin = with_rights(None);
+    let plugin = plugin_with_rights(None);
     let filtered_command =
         "incidents -n ovn-kubernetes -l mode=full --node-selector kubernetes.io/hostname=node-099";
-    plugin.run(filtered_command).expect(0, &["on 1 node"]);
+    plugin.run(filtered_command).expect(EXIT_OK, &["on 1 node"]);
     for (flags, text) in [
         (
             "-n shop",
@@ -143,7 +145,8 @@ fn flags_select_agents_and_nodes() {
 fn credential_errors_do_not_leak_secrets() {
     let plugin = Plugin::new(Cluster::new(|_, _| unreachable!()));
     let valid_config = fs::read_to_string(plugin.server.kubeconfig()).unwrap();
-    let (start, _) = valid_config.split_once("users:").unwrap();
+    let (config_before_users, _) = valid_config.split_once("users:").unwrap();
+    // A credential plugin that prints the secret. Its cases append the exit code.
     let exec = "exec: {apiVersion: client.authentication.k8s.io/v1, command: /bin/sh, args: [-c, 'echo hunter2; exit $0'";
     for (user, text) in [
         (
@@ -162,7 +165,7 @@ fn credential_errors_do_not_leak_secrets() {
         (format!("{exec}, '1']}}"), "the credential plugin failed"),
         (format!("{exec}, '0']}}"), "no usable credentials"),
     ] {
-        let config = format!("{start}users: [{{name: u, user: {{{user}}}}}]\n");
+        let config = format!("{config_before_users}users: [{{name: u, user: {{{user}}}}}]\n");
         fs::write(plugin.folder.path().join("config"), config).unwrap();
         let output = plugin.run("status --kubeconfig config");
         assert!(!output.stderr.contains("hunter2"), "{output:?}");
@@ -174,7 +177,7 @@ fn credential_errors_do_not_leak_secrets() {
 
 #[test]
 fn kubectl_discovers_plugin_and_forwards_flags() {
-    let plugin = with_rights(None);
+    let plugin = plugin_with_rights(None);
     let path = std::env::var("PATH").unwrap();
     let mut kubectl = plugin.command("kubectl");
     kubectl.env(
@@ -182,7 +185,7 @@ fn kubectl_discovers_plugin_and_forwards_flags() {
         format!("{}:{path}", binary().parent().unwrap().display()),
     );
     kubectl.args("neighsteer incidents --context tested --node node-001 -o json".split(' '));
-    let output = PluginOutput::from(kubectl.output().unwrap()).expect(0, &[]);
+    let output = PluginOutput::from(kubectl.output().unwrap()).expect(EXIT_OK, &[]);
     assert_eq!(
         output.json(),
         json!({"open": [], "left_out": {}, "answered": 1, "unanswered": {}})

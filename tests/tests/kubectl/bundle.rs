@@ -5,10 +5,11 @@ use std::{fs, io::Write as _, os::unix::fs::PermissionsExt as _, path::Path};
 
 use flate2::{Compression, write::GzEncoder};
 use neighsteer_tests::apiserver::Exec;
+use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::{Value, json};
 use tar::{EntryType, Header};
 
-use crate::{cluster, error_reply, old_agent, plugin::Plugin, recorded};
+use crate::{cluster, error_reply, old_agent_reply, plugin::Plugin, recorded};
 
 /// Builds a single-entry archive whose header declares `size` bytes.
 fn archive(path: &str, kind: EntryType, size: u64, content: &[u8]) -> Vec<u8> {
@@ -25,7 +26,7 @@ fn archive(path: &str, kind: EntryType, size: u64, content: &[u8]) -> Vec<u8> {
     gzip.finish().unwrap()
 }
 
-fn file(path: &str) -> Vec<u8> {
+fn archive_with_file(path: &str) -> Vec<u8> {
     archive(path, EntryType::Regular, 2, b"{}")
 }
 
@@ -41,16 +42,16 @@ fn file_names(dir: &Path) -> Vec<String> {
 #[test]
 fn only_complete_and_safe_archives_are_saved() {
     let mut cluster = cluster(14, |number, args| {
-        let valid_archive = file("node/status.json");
+        let valid_archive = archive_with_file("node/status.json");
         let bytes = match number {
-            1 => return old_agent(args),
-            2 => file("node/../../evil"),
-            3 => file("/etc/evil"),
+            1 => return old_agent_reply(args),
+            2 => archive_with_file("node/../../evil"),
+            3 => archive_with_file("/etc/evil"),
             4 => archive("node/link", EntryType::Symlink, 0, b""),
             5 => archive("././@LongLink", EntryType::GNULongName, 8, b"../evil\0"),
             6 => archive("node/large", EntryType::Regular, 1 << 40, b""),
             7 => valid_archive[..valid_archive.len() - 4].to_vec(),
-            8 => [valid_archive, file(r"..\hidden")].concat(),
+            8 => [valid_archive, archive_with_file(r"..\hidden")].concat(),
             9 => return Exec::Disconnects(valid_archive),
             10 => return Exec::Endless,
             11 => return error_reply("no database answers"),
@@ -59,41 +60,47 @@ fn only_complete_and_safe_archives_are_saved() {
             _ => valid_archive,
         };
         assert_eq!(args, ["bundle", "-"]);
-        Exec::Exits(bytes, String::new(), 0)
+        Exec::Exits(bytes, String::new(), EXIT_OK)
     });
     cluster.add_agent("../evil", |pod| pod["metadata"]["name"] = json!("agent-0"));
     let plugin = Plugin::new(cluster);
     plugin.run("bundle case --request-timeout 5m").expect(
-        1,
+        EXIT_FAULT,
         &[
             "saved 2 nodes in case",
             "node-001: the agent is too old for `bundle`",
-            "node-002: the archive is refused: its path node/../../evil leads out of its folder",
-            "node-003: the archive is refused: its path /etc/evil leads out",
-            "node-004: the archive is refused: its entry node/link is neither a file nor a folder",
-            "node-005: the archive is refused: its path ../evil",
-            "node-006: the archive is refused: it is larger than 128 MiB when unpacked",
-            "node-007: the archive is refused",
-            r"node-008: the archive is refused: its path ..\hidden leads out",
+            "node-002: the archive was rejected: its path node/../../evil escapes its folder",
+            "node-003: the archive was rejected: its path /etc/evil escapes",
+            "node-004: the archive was rejected: its entry node/link is neither a file nor a folder",
+            "node-005: the archive was rejected: its path ../evil",
+            "node-006: the archive was rejected: it is larger than 128 MiB when unpacked",
+            "node-007: the archive was rejected",
+            r"node-008: the archive was rejected: its path ..\hidden escapes",
             "node-009: the connection ended before the command did",
             "node-010: the answer is larger than 64 MiB",
             "node-011: no database answers",
-            "node-012: the archive is refused",
-            "node-013: the archive is refused: it has more than 4096 entries",
+            "node-012: the archive was rejected",
+            "node-013: the archive was rejected: it has more than 4096 entries",
             "../evil: the node's name is not valid as a file name",
         ],
     );
-    let case = plugin.folder.path().join("case");
+    let output_dir = plugin.folder.path().join("case");
     assert_eq!(file_names(plugin.folder.path()), ["case"]);
     assert_eq!(
-        file_names(&case),
+        file_names(&output_dir),
         ["index.json", "node-000.tar.gz", "node-001.answers"]
     );
-    assert_eq!(case.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    assert_eq!(
+        output_dir.metadata().unwrap().permissions().mode() & 0o777,
+        0o700
+    );
 
-    let read = |name: &str| fs::read(case.join(name)).unwrap();
+    let read = |name: &str| fs::read(output_dir.join(name)).unwrap();
     let json = |name| serde_json::from_slice::<Value>(&read(name)).unwrap();
-    assert_eq!(read("node-000.tar.gz"), file("node/status.json"));
+    assert_eq!(
+        read("node-000.tar.gz"),
+        archive_with_file("node/status.json")
+    );
     assert_eq!(json("node-001.answers/audit.json"), recorded("audit"));
     assert_eq!(
         json("index.json")["unanswered"]["node-011"],
@@ -102,5 +109,5 @@ fn only_complete_and_safe_archives_are_saved() {
 
     plugin
         .run("bundle case")
-        .expect(2, &["the folder case is not empty"]);
+        .expect(EXIT_ERROR, &["the folder case is not empty"]);
 }

@@ -1,5 +1,8 @@
 //! Checks that the plugin and the agent treat unusual certificate fields the same way as kubectl.
 //! Stock webpki would reject many of these certificates.
+//!
+//! A chain is written root first, with a list of properties for each certificate. For example,
+//! `&[&[CA], &[PLAIN]]` is a root CA that signs an ordinary server certificate.
 
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 
@@ -7,9 +10,9 @@ use super::{
     certificates::{
         CA, Chain,
         Outcome::{self, Accepted, Rejected},
-        PLAIN, compare, compare_chain, serve,
+        PLAIN, assert_chain_outcome, assert_outcome, serve,
     },
-    network::SERVED,
+    network::{NO_ENV, SERVED},
 };
 
 // DER tags for the GeneralName types and the two NameConstraints lists (RFC 5280).
@@ -21,6 +24,10 @@ const REGISTERED_ID: u8 = 0x88;
 const DIRECTORY: u8 = 0xa4;
 const PERMITTED: u8 = 0xa0;
 const EXCLUDED: u8 = 0xa1;
+
+// Other DER tags and values.
+const OBJECT_IDENTIFIER: u8 = 0x06;
+const REQUIRE_EXPLICIT_POLICY: u8 = 0x80;
 const NULL: &[u8] = b"\x05\x00";
 
 // Extension IDs under the OID 2.5.29.
@@ -77,19 +84,22 @@ fn constraint(
 #[test]
 fn unknown_extensions_and_critical_policies_are_accepted() {
     let unknown = extension(UNKNOWN_EXTENSION, NON_CRITICAL, NULL);
-    compare_chain(&[&[CA, &unknown], &[CA, &unknown], &[&unknown]], Accepted);
+    assert_chain_outcome(&[&[CA, &unknown], &[CA, &unknown], &[&unknown]], Accepted);
 
     let policy = extension(
         CERTIFICATE_POLICIES,
         CRITICAL,
-        &sequence(&sequence(&der(6, &[42, 1]))),
+        &sequence(&sequence(&der(OBJECT_IDENTIFIER, &[42, 1]))),
     );
-    let required = extension(
+    let requires_policy = extension(
         POLICY_CONSTRAINTS,
         NON_CRITICAL,
-        &sequence(&der(0x80, &[0])),
+        &sequence(&der(REQUIRE_EXPLICIT_POLICY, &[0])),
     );
-    compare_chain(&[&[CA], &[CA, &required, &policy], &[&policy]], Accepted);
+    assert_chain_outcome(
+        &[&[CA], &[CA, &requires_policy, &policy], &[&policy]],
+        Accepted,
+    );
 }
 
 #[test]
@@ -100,7 +110,7 @@ fn non_hostname_alt_names_are_ignored() {
         (URI, "urn:uuid:1"),
         (URI, "http://[::1]:80"),
     ] {
-        compare_chain(&[&[CA], &[&with_alt_name(tag, name.as_bytes())]], Accepted);
+        assert_chain_outcome(&[&[CA], &[&with_alt_name(tag, name.as_bytes())]], Accepted);
     }
 }
 
@@ -108,11 +118,11 @@ fn non_hostname_alt_names_are_ignored() {
 fn unknown_name_constraint_is_ignored_unless_critical() {
     for (tag, base) in [(DIRECTORY, sequence(b"")), (REGISTERED_ID, vec![42, 3])] {
         let unknown = constraint(PERMITTED, tag, &base, NON_CRITICAL);
-        compare_chain(&[&[CA, &unknown], &[PLAIN]], Accepted);
-        compare_chain(&[&[CA], &[CA, &unknown], &[PLAIN]], Accepted);
+        assert_chain_outcome(&[&[CA, &unknown], &[PLAIN]], Accepted);
+        assert_chain_outcome(&[&[CA], &[CA, &unknown], &[PLAIN]], Accepted);
     }
     let critical = constraint(PERMITTED, DIRECTORY, &sequence(b""), CRITICAL);
-    compare_chain(&[&[CA, &critical], &[PLAIN]], Rejected);
+    assert_chain_outcome(&[&[CA, &critical], &[PLAIN]], Rejected);
 }
 
 #[test]
@@ -154,8 +164,10 @@ fn name_constraints_apply_to_all_hostnames_and_addresses() {
             (URI, b"x://a.invalid:1/"),
             Accepted,
         ),
+        // IP constraints apply to 127.0.0.1, which every server certificate here includes.
         (PERMITTED, loopback, (DNS, b"a"), Accepted),
         (EXCLUDED, loopback, (DNS, b"a"), Rejected),
+        // ::/0 permits only IPv6 addresses.
         (PERMITTED, (IP, &[0; 32]), (DNS, b"a"), Rejected),
     ];
 
@@ -164,7 +176,7 @@ fn name_constraints_apply_to_all_hostnames_and_addresses() {
     for case @ (list, (kind, base), (tag, name), outcome) in cases {
         eprintln!("{case:?}");
         let constraint = constraint(list, kind, base, CRITICAL);
-        compare_chain(
+        assert_chain_outcome(
             &[
                 &[CA, &without_names, &constraint],
                 &[&with_alt_name(tag, name)],
@@ -184,7 +196,7 @@ fn wildcard_matches_exactly_one_label() {
         ("invalid", Rejected),
     ] {
         let settings = format!("tls-server-name: {name}");
-        compare(&chain, &chain.root_pem(), &settings, outcome);
+        assert_outcome(&chain, &chain.root_pem(), &settings, outcome);
     }
 }
 
@@ -200,12 +212,12 @@ fn self_signed_certificate_reissued_with_same_key_is_trusted() {
     };
     let trusted = issue(1, &["127.0.0.1"]).pem();
     let chain = Chain::single(issue(2, &["127.0.0.1", "a.invalid"]), &key);
-    compare(&chain, &trusted, "", Accepted);
+    assert_outcome(&chain, &trusted, "", Accepted);
 }
 
 #[test]
 fn unused_malformed_certificate_is_ignored() {
     let mut chain = Chain::new(&[&[CA], &[PLAIN]]);
     chain.unrelated.push(sequence(NULL).into());
-    serve(&chain, &chain.root_pem(), "").expect_without_kubectl(&[], &[SERVED]);
+    serve(&chain, &chain.root_pem(), "").expect_from_plugin_and_agent(NO_ENV, &[SERVED]);
 }

@@ -1,5 +1,8 @@
 //! Compares TLS verification in the plugin and the agent with a real kubectl. All three must accept
 //! the same valid certificates and reject invalid ones.
+//!
+//! A chain is written root first, with a list of properties for each certificate. For example,
+//! `&[&[CA, EXPIRED], &[PLAIN]]` is an expired root that signs an ordinary server certificate.
 
 use std::{process::Command, sync::Arc};
 
@@ -15,7 +18,7 @@ use tokio_rustls::rustls::{
 };
 
 use self::Outcome::{Accepted, Rejected};
-use crate::network::{Network, SERVED, plugin};
+use crate::network::{MockNetwork, NO_ENV, SERVED, plugin};
 
 /// How a client should treat a server's certificate chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,27 +27,30 @@ pub enum Outcome {
     Rejected,
 }
 
-type Change<'a> = &'a dyn Fn(&mut CertificateParams);
+/// Gives a certificate one property before it is signed.
+type Property<'a> = &'a dyn Fn(&mut CertificateParams);
 
-pub const PLAIN: Change<'_> = &|_| {};
-pub const CA: Change<'_> = &|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-const NOT_CA: Change<'_> = &|params| params.is_ca = IsCa::ExplicitNoCa;
-const EXPIRED: Change<'_> = &|params| params.not_after = date_time_ymd(2001, 1, 1);
-const FUTURE: Change<'_> = &|params| params.not_before = date_time_ymd(3000, 1, 1);
-const OTHER_NAME: Change<'_> = &|params| params.subject_alt_names.truncate(1);
-const FOR_CLIENTS: Change<'_> =
+pub const PLAIN: Property<'_> = &|_| {};
+pub const CA: Property<'_> = &|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+const NOT_CA: Property<'_> = &|params| params.is_ca = IsCa::ExplicitNoCa;
+const EXPIRED: Property<'_> = &|params| params.not_after = date_time_ymd(2001, 1, 1);
+const FUTURE: Property<'_> = &|params| params.not_before = date_time_ymd(3000, 1, 1);
+/// Keeps only `api.invalid`, so the certificate does not cover 127.0.0.1.
+const OTHER_NAME: Property<'_> = &|params| params.subject_alt_names.truncate(1);
+const FOR_CLIENTS: Property<'_> =
     &|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-const FOR_ANYTHING: Change<'_> =
+const FOR_ANYTHING: Property<'_> =
     &|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any];
-const NOT_FOR_SIGNING: Change<'_> =
+const NOT_FOR_SIGNING: Property<'_> =
     &|params| params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-const PATH_LEN_0: Change<'_> = &|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-const UNKNOWN_CRITICAL: Change<'_> = &|params| {
+const PATH_LEN_0: Property<'_> =
+    &|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+const UNKNOWN_CRITICAL: Property<'_> = &|params| {
     let mut extension = CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 32473], vec![5, 0]);
     extension.set_criticality(true);
     params.custom_extensions.push(extension);
 };
-const OTHER_DOMAIN: Change<'_> = &|params| {
+const OTHER_DOMAIN: Property<'_> = &|params| {
     params.name_constraints = Some(NameConstraints {
         permitted_subtrees: vec![GeneralSubtree::DnsName("other.invalid".to_owned())],
         excluded_subtrees: Vec::new(),
@@ -60,18 +66,18 @@ pub struct Chain {
 }
 
 impl Chain {
-    pub fn new(changes: &[&[Change<'_>]]) -> Self {
+    pub fn new(properties: &[&[Property<'_>]]) -> Self {
         let mut certificates = Vec::new();
         let mut issuer = None;
         let mut last_key = Vec::new();
-        for (position, changes) in changes.iter().enumerate() {
+        for (position, properties) in properties.iter().enumerate() {
             let names = ["api.invalid", "127.0.0.1", "0.0.0.0"].map(str::to_owned);
             let mut params = CertificateParams::new(names).unwrap();
             params
                 .distinguished_name
                 .push(DnType::CommonName, format!("level {position}"));
-            for change in *changes {
-                change(&mut params);
+            for apply_property in *properties {
+                apply_property(&mut params);
             }
             let key = KeyPair::generate().unwrap();
             certificates.push(match &issuer {
@@ -104,7 +110,7 @@ impl Chain {
         self.certificates[position].pem()
     }
 
-    fn parts(&self) -> (Vec<CertificateDer<'static>>, PrivatePkcs8KeyDer<'static>) {
+    fn der_chain_and_key(&self) -> (Vec<CertificateDer<'static>>, PrivatePkcs8KeyDer<'static>) {
         let chain = self
             .certificates
             .iter()
@@ -119,7 +125,7 @@ impl Chain {
     pub fn tls(&self) -> ServerConfig {
         use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
         let builder = ServerConfig::builder();
-        let (chain, key) = self.parts();
+        let (chain, key) = self.der_chain_and_key();
         let key = builder
             .crypto_provider()
             .key_provider
@@ -133,9 +139,9 @@ impl Chain {
 
 /// Starts a server with this chain, and writes a kubeconfig with the `trusted` certificates and
 /// cluster `settings`.
-pub fn serve(chain: &Chain, trusted: &str, settings: &str) -> Network {
-    let mut network = Network::new();
-    let port = network.server(Some(chain.tls()));
+pub fn serve(chain: &Chain, trusted: &str, settings: &str) -> MockNetwork {
+    let mut network = MockNetwork::new();
+    let port = network.start_server(Some(chain.tls()));
     network.write("ca.crt", trusted);
     let cluster = format!("server: 'https://127.0.0.1:{port}', certificate-authority: ca.crt");
     network.write_config(&format!("{cluster}, {settings}"), "");
@@ -145,30 +151,35 @@ pub fn serve(chain: &Chain, trusted: &str, settings: &str) -> Network {
 /// Asserts that kubectl, the plugin and the agent all accept or all reject `chain`, given the
 /// `trusted` roots.
 #[track_caller]
-pub fn compare(chain: &Chain, trusted: &str, settings: &str, outcome: Outcome) {
+pub fn assert_outcome(chain: &Chain, trusted: &str, settings: &str, outcome: Outcome) {
     let network = serve(chain, trusted, settings);
-    network.expect(&[], if outcome == Accepted { &[SERVED] } else { &[] });
+    let expected_requests: &[&str] = match outcome {
+        Accepted => &[SERVED],
+        Rejected => &[],
+    };
+    network.expect_from_all(NO_ENV, expected_requests);
 }
 
-/// Builds a chain and calls [`compare`] with its root as the trusted certificate.
+/// Builds a chain and calls [`assert_outcome`] with its root as the trusted certificate.
 #[track_caller]
-pub fn compare_chain(changes: &[&[Change<'_>]], outcome: Outcome) {
-    let chain = Chain::new(changes);
-    compare(&chain, &chain.root_pem(), "", outcome);
+pub fn assert_chain_outcome(properties: &[&[Property<'_>]], outcome: Outcome) {
+    let chain = Chain::new(properties);
+    assert_outcome(&chain, &chain.root_pem(), "", outcome);
 }
 
 #[test]
 fn pinned_certificate_only_needs_valid_dates_name_and_usage() {
     for kind in [CA, NOT_CA] {
-        compare_chain(&[&[kind]], Accepted);
+        assert_chain_outcome(&[&[kind]], Accepted);
     }
     for fault in [EXPIRED, FUTURE, OTHER_NAME, FOR_CLIENTS, UNKNOWN_CRITICAL] {
-        compare_chain(&[&[CA, fault]], Rejected);
+        assert_chain_outcome(&[&[CA, fault]], Rejected);
     }
     let chain = Chain::new(&[&[CA], &[PLAIN]]);
-    compare(&chain, &chain.pem(1), "", Accepted);
+    let server_pem = chain.pem(1);
+    assert_outcome(&chain, &server_pem, "", Accepted);
     // The trusted certificate has the same names but a different key.
-    compare(
+    assert_outcome(
         &Chain::new(&[&[CA]]),
         &Chain::new(&[&[CA]]).root_pem(),
         "",
@@ -181,7 +192,7 @@ fn certificate_error_includes_reason() {
     let chain = Chain::new(&[&[CA], &[NOT_CA], &[PLAIN]]);
     let network = serve(&chain, &chain.root_pem(), "");
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
-        let errors = network.run(client, &[], &[]);
+        let errors = network.run(client, NO_ENV, &[]);
         let reason = "an issuer in its chain lacks CA:TRUE";
         assert!(errors.contains(reason), "{errors}");
     }
@@ -189,29 +200,29 @@ fn certificate_error_includes_reason() {
 
 #[test]
 fn leaf_with_ca_flag_is_allowed_but_still_verified() {
-    compare_chain(&[&[CA], &[CA]], Accepted);
-    compare_chain(
+    assert_chain_outcome(&[&[CA], &[CA]], Accepted);
+    assert_chain_outcome(
         &[&[CA], &[PATH_LEN_0], &[PATH_LEN_0, FOR_ANYTHING]],
         Accepted,
     );
     for fault in [EXPIRED, OTHER_NAME, FOR_CLIENTS] {
-        compare_chain(&[&[CA], &[CA, fault]], Rejected);
+        assert_chain_outcome(&[&[CA], &[CA, fault]], Rejected);
     }
-    compare_chain(&[&[CA, OTHER_DOMAIN], &[CA]], Rejected);
+    assert_chain_outcome(&[&[CA, OTHER_DOMAIN], &[CA]], Rejected);
     let forged = Chain::new(&[&[CA], &[CA]]);
-    compare(&forged, &Chain::new(&[&[CA]]).root_pem(), "", Rejected);
+    assert_outcome(&forged, &Chain::new(&[&[CA]]).root_pem(), "", Rejected);
 }
 
 #[test]
 fn every_issuer_must_be_a_valid_ca() {
-    compare_chain(&[&[CA], &[CA], &[PLAIN]], Accepted);
-    compare_chain(&[&[PLAIN], &[PLAIN]], Rejected);
-    compare_chain(&[&[CA], &[PLAIN], &[PLAIN]], Rejected);
-    compare_chain(&[&[CA], &[PATH_LEN_0], &[CA], &[PLAIN]], Rejected);
+    assert_chain_outcome(&[&[CA], &[CA], &[PLAIN]], Accepted);
+    assert_chain_outcome(&[&[PLAIN], &[PLAIN]], Rejected);
+    assert_chain_outcome(&[&[CA], &[PLAIN], &[PLAIN]], Rejected);
+    assert_chain_outcome(&[&[CA], &[PATH_LEN_0], &[CA], &[PLAIN]], Rejected);
     for fault in [NOT_CA, EXPIRED, FOR_CLIENTS, NOT_FOR_SIGNING] {
-        compare_chain(&[&[CA, fault], &[PLAIN]], Rejected);
+        assert_chain_outcome(&[&[CA, fault], &[PLAIN]], Rejected);
     }
-    compare_chain(&[&[CA], &[CA, NOT_FOR_SIGNING], &[PLAIN]], Rejected);
+    assert_chain_outcome(&[&[CA], &[CA, NOT_FOR_SIGNING], &[PLAIN]], Rejected);
 }
 
 #[test]
@@ -219,32 +230,32 @@ fn kubeconfig_sets_server_name_and_trusted_roots() {
     let chain = Chain::new(&[&[CA], &[OTHER_NAME]]);
     let trusted = chain.root_pem();
     let name = "tls-server-name: api.invalid";
-    compare(&chain, &trusted, name, Accepted);
-    compare(&chain, &trusted, "tls-server-name: other.invalid", Rejected);
-    compare(&chain, "no certificate", name, Rejected);
+    assert_outcome(&chain, &trusted, name, Accepted);
+    assert_outcome(&chain, &trusted, "tls-server-name: other.invalid", Rejected);
+    assert_outcome(&chain, "no certificate", name, Rejected);
     let damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     let truncated = "-----BEGIN CERTIFICATE-----\nAAAA\n";
-    compare(&chain, &format!("{truncated}{trusted}"), name, Accepted);
-    compare(&chain, &format!("# {trusted}"), name, Rejected);
-    compare(&chain, &(trusted + damaged), name, Accepted);
+    assert_outcome(&chain, &format!("{truncated}{trusted}"), name, Accepted);
+    assert_outcome(&chain, &format!("# {trusted}"), name, Rejected);
+    assert_outcome(&chain, &(trusted + damaged), name, Accepted);
 }
 
 #[test]
 fn system_roots_are_default_unless_verification_is_skipped() {
-    let mut network = Network::new();
+    let mut network = MockNetwork::new();
     let chain = Chain::new(&[&[CA]]);
     let server = format!(
         "server: 'https://127.0.0.1:{}'",
-        network.server(Some(chain.tls()))
+        network.start_server(Some(chain.tls()))
     );
     network.write("own.crt", &chain.root_pem());
     network.write("other.crt", &Chain::new(&[&[CA]]).root_pem());
     network.write_config(&format!("{server}, certificate-authority-data: ''"), "");
-    network.expect(&[("SSL_CERT_FILE", "own.crt")], &[SERVED]);
-    network.expect(&[("SSL_CERT_FILE", "other.crt")], &[]);
+    network.expect_from_all(&[("SSL_CERT_FILE", "own.crt")], &[SERVED]);
+    network.expect_from_all(&[("SSL_CERT_FILE", "other.crt")], &[]);
     for value in ["true", "yes"] {
         network.write_config(&format!("{server}, insecure-skip-tls-verify: {value}"), "");
-        network.expect(&[], &[SERVED]);
+        network.expect_from_all(NO_ENV, &[SERVED]);
     }
 }
 
@@ -255,15 +266,16 @@ fn server_with_wrong_private_key_is_rejected() {
         let tls = ServerConfig::builder_with_protocol_versions(&[version]).with_no_client_auth();
         tls.with_cert_resolver(chain.tls().cert_resolver)
     };
+    // The first round uses the certificate's key, and the second an unrelated one.
     for expected in [&[SERVED][..], &[]] {
         for version in ALL_VERSIONS {
-            let mut network = Network::new();
-            let port = network.server(Some(with_version(&chain, *version)));
+            let mut network = MockNetwork::new();
+            let port = network.start_server(Some(with_version(&chain, *version)));
             network.write("ca.crt", &chain.root_pem());
             let cluster =
                 format!("server: 'https://127.0.0.1:{port}', certificate-authority: ca.crt");
             network.write_config(&cluster, "");
-            network.expect(&[], expected);
+            network.expect_from_all(NO_ENV, expected);
         }
         chain.key = KeyPair::generate().unwrap().serialize_der();
     }
@@ -271,9 +283,9 @@ fn server_with_wrong_private_key_is_rejected() {
 
 #[test]
 fn empty_path_is_ignored_when_inline_data_is_set() {
-    let mut network = Network::new();
+    let mut network = MockNetwork::new();
     let chain = Chain::new(&[&[CA]]);
-    let port = network.server(Some(chain.tls()));
+    let port = network.start_server(Some(chain.tls()));
     let key = KeyPair::try_from(&*chain.key).unwrap().serialize_pem();
     let encode = |name: &str, pem: &str| {
         network.write(name, pem);
@@ -292,7 +304,7 @@ fn empty_path_is_ignored_when_inline_data_is_set() {
         &format!("{cluster}, certificate-authority: ''"),
         &format!("{user}, client-key: ''"),
     );
-    network.expect(&[], &[SERVED]);
+    network.expect_from_all(NO_ENV, &[SERVED]);
 }
 
 #[test]
@@ -322,10 +334,10 @@ fn x509_v1_root_is_trusted() {
         "x509 -req -signkey"
     };
     openssl(&network, &format!("{sign} ca.key -in ca.csr -out ca.crt"));
-    network.expect(&[], &[SERVED]);
+    network.expect_from_all(NO_ENV, &[SERVED]);
 }
 
-fn openssl(network: &Network, line: &str) {
+fn openssl(network: &MockNetwork, line: &str) {
     let output = Command::new("openssl")
         .args(line.split(' '))
         .current_dir(network.folder())
@@ -377,11 +389,11 @@ impl ClientCertVerifier for AnyClient {
 
 #[test]
 fn openssl_generated_client_certificate_is_presented() {
-    let mut network = Network::new();
+    let mut network = MockNetwork::new();
     let chain = Chain::new(&[&[CA], &[PLAIN]]);
-    let (certificates, key) = chain.parts();
+    let (certificates, key) = chain.der_chain_and_key();
     let tls = ServerConfig::builder().with_client_cert_verifier(Arc::new(AnyClient));
-    let port = network.server(Some(
+    let port = network.start_server(Some(
         tls.with_single_cert(certificates, key.into()).unwrap(),
     ));
     network.write("ca.crt", &chain.root_pem());
@@ -397,7 +409,7 @@ fn openssl_generated_client_certificate_is_presented() {
         &cluster,
         "client-certificate: user.crt, client-key: user.key",
     );
-    network.expect(&[], &[SERVED]);
+    network.expect_from_all(NO_ENV, &[SERVED]);
     network.write_config(&cluster, "");
-    network.expect(&[], &[]);
+    network.expect_from_all(NO_ENV, &[]);
 }

@@ -1,11 +1,15 @@
 //! Tests how `status`, `neighbors`, `why` and `check` merge the output from multiple nodes.
+//!
+//! `cluster` mocks the agents with a closure that takes the node's number and the command's
+//! arguments. `recorded` loads the saved output of a real agent.
 
 use neighsteer_tests::apiserver::{Exec, NODES};
+use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::{Value, json};
 
 use crate::{
-    FIRST_MAC, SECOND_MAC, cluster, error_reply, incident, json_reply, node, now_ms, old_agent,
-    plugin::Plugin, recorded,
+    FIRST_MAC, SECOND_MAC, cluster, error_reply, incident, json_reply, node, now_ms,
+    old_agent_reply, plugin::Plugin, recorded,
 };
 
 #[test]
@@ -20,7 +24,7 @@ fn status_lists_nodes_and_groups_shared_problems() {
             (_, ["status"]) => {
                 let text = "agent 0.1.0\nproblem: database OVN_Southbound is disconnected\n\
                             problem: no reply; pods lose packets; to do: find the host\n";
-                return Exec::Exits(text.into(), String::new(), 1);
+                return Exec::Exits(text.into(), String::new(), EXIT_FAULT);
             }
             (1, _) => status["ovn_version"] = json!("26.03.1"),
             (2, _) => status["paused"] = json!(true),
@@ -34,7 +38,7 @@ fn status_lists_nodes_and_groups_shared_problems() {
     });
     cluster.add(NODES, json!({"metadata": {"name": "windows-1"}}));
     let plugin = Plugin::new(cluster);
-    plugin.run("status").expect(1, &[
+    plugin.run("status").expect(EXIT_FAULT, &[
         "NODE VERSION OVN NETWORKS STATE INCIDENTS PROBLEMS\nnode-000 0.1.0 - 11 observing 0 0\n\
          node-001 0.1.0 26.03.1 11 steering 0 0\nnode-002 0.1.0 - 11 paused 0 0\nnode-003 0.1.0 - 11 steering 1 1\n",
         "problems:\n node-003, node-004: database OVN_Southbound is disconnected\n\n",
@@ -43,7 +47,7 @@ fn status_lists_nodes_and_groups_shared_problems() {
     let wide = ["0 0 full br-ex agent-node-001 neighsteer:0.1.0"];
     plugin
         .run("status --node node-001 -o wide")
-        .expect(0, &wide);
+        .expect(EXIT_OK, &wide);
     let json = plugin.run("-o json status").json();
     assert_eq!(json["nodes"]["node-002"]["state"], "paused");
     let yaml: Value = serde_saphyr::from_str(&plugin.run("status -oyaml").stdout).unwrap();
@@ -70,11 +74,11 @@ fn neighbors_reports_owner_and_mac_mismatches() {
             2 => neighbor(SECOND_MAC, 3_600),
             // This node's clock is a day ahead.
             3 => neighbor(SECOND_MAC, -86_400),
-            _ => return json_reply(&json!([]), 0),
+            _ => return json_reply(&json!([]), EXIT_OK),
         };
         let is_match = entry["address"] == args[1] || entry["source"] == args[1];
         let entries = if is_match { json!([entry]) } else { json!([]) };
-        json_reply(&entries, 0)
+        json_reply(&entries, EXIT_OK)
     });
     let gateway = json!({"default": {"mac-address": FIRST_MAC, "ip-addresses": ["fd00::3/64"]}});
     let annotations = json!({"k8s.ovn.org/l3-gateway-config": gateway.to_string()});
@@ -96,7 +100,7 @@ fn neighbors_reports_owner_and_mac_mismatches() {
     let plugin = Plugin::new(cluster);
 
     for query in ["172.18.0.9", "52-54-00-00-00-0A"] {
-        plugin.run(&format!("neighbors {query}")).expect(1, &[
+        plugin.run(&format!("neighbors {query}")).expect(EXIT_FAULT, &[
             "172.18.0.9 on br-ex is at 52:54:00:00:00:0a (Node egress-1), last seen 10 min ago by node-000",
             "belongs to: EgressIP blue (assigned to egress-1), Service shop/web (external IP)",
             "same MAC: 2 of 5 nodes: node-000, node-001",
@@ -108,31 +112,35 @@ fn neighbors_reports_owner_and_mac_mismatches() {
         "172.18.0.50 is unknown on 5 nodes",
         "belongs to: Service shop/web (load balancer)",
     ];
-    plugin.run("neighbors 172.18.0.50").expect(0, &unknown);
+    plugin
+        .run("neighbors 172.18.0.50")
+        .expect(EXIT_OK, &unknown);
     plugin
         .run("neighbors fd00:0::3")
-        .expect(0, &["belongs to: Node egress-1"]);
+        .expect(EXIT_OK, &["belongs to: Node egress-1"]);
     plugin
         .run("neighbors web")
-        .expect(2, &["neither an IP address nor a MAC address"]);
+        .expect(EXIT_ERROR, &["neither an IP address nor a MAC address"]);
 }
 
 #[test]
 fn why_distinguishes_node_faults_from_segment_faults() {
     let mut cluster = cluster(20, |number, args| {
+        // The pod runs on node 7. The other nodes check from the default network.
         assert_eq!(args[1], if number == 7 { "shop/web" } else { "default" });
-        match (args[2], number) {
+        let destination = args[2];
+        match (destination, number) {
             ("172.18.0.1", 7) | ("172.18.0.77", _) | ("172.18.0.3", 1..) => {
-                json_reply(&recorded("why-wrong"), 1)
+                json_reply(&recorded("why-wrong"), EXIT_FAULT)
             }
             // Simulate an agent without NET_RAW, as deployed by the chart in release a98ed01.
             ("172.18.0.2", _) => {
                 let mut why = recorded("why");
                 why["steps"][1]["found"] =
                     json!("172.18.0.2 was seen last at 02:42:ac:12:00:01; it was not asked");
-                json_reply(&why, 0)
+                json_reply(&why, EXIT_OK)
             }
-            _ => old_agent(args),
+            _ => old_agent_reply(args),
         }
     });
 
@@ -152,45 +160,57 @@ fn why_distinguishes_node_faults_from_segment_faults() {
     for (arguments, code, text) in [
         (
             "web 172.18.0.1",
-            1,
+            EXIT_FAULT,
             "the check passes on 5 of 5 other nodes: look at node-007, its cable and its switch port",
         ),
         (
             "web 172.18.0.77",
-            1,
+            EXIT_FAULT,
             "the check also fails on 5 of 5 other nodes: the fault is not on node-007 alone",
         ),
         (
             "web 172.18.0.3 --others 99",
-            1,
+            EXIT_FAULT,
             "the check also fails on 18 of 19 other nodes: look at what these have in common",
         ),
         (
             "web 172.18.0.4",
-            0,
+            EXIT_OK,
             "from the pod shop/web on node-007 to 172.18.0.4\nok route",
         ),
         (
             "web 172.18.0.2",
-            2,
-            "no check failed, but whether 172.18.0.2 is reached is unknown",
+            EXIT_ERROR,
+            "no check failed, but it is unknown whether 172.18.0.2 is reachable",
         ),
-        ("web 172.18.0.2 --passive --others 0", 0, "unknown wire"),
+        (
+            "web 172.18.0.2 --passive --others 0",
+            EXIT_OK,
+            "unknown wire",
+        ),
         (
             "gone 172.18.0.1",
-            2,
+            EXIT_ERROR,
             "cannot get the pod shop/gone: pods \"gone\" not found",
         ),
-        ("pending 172.18.0.1", 2, "is not scheduled to a node"),
-        ("host 172.18.0.1", 2, "uses the host's network"),
-        ("far 172.18.0.1", 2, "is on windows-1, which has no agent"),
+        (
+            "pending 172.18.0.1",
+            EXIT_ERROR,
+            "is not scheduled to a node",
+        ),
+        ("host 172.18.0.1", EXIT_ERROR, "uses the host's network"),
+        (
+            "far 172.18.0.1",
+            EXIT_ERROR,
+            "is on windows-1, which has no agent",
+        ),
     ] {
         plugin
             .run(&format!("why shop/{arguments}"))
             .expect(code, &[text]);
     }
     let by_kind = plugin.run("why -n shop pod/web 172.18.0.4");
-    by_kind.expect(0, &["from the pod shop/web on node-007"]);
+    by_kind.expect(EXIT_OK, &["from the pod shop/web on node-007"]);
 }
 
 #[test]
@@ -201,13 +221,13 @@ fn audit_prints_verdict_for_unsteered_bridge() {
             let verdict = json!({"limit": "below", "description": "", "need": need});
             let audit =
                 json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
-            json_reply(&json!([audit]), 0)
+            json_reply(&json!([audit]), EXIT_OK)
         }
-        _ => old_agent(args),
+        _ => old_agent_reply(args),
     }));
     plugin
         .run("audit")
-        .expect(0, &["node-000: br-ex needs steering"]);
+        .expect(EXIT_OK, &["node-000: br-ex needs steering"]);
 }
 
 #[test]
@@ -219,28 +239,28 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
         let frame = json!({"lookups": lookups, "routers": routers, "over_limit": lookups > 4_096});
         json_reply(
             &json!([{"bridge": "br-ex", "steered": false, "lookups": [frame]}]),
-            1,
+            EXIT_FAULT,
         )
     };
     let plugin = Plugin::new(cluster(6, move |number, args| match (number, args[0]) {
         (1, "audit") => audit(near_limit, 60),
         (2, "audit") => audit(over_limit, 70),
-        (3, "audit") => json_reply(&recorded("audit-steered"), 0),
+        (3, "audit") => json_reply(&recorded("audit-steered"), EXIT_OK),
         (4, "audit") => audit(0, 0),
         (4, "agent") if args[1] == "--dry-run" => {
             let mut run = recorded("dry-run");
             run["bridges"][0]["standing_down"] = json!(true);
-            json_reply(&run, 0)
+            json_reply(&run, EXIT_OK)
         }
         (5, "doctor") => {
             let check = json!({"check": "ovn-northd", "verdict": "error", "found": "it is down", "advice": "start it"});
-            json_reply(&json!([check]), 1)
+            json_reply(&json!([check]), EXIT_FAULT)
         }
         (5, _) => error_reply("no database"),
-        _ => old_agent(args),
+        _ => old_agent_reply(args),
     }));
     plugin.run("check").expect(
-        1,
+        EXIT_FAULT,
         &[
             "node-000 br-ex 11 - - 639 59 0 0 26 0",
             "node-001 br-ex 11 steer-soon - 3480 10 0 0",
@@ -256,25 +276,25 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
     );
     plugin
         .run("check --node node-000,node-003")
-        .expect(0, &["0 of 2 nodes over", "2 not judged"]);
+        .expect(EXIT_OK, &["0 of 2 nodes over", "2 not assessed"]);
 }
 
 #[test]
 fn check_shows_audit_verdict_and_headroom() {
     let plugin = Plugin::new(cluster(2, |number, args| {
-        let (answer, room) = if number == 1 { ("yes", 0) } else { ("no", 14) };
-        let need = json!({"answer": answer, "room": room});
+        let (needs_steering, room) = if number == 1 { ("yes", 0) } else { ("no", 14) };
+        let need = json!({"answer": needs_steering, "room": room});
         let verdict = json!({"limit": "below", "resubmits": 639, "room": 59, "description": "", "need": need});
         let audit = json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
         match args[0] {
-            "audit" => json_reply(&json!([audit]), 1),
-            _ => old_agent(args),
+            "audit" => json_reply(&json!([audit]), EXIT_FAULT),
+            _ => old_agent_reply(args),
         }
     }));
     let lines = [
         "node-000 br-ex 11 nothing - 639 14",
         "node-001 br-ex 11 steer - 639 0",
-        "1 of 2 nodes in need of steering, 0 soon\n",
+        "1 of 2 nodes in need of steering, 0 will need it soon\n",
     ];
-    plugin.run("check").expect(0, &lines);
+    plugin.run("check").expect(EXIT_OK, &lines);
 }

@@ -1,27 +1,29 @@
 //! Checks that the plugin and the agent pick the same credentials from a kubeconfig as a real
 //! kubectl.
 
+use neighsteer_tests::exit_code::EXIT_OK;
+
 use std::{fs, process::Command};
 
 use crate::{
-    network::{Network, SERVED},
+    network::{MockNetwork, NO_ENV, SERVED},
     plugin::{PluginOutput, binary},
-    routes::{cluster, network},
+    routes::{cluster_fields, start_tls_server},
 };
 
-fn write_config(network: &Network, port: u16, user: &str) {
+fn write_config(network: &MockNetwork, port: u16, user: &str) {
     write_config_with_entries(network, port, user, "", "");
 }
 
 /// Writes a kubeconfig with the given `user` fields, plus extra `users` and `contexts` entries.
 fn write_config_with_entries(
-    network: &Network,
+    network: &MockNetwork,
     port: u16,
     user: &str,
     users: &str,
     contexts: &str,
 ) {
-    let cluster = cluster("127.0.0.1", port);
+    let cluster = cluster_fields("127.0.0.1", port);
     let text = format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: c\nclusters: [{{name: c, cluster: {{{cluster}}}}}]\n\
          contexts: [{{name: c, context: {{cluster: c, user: u}}}}, {contexts}]\nusers: [{{name: u, user: {{{user}}}}}, {users}]\n"
@@ -31,7 +33,7 @@ fn write_config_with_entries(
 
 /// Writes a credential plugin that prints `status` and logs each invocation to `runs`. Returns the
 /// `exec` field for the kubeconfig.
-fn credential_plugin(network: &Network, status: &str) -> String {
+fn credential_plugin(network: &MockNetwork, status: &str) -> String {
     let version = "client.authentication.k8s.io/v1beta1";
     let output = format!(
         r#"{{"apiVersion": "{version}", "kind": "ExecCredential", "status": {{{status}}}}}"#
@@ -43,7 +45,8 @@ fn credential_plugin(network: &Network, status: &str) -> String {
     )
 }
 
-fn take_runs(network: &Network) -> Vec<String> {
+/// Returns and clears the credential plugin's log, which has one line per invocation.
+fn take_runs(network: &MockNetwork) -> Vec<String> {
     let runs = fs::read_to_string(network.folder().join("runs")).unwrap_or_default();
     network.write("runs", "");
     runs.lines().map(str::to_owned).collect()
@@ -51,49 +54,50 @@ fn take_runs(network: &Network) -> Vec<String> {
 
 #[test]
 fn incomplete_unused_entries_are_ignored() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     let users = "{name: v, user: {auth-provider: {name: gcp, config: null}}}, \
                  {name: w, user: {exec: {command: x, args: null, interactiveMode: ''}}}";
     let contexts = "{name: d, context: {namespace: shop}}, {context: {cluster: c}}";
     write_config_with_entries(&network, port, "token: invented-token", users, contexts);
-    network.expect(&[], &[SERVED]);
-    network.expect_of_plugin(
+    network.expect_from_all(NO_ENV, &[SERVED]);
+    network.expect_from_kubectl_and_plugin(
         "--kubeconfig= --context= --request-timeout=0",
-        &[],
+        NO_ENV,
         &[SERVED],
     );
 }
 
 #[test]
 fn key_without_certificate_is_ignored() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     write_config(&network, port, "token: invented-token, client-key: ca.crt");
-    network.expect(&[], &[SERVED]);
+    network.expect_from_all(NO_ENV, &[SERVED]);
 }
 
 #[test]
 fn last_duplicate_flag_wins() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     write_config(&network, port, "token: invented-token");
-    network.expect_of_plugin("--context gone --context c", &[], &[SERVED]);
+    network.expect_from_kubectl_and_plugin("--context gone --context c", NO_ENV, &[SERVED]);
 }
 
 #[test]
 fn last_duplicate_key_wins() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     write_config(&network, port, "token: old, token: invented-token");
-    network.expect(&[], &[SERVED]);
+    network.expect_from_all(NO_ENV, &[SERVED]);
 }
 
 #[test]
 fn global_kubectl_flags_are_accepted() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     write_config(&network, port, "");
-    network.expect_of_plugin(
+    network.expect_from_kubectl_and_plugin(
         "--username a --password b -v 2 --cache-dir cache",
-        &[],
+        NO_ENV,
         &["login a:b"],
     );
+    // The plugin must accept every flag that `kubectl options` lists as `--flag=default:`.
     let options = Command::new("kubectl").arg("options").output().unwrap();
     let options = String::from_utf8(options.stdout).unwrap();
     let flags: Vec<_> = options
@@ -107,46 +111,46 @@ fn global_kubectl_flags_are_accepted() {
         let output = Command::new(binary())
             .args([&flag, "version", &flag])
             .output();
-        PluginOutput::from(output.unwrap()).expect(0, &[env!("CARGO_PKG_VERSION")]);
+        PluginOutput::from(output.unwrap()).expect(EXIT_OK, &[env!("CARGO_PKG_VERSION")]);
     }
 }
 
 #[test]
 fn token_precedence_is_flag_then_file_then_inline() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     network.write("token", "invented-token\n");
     write_config(&network, port, "token: old, tokenFile: token");
     // This matches kubectl 1.34. Debian 12 ships kubectl 1.20, which behaves differently.
-    network.expect_without_kubectl(&[], &[SERVED]);
+    network.expect_from_plugin_and_agent(NO_ENV, &[SERVED]);
     network.write("token", "old");
-    network.expect_of_plugin_alone("--token invented-token", &[SERVED]);
+    network.expect_from_plugin("--token invented-token", &[SERVED]);
     write_config(&network, port, "token: invented-token, tokenFile: gone");
-    network.expect(&[], &[SERVED]);
+    network.expect_from_all(NO_ENV, &[SERVED]);
 }
 
 #[test]
 fn credential_plugin_runs_once_non_interactively() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     let status = r#""token": "invented-token", "clientCertificateData": "", "clientKeyData": """#;
     let exec = credential_plugin(&network, status);
     write_config(&network, port, &exec);
-    network.expect_of_plugin_alone("", &[SERVED]);
+    network.expect_from_plugin("", &[SERVED]);
     let runs = take_runs(&network);
     assert_eq!(runs.len(), 1);
     assert!(runs[0].contains(r#""interactive":false"#), "{runs:?}");
-    network.expect_of_plugin_alone("--token invented-token", &[SERVED]);
+    network.expect_from_plugin("--token invented-token", &[SERVED]);
     assert_eq!(take_runs(&network), Vec::<String>::new());
-    network.expect(&[], &[SERVED]);
+    network.expect_from_all(NO_ENV, &[SERVED]);
 }
 
 #[test]
 fn credential_plugin_reruns_after_token_expiry() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     let status = r#""token": "'$token'", "expirationTimestamp": "2020-01-01T00:00:00Z""#;
     let exec = credential_plugin(&network, status);
     let script = fs::read_to_string(network.folder().join("login.sh")).unwrap();
     let stale_token_first = "token=old; [ -s runs ] && token=invented-token";
     network.write("login.sh", &format!("{stale_token_first}\n{script}"));
     write_config(&network, port, &exec);
-    network.expect_of_agent(&[], &[SERVED]);
+    network.expect_from_agent(NO_ENV, &[SERVED]);
 }

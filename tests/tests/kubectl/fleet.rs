@@ -10,10 +10,11 @@ use std::{
 };
 
 use neighsteer_tests::apiserver::Exec;
+use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster, error_reply, incident, incidents, json_reply, node, old_agent,
+    cluster, error_reply, incident, incidents_reply, json_reply, node, old_agent_reply,
     plugin::{Plugin, binary},
 };
 
@@ -32,37 +33,37 @@ fn disputed_incident(number: usize) -> Value {
 #[test]
 fn node_failures_are_reported_alongside_other_results() {
     let throttled = AtomicUsize::new(0);
-    let raw = |bytes: &[u8]| Exec::Exits(bytes.to_vec(), String::new(), 0);
+    let raw_reply = |bytes: &[u8]| Exec::Exits(bytes.to_vec(), String::new(), EXIT_OK);
     let mut cluster = cluster(498, move |number, _| match number {
         0..20 => Exec::Hangs,
         20 => Exec::Refused(500, "error dialing backend: no route to host".into()),
         21 => Exec::Refused(403, "admission webhook denied the request".into()),
         22 => Exec::Disconnects(br#"{"left_out": 0, "open": []}"#.into()),
         23 => Exec::Endless,
-        24 => raw(b"\xff\x00\x1b[2J"),
-        25 => raw(b"{}"),
-        26 => raw(&b"[".repeat(1 << 20)),
-        27 => raw(b""),
-        28 => incidents(vec![disputed_incident(0); 1_001]),
+        24 => raw_reply(b"\xff\x00\x1b[2J"),
+        25 => raw_reply(b"{}"),
+        26 => raw_reply(&b"[".repeat(1 << 20)),
+        27 => raw_reply(b""),
+        28 => incidents_reply(vec![disputed_incident(0); 1_001]),
         29 => error_reply("no agent answers on /run/neighsteer/agent.sock"),
         30 => Exec::Exits(Vec::new(), String::new(), 137),
         31 if throttled.fetch_add(1, Ordering::Relaxed) < 2 => Exec::Refused(429, "later".into()),
         32..42 => Exec::After(
             Duration::from_secs(2),
-            incidents([disputed_incident(number)]).into(),
+            incidents_reply([disputed_incident(number)]).into(),
         ),
-        42 => incidents([incident(
+        42 => incidents_reply([incident(
             "node-address-taken",
             "172.18.0.9",
             "a host claims this node's 172.18.0.9",
         )]),
-        43 => incidents([incident("old-mac", "172.18.0.9", "routers have an old MAC")]),
-        44 => incidents([
+        43 => incidents_reply([incident("old-mac", "172.18.0.9", "routers have an old MAC")]),
+        44 => incidents_reply([
             disputed_incident(44),
             incident("no-answer", "172.18.0.1", "the next hop does not answer"),
         ]),
-        45 => incidents([incident("new-cause", "x", "a cause of a later release")]),
-        _ => incidents([disputed_incident(number)]),
+        45 => incidents_reply([incident("new-cause", "x", "a cause of a later release")]),
+        _ => incidents_reply([disputed_incident(number)]),
     });
     cluster.add_agent(&node(498), |pod| {
         pod["status"]["containerStatuses"][0]["state"] =
@@ -74,7 +75,7 @@ fn node_failures_are_reported_alongside_other_results() {
 
     // The hanging nodes run into the request timeout. Keep it long so that healthy nodes don't time
     // out on a slow machine.
-    Plugin::new(cluster).run("incidents --request-timeout 30s --timeout 10m").expect(1, &[
+    Plugin::new(cluster).run("incidents --request-timeout 30s --timeout 10m").expect(EXIT_FAULT, &[
         "on 466 of 467 nodes: br-ex: a host claims this node's 172.18.0.9 (node-address-taken, began ",
         "nodes: node-031, node-032, node-033, node-034, node-035 and 461 more; the text is from node-042",
         "reported by only 1 of 467 nodes:\non node-044: br-ex: the next hop does not answer (no-answer",
@@ -102,7 +103,14 @@ fn overall_timeout_applies_when_nodes_hang() {
     let plugin = Plugin::new(cluster(50, |_, _| Exec::Hangs));
     let output = plugin.run("status --parallel 2 --request-timeout 1h --timeout 500ms");
     let expected = "no node answered; node-000, node-001, node-002, node-003, node-004 and 45 more: no answer before the deadline";
-    assert_eq!(output.expect(2, &[expected]).stderr.lines().count(), 1);
+    assert_eq!(
+        output
+            .expect(EXIT_ERROR, &[expected])
+            .stderr
+            .lines()
+            .count(),
+        1
+    );
 }
 
 #[test]
@@ -111,7 +119,7 @@ fn healthy_cluster_reports_no_problems() {
         (3, "incidents" | "neighbors" | "audit") => {
             error_reply("the host of a DPU has no database")
         }
-        _ => old_agent(args),
+        _ => old_agent_reply(args),
     });
     cluster.add_agent(&node(3), |pod| {
         pod["metadata"]["labels"]["mode"] = json!("dpu-host")
@@ -123,46 +131,50 @@ fn healthy_cluster_reports_no_problems() {
     let plugin = Plugin::new(cluster);
     plugin
         .run("incidents")
-        .expect(0, &["no incident is open on 3 nodes"]);
+        .expect(EXIT_OK, &["no incident is open on 3 nodes"]);
     for command in ["status", "check", "neighbors 172.18.0.1"] {
-        plugin.run(command).expect(0, &["node-000"]);
+        plugin.run(command).expect(EXIT_OK, &["node-000"]);
     }
 }
 
 #[test]
 fn control_characters_from_nodes_are_escaped() {
-    const NAME: &str = "a\u{1b}]0;x\u{7}\r\n\u{9b}2J\u{202e}b";
-    /// Appends `NAME` to every string that does not look like an address or a version.
-    fn inject_name(value: &mut Value) {
+    const CONTROL_TEXT: &str = "a\u{1b}]0;x\u{7}\r\n\u{9b}2J\u{202e}b";
+    /// Appends `CONTROL_TEXT` to every string that does not look like an address or a version.
+    fn append_control_text(value: &mut Value) {
         match value {
             Value::String(text) if !text.contains(['.', ':']) || text.contains(' ') => {
-                text.push_str(NAME)
+                text.push_str(CONTROL_TEXT)
             }
             Value::Array(items) => {
                 for item in items {
-                    inject_name(item);
+                    append_control_text(item);
                 }
             }
             Value::Object(fields) => {
                 for field in fields.values_mut() {
-                    inject_name(field);
+                    append_control_text(field);
                 }
             }
             _ => {}
         }
     }
-    let mut cluster = cluster(3, |number, args| match (number, args[0], old_agent(args)) {
-        (1, ..) => error_reply(NAME),
-        (2, ..) => Exec::Refused(500, NAME.into()),
-        (_, "incidents", _) => incidents([incident(NAME, NAME, NAME)]),
-        (_, _, Exec::Exits(stdout, _, code @ 0..=1)) => {
-            let mut answer = serde_json::from_slice(&stdout).unwrap();
-            inject_name(&mut answer);
-            json_reply(&answer, code)
+    let mut cluster = cluster(3, |number, args| {
+        match (number, args[0], old_agent_reply(args)) {
+            (1, ..) => error_reply(CONTROL_TEXT),
+            (2, ..) => Exec::Refused(500, CONTROL_TEXT.into()),
+            (_, "incidents", _) => {
+                incidents_reply([incident(CONTROL_TEXT, CONTROL_TEXT, CONTROL_TEXT)])
+            }
+            (_, _, Exec::Exits(stdout, _, code @ 0..=1)) => {
+                let mut answer = serde_json::from_slice(&stdout).unwrap();
+                append_control_text(&mut answer);
+                json_reply(&answer, code)
+            }
+            (.., other) => other,
         }
-        (.., other) => other,
     });
-    cluster.add_agent(NAME, |_| {});
+    cluster.add_agent(CONTROL_TEXT, |_| {});
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
     cluster.add("/api/v1/namespaces/shop/pods", pod);
     let plugin = Plugin::new(cluster);
@@ -199,7 +211,7 @@ fn peak_memory_kb(nodes: usize) -> u64 {
             &description(host),
         )
     });
-    let answer = Exec::After(Duration::from_millis(100), incidents(open).into());
+    let answer = Exec::After(Duration::from_millis(100), incidents_reply(open).into());
     let plugin = Plugin::new(cluster(nodes, move |_, _| answer.clone()));
     let mut command = plugin.command(binary());
     command.args(["incidents", "-o", "json", "--request-timeout", "5m"]);
@@ -209,6 +221,7 @@ fn peak_memory_kb(nodes: usize) -> u64 {
     // The report exceeds the pipe buffer, so the process blocks before it exits and can be
     // measured.
     let mut stdout = child.stdout.take().unwrap();
+    // Wait for the first byte of the report.
     let mut report = vec![0];
     stdout.read_exact(&mut report).unwrap();
     let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
@@ -223,7 +236,7 @@ fn peak_memory_kb(nodes: usize) -> u64 {
     let ticks = stat.split(' ').skip(13).take(2);
     let cpu = Duration::from_millis(ticks.map(|field| field.parse::<u64>().unwrap() * 10).sum());
     stdout.read_to_end(&mut report).unwrap();
-    assert_eq!(child.wait().unwrap().code(), Some(1));
+    assert_eq!(child.wait().unwrap().code(), Some(EXIT_FAULT));
 
     let time = start.elapsed();
     let report: Value = serde_json::from_slice(&report).unwrap();
@@ -263,11 +276,11 @@ fn parallel_flag_sets_concurrency() {
         if is_too_many || started.load(Ordering::SeqCst) < PARALLEL {
             error_reply("not eight at a time")
         } else {
-            incidents([])
+            incidents_reply([])
         }
     }));
     let output = plugin.run(&format!(
         "incidents --parallel {PARALLEL} --request-timeout 2m"
     ));
-    output.expect(0, &["no incident is open on 40 nodes"]);
+    output.expect(EXIT_OK, &["no incident is open on 40 nodes"]);
 }

@@ -19,6 +19,7 @@ mod viewer;
 
 use std::time::SystemTime;
 
+use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use neighsteer_tests::{
     apiserver::{Cluster, Exec},
     plugin,
@@ -28,6 +29,7 @@ use serde_json::{Value, json};
 const FIRST_MAC: &str = "52:54:00:00:00:0a";
 const SECOND_MAC: &str = "52:54:00:00:00:0b";
 
+/// Loads the JSON output recorded from release a98ed01 under this name.
 fn recorded(name: &str) -> Value {
     let file = format!(
         "{}/tests/kubectl/a98ed01/{name}.json",
@@ -44,20 +46,20 @@ fn error_reply(error: &str) -> Exec {
     Exec::Exits(
         Vec::new(),
         format!("error: {error}\n\nUsage: neighsteer\n"),
-        2,
+        EXIT_ERROR,
     )
 }
 
 /// Responds to a command like a healthy agent from release a98ed01 in observe mode.
-fn old_agent(args: &[&str]) -> Exec {
+fn old_agent_reply(args: &[&str]) -> Exec {
     match args[0] {
-        "status" | "doctor" | "neighbors" | "why" => json_reply(&recorded(args[0]), 0),
-        "audit" => json_reply(&recorded("audit"), 1),
-        "agent" if args.contains(&"--dry-run") => json_reply(&recorded("dry-run"), 0),
+        "status" | "doctor" | "neighbors" | "why" => json_reply(&recorded(args[0]), EXIT_OK),
+        "audit" => json_reply(&recorded("audit"), EXIT_FAULT),
+        "agent" if args.contains(&"--dry-run") => json_reply(&recorded("dry-run"), EXIT_OK),
         "agent" => {
             error_reply("unexpected value 'counts' for '--dry-run' found; no more were expected")
         }
-        "incidents" => incidents([]),
+        "incidents" => incidents_reply([]),
         other => error_reply(&format!("unrecognized subcommand '{other}'")),
     }
 }
@@ -74,7 +76,7 @@ fn incident(cause: &str, subject: &str, what: &str) -> Value {
     })
 }
 
-fn incidents(open: impl IntoIterator<Item = Value>) -> Exec {
+fn incidents_reply(open: impl IntoIterator<Item = Value>) -> Exec {
     let open: Vec<_> = open.into_iter().collect();
     let exit_code = i32::from(!open.is_empty());
     json_reply(&json!({"left_out": 0, "open": open}), exit_code)

@@ -22,13 +22,16 @@ use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 /// The log entry for a request with the kubeconfig's token.
 pub const SERVED: &str = "served";
 
+/// Runs a client without extra environment variables.
+pub const NO_ENV: &[(&str, &str)] = &[];
+
 type RequestLog = Arc<Mutex<Vec<String>>>;
 
 trait Stream: Read + Write {}
 
 impl<T: Read + Write> Stream for T {}
 
-pub struct Network {
+pub struct MockNetwork {
     /// The working and home directory for clients.
     dir: TempDir,
     requests: RequestLog,
@@ -37,7 +40,7 @@ pub struct Network {
     is_shut_down: Arc<AtomicBool>,
 }
 
-impl Network {
+impl MockNetwork {
     pub fn new() -> Self {
         Self {
             dir: tempfile::tempdir().unwrap(),
@@ -84,7 +87,7 @@ impl Network {
                 let connections = Arc::clone(&connections);
                 connections.fetch_add(1, Ordering::SeqCst);
                 thread::spawn(move || {
-                    drop(serve(client, &requests));
+                    let _ = serve(client, &requests);
                     connections.fetch_sub(1, Ordering::SeqCst);
                 });
             }
@@ -93,7 +96,7 @@ impl Network {
     }
 
     /// Starts an API server that answers every request with an empty list.
-    pub fn server(&mut self, tls: Option<ServerConfig>) -> u16 {
+    pub fn start_server(&mut self, tls: Option<ServerConfig>) -> u16 {
         let tls = tls.map(Arc::new);
         self.listen(move |client, requests| {
             let mut client: Box<dyn Stream> = match &tls {
@@ -104,6 +107,7 @@ impl Network {
                 None => Box::new(client),
             };
             let request = read_http_head(&mut client)?;
+            // `YTpi` and `YTo=` are `a:b` and `a:` in base64.
             if tls.is_none() || request.contains("Bearer invented-token") {
                 requests.lock().unwrap().push(SERVED.to_owned());
             } else if request.contains("Basic YTpi") {
@@ -135,6 +139,7 @@ impl Network {
             let method = args[0];
             let target = args[1];
             let host = target.trim_start_matches("http://").split(':').next();
+            // The header is `Proxy-Authorization: Basic LOGIN`.
             let login = args
                 .iter()
                 .skip_while(|word| !word.eq_ignore_ascii_case("proxy-authorization:"))
@@ -167,8 +172,10 @@ impl Network {
                     read_string(&mut client)?,
                     read_string(&mut client)?
                 );
+                // Accept the login.
                 client.write_all(&[1, 0])?;
             } else {
+                // Version 5, no authentication.
                 client.write_all(&[5, 0])?;
             }
             // Address type 1 is IPv4. Otherwise expect a domain name.
@@ -194,7 +201,7 @@ impl Network {
             // Connections are accepted in order, so this one acts as a barrier.
             let mut barrier = TcpStream::connect(("127.0.0.1", *port)).unwrap();
             barrier.shutdown(Shutdown::Write).unwrap();
-            drop(barrier.read_to_end(&mut Vec::new()));
+            let _ = barrier.read_to_end(&mut Vec::new());
         }
         wait_until(Duration::from_secs(120), "all connections to close", || {
             let open = self.connections.load(Ordering::SeqCst);
@@ -251,7 +258,12 @@ impl Network {
 
     /// Runs kubectl and the plugin with `flags`, and checks their requests.
     #[track_caller]
-    pub fn expect_of_plugin(&self, flags: &str, variables: &[(&str, &str)], expected: &[&str]) {
+    pub fn expect_from_kubectl_and_plugin(
+        &self,
+        flags: &str,
+        variables: &[(&str, &str)],
+        expected: &[&str],
+    ) {
         let mut kubectl = Command::new("kubectl");
         kubectl.args(["get", "--raw", "/api"]);
         for mut client in [kubectl, plugin()] {
@@ -262,28 +274,28 @@ impl Network {
 
     /// Runs kubectl, the plugin and the agent, and checks their requests.
     #[track_caller]
-    pub fn expect(&self, variables: &[(&str, &str)], expected: &[&str]) {
-        self.expect_of_plugin("", variables, expected);
-        self.expect_of_agent(variables, expected);
+    pub fn expect_from_all(&self, variables: &[(&str, &str)], expected: &[&str]) {
+        self.expect_from_kubectl_and_plugin("", variables, expected);
+        self.expect_from_agent(variables, expected);
     }
 
     /// Runs only the plugin with `flags`, and checks its requests.
     #[track_caller]
-    pub fn expect_of_plugin_alone(&self, flags: &str, expected: &[&str]) {
+    pub fn expect_from_plugin(&self, flags: &str, expected: &[&str]) {
         let mut plugin = plugin();
         plugin.args(flags.split_whitespace());
-        self.run(plugin, &[], expected);
+        self.run(plugin, NO_ENV, expected);
     }
 
     /// Runs the plugin and the agent, and checks their requests.
     #[track_caller]
-    pub fn expect_without_kubectl(&self, variables: &[(&str, &str)], expected: &[&str]) {
+    pub fn expect_from_plugin_and_agent(&self, variables: &[(&str, &str)], expected: &[&str]) {
         self.run(plugin(), variables, expected);
-        self.expect_of_agent(variables, expected);
+        self.expect_from_agent(variables, expected);
     }
 
     #[track_caller]
-    pub fn expect_of_agent(&self, variables: &[(&str, &str)], expected: &[&str]) {
+    pub fn expect_from_agent(&self, variables: &[(&str, &str)], expected: &[&str]) {
         self.run(self.agent(&["--kubeconfig=config"]), variables, expected);
     }
 
@@ -303,10 +315,11 @@ impl Network {
     }
 }
 
-impl Drop for Network {
+impl Drop for MockNetwork {
     fn drop(&mut self) {
         self.is_shut_down.store(true, Ordering::SeqCst);
         for port in &self.ports {
+            // Wake the listener so that it sees the shutdown flag.
             drop(TcpStream::connect(("127.0.0.1", *port)));
         }
     }
@@ -339,7 +352,7 @@ fn read_http_head(stream: &mut impl Read) -> io::Result<String> {
 
 fn relay(client: TcpStream, server: TcpStream) -> io::Result<()> {
     let copy = |mut from: &TcpStream, mut to: &TcpStream| {
-        drop(io::copy(&mut from, &mut to));
+        let _ = io::copy(&mut from, &mut to);
         to.shutdown(Shutdown::Write)
     };
     thread::scope(|scope| {

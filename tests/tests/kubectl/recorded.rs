@@ -3,6 +3,7 @@
 use std::{fs, io::Read as _, path::Path, process::Command};
 
 use flate2::read::GzDecoder;
+use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use tempfile::TempDir;
 
 use crate::plugin::{PluginOutput, binary};
@@ -44,25 +45,28 @@ fn plugin_merges_all_bundles_in_directory() {
     let run = |line: &str| run(&binary(), &dir, &format!("{line} --from ."));
     let recording_note = "worker-7, worker-8: recorded ";
     run("incidents").expect(
-        1,
+        EXIT_FAULT,
         &[
             "on 2 of 2 nodes: br-ex: ",
             "(address-disputed, began",
             recording_note,
         ],
     );
-    run("status").expect(1, &["steering 1 -\nworker-8", "its problems are unknown"]);
-    run("neighbors 172.18.0.9").expect(1, &["duplicate: claimed by"]);
-    run("audit").expect(0, &["worker-7 br-ex yes", "worker-8 br-ex yes"]);
-    run("bindings").expect(0, &["worker-7 br-ex", "worker-8 br-ex"]);
+    run("status").expect(
+        EXIT_FAULT,
+        &["steering 1 -\nworker-8", "its problems are unknown"],
+    );
+    run("neighbors 172.18.0.9").expect(EXIT_FAULT, &["duplicate: claimed by"]);
+    run("audit").expect(EXIT_OK, &["worker-7 br-ex yes", "worker-8 br-ex yes"]);
+    run("bindings").expect(EXIT_OK, &["worker-7 br-ex", "worker-8 br-ex"]);
     let why = "why tenant-1 172.18.0.9";
     run(why).expect(
-        2,
+        EXIT_ERROR,
         &["bundles for worker-7, worker-8: name the pod's node with --node"],
     );
-    run(&format!("{why} --node worker-8")).expect(1, &["on worker-8", "WRONG incident"]);
-    run("incidents --node worker-9").expect(2, &["it has no bundle for worker-9"]);
-    run("pause").expect(2, &["--from supports status"]);
+    run(&format!("{why} --node worker-8")).expect(EXIT_FAULT, &["on worker-8", "WRONG incident"]);
+    run("incidents --node worker-9").expect(EXIT_ERROR, &["it has no bundle for worker-9"]);
+    run("pause").expect(EXIT_ERROR, &["--from supports status"]);
 }
 
 #[test]
@@ -74,7 +78,7 @@ fn damaged_bundle_is_reported_as_unresponsive_node() {
     )
     .unwrap();
     let expected = ["1 of 2 nodes did not answer:\n worker-7: its bundle is damaged"];
-    run(&binary(), &dir, "incidents --from .").expect(1, &expected);
+    run(&binary(), &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
 }
 
 #[test]
@@ -82,15 +86,17 @@ fn node_cli_lists_bundles_when_path_is_ambiguous() {
     let dir = bundle_dir();
     let program = neighsteer_tests::lab::binary().unwrap();
     let listing = run(program.as_ref(), &dir, "topology --from .");
-    let listing = listing.expect(2, &["node worker-7 at 20", "it has 2 bundles"]);
+    let listing = listing.expect(EXIT_ERROR, &["node worker-7 at 20", "it has 2 bundles"]);
     assert_eq!(listing.stdout, "");
     let line = listing
         .stderr
         .lines()
         .find(|line| line.starts_with("node worker-8"))
         .unwrap();
+    // The line ends with the flag that selects this bundle.
     let flag = line.rsplit(' ').next().unwrap();
-    run(program.as_ref(), &dir, &format!("topology {flag}")).expect(0, &["this is node worker-8"]);
+    run(program.as_ref(), &dir, &format!("topology {flag}"))
+        .expect(EXIT_OK, &["this is node worker-8"]);
 }
 
 #[test]
@@ -103,7 +109,7 @@ fn plugin_and_node_cli_warn_about_empty_bundle() {
             "warning: not searched for bundles: ./other.tar: ",
             "worker-7",
         ];
-        run(program, &dir, "incidents --from .").expect(1, &expected);
+        run(program, &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
     }
 }
 
@@ -112,11 +118,14 @@ fn missing_manifest_is_an_error_but_damaged_log_is_not() {
     let dir = bundle_dir();
     let run = |line: &str| run(&binary(), &dir, line);
     fs::write(dir.path().join("ovn.log.gz"), &BUNDLE[..100]).unwrap();
-    run("audit --from .").expect(0, &["worker-7", "worker-8"]);
+    run("audit --from .").expect(EXIT_OK, &["worker-7", "worker-8"]);
     for bytes in [&[][..], &BUNDLE[..100]] {
         fs::write(dir.path().join("worker-7.tar.gz"), bytes).unwrap();
-        run("audit --from .").expect(1, &["1 of 2 nodes did not answer:\n ./worker-7.tar.gz"]);
-        run("audit --from . --node worker-8").expect(0, &["worker-8"]);
+        run("audit --from .").expect(
+            EXIT_FAULT,
+            &["1 of 2 nodes did not answer:\n ./worker-7.tar.gz"],
+        );
+        run("audit --from . --node worker-8").expect(EXIT_OK, &["worker-8"]);
     }
 }
 
@@ -124,14 +133,15 @@ fn missing_manifest_is_an_error_but_damaged_log_is_not() {
 fn repeated_or_nonexistent_from_path_is_rejected() {
     let dir = bundle_dir();
     let run = |line: &str| run(&binary(), &dir, line);
-    run("audit --from other.tar/nope").expect(2, &["the archive has no entry nope"]);
-    run("--from other.tar audit --from worker-7.tar.gz").expect(2, &["--from takes one path"]);
+    run("audit --from other.tar/nope").expect(EXIT_ERROR, &["the archive has no entry nope"]);
+    run("--from other.tar audit --from worker-7.tar.gz")
+        .expect(EXIT_ERROR, &["--from takes one path"]);
 }
 
 #[test]
 fn node_flags_before_and_after_subcommand_are_merged() {
     let line = "--node worker-7 -o wide --from . audit --node worker-8";
-    run(&binary(), &bundle_dir(), line).expect(0, &["worker-7 br-ex", "worker-8 br-ex"]);
+    run(&binary(), &bundle_dir(), line).expect(EXIT_OK, &["worker-7 br-ex", "worker-8 br-ex"]);
 }
 
 #[test]
@@ -147,7 +157,7 @@ fn plugin_and_node_cli_read_from_pipe() {
         ] {
             let mut shell = Command::new("sh");
             let shell = shell.args(["-c", script]).arg(program).current_dir(&dir);
-            PluginOutput::from(shell.output().unwrap()).expect(0, &["worker-8", "br-ex"]);
+            PluginOutput::from(shell.output().unwrap()).expect(EXIT_OK, &["worker-8", "br-ex"]);
         }
     }
 }
@@ -156,8 +166,9 @@ fn plugin_and_node_cli_read_from_pipe() {
 fn plugin_rejects_bundle_with_duplicate_entries() {
     let dir = bundle_dir();
     let mut tar = fs::read(dir.path().join("other.tar")).unwrap();
+    // Append a second copy of the archive.
     tar.extend_from_within(..);
     fs::write(dir.path().join("other.tar"), tar).unwrap();
-    let expected = ["worker-8: its bundle is refused: it has a second entry"];
-    run(&binary(), &dir, "incidents --from .").expect(1, &expected);
+    let expected = ["worker-8: its bundle was rejected: it has a second entry"];
+    run(&binary(), &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
 }

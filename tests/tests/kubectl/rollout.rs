@@ -4,10 +4,12 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use neighsteer_tests::apiserver::Exec;
+use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster, error_reply, incident, json_reply, node, now_ms, old_agent, plugin::Plugin, recorded,
+    cluster, error_reply, incident, json_reply, node, now_ms, old_agent_reply, plugin::Plugin,
+    recorded,
 };
 
 #[test]
@@ -16,33 +18,34 @@ fn doctor_and_audit_group_findings_and_keep_node_verdicts() {
         (0 | 1, "doctor") => {
             let verdict = ["warning", "error"][number];
             let check = json!({"check": "ovn-northd", "verdict": verdict, "found": "it is slow", "advice": "wait"});
-            json_reply(&json!([check]), number as i32)
+            let exit_code = [EXIT_OK, EXIT_FAULT][number];
+            json_reply(&json!([check]), exit_code)
         }
         (0 | 1, "audit") => {
             assert_eq!(args[1..3], ["--bridge", "br-ex"]);
             let mut audits = recorded("audit");
             audits[0]["descriptions"] = json!(["it is not steered"]);
-            json_reply(&audits, 0)
+            json_reply(&audits, EXIT_OK)
         }
-        _ => old_agent(args),
+        _ => old_agent_reply(args),
     }));
     let lines = [
         "NODE CHECKS ERRORS WARNINGS\nnode-000 1 0 1\nnode-001 1 1 0\n",
         "errors:\n node-001: ovn-northd: it is slow; to do: wait",
     ];
-    plugin.run("doctor").expect(1, &lines);
+    plugin.run("doctor").expect(EXIT_FAULT, &lines);
     plugin
         .run("doctor --node node-000")
-        .expect(0, &["warnings:"]);
+        .expect(EXIT_OK, &["warnings:"]);
     let observed = "only observe:\n node-000, node-001: br-ex: it is not steered";
     let findings = "findings:\n node-002, node-003: br-ex: fan-out";
     let audit = "audit --bridge br-ex";
     plugin
         .run(audit)
-        .expect(1, &["node-002 br-ex no 639", observed, findings]);
+        .expect(EXIT_FAULT, &["node-002 br-ex no 639", observed, findings]);
     plugin
         .run(&format!("{audit} --node node-000"))
-        .expect(0, &[]);
+        .expect(EXIT_OK, &[]);
 }
 
 #[test]
@@ -51,16 +54,18 @@ fn bindings_reads_oldest_format_and_keeps_node_verdicts() {
         assert_eq!(args, ["bindings", "--output", "json"]);
         let total = json!({"right": 5, "missing": 1, "stale": 0, "wrong": number, "expiring": 0, "other_datapath": 0});
         let bridge = json!({"bridge": "br-ex", "bindings": vec![json!({}); 5_000], "followers": [{}, {}], "total": total});
-        json_reply(&json!([bridge]), number as i32)
+        // Only node 1 has a wrong row.
+        let exit_code = [EXIT_OK, EXIT_FAULT][number];
+        json_reply(&json!([bridge]), exit_code)
     }));
     let lines = [
         "node-001 br-ex 5000 2 5 1 0 1 0",
         "lists the rows:\n node-001\n",
     ];
-    plugin.run("bindings").expect(1, &lines);
+    plugin.run("bindings").expect(EXIT_FAULT, &lines);
     let report = plugin
         .run("-v 6 bindings --node node-000 -o json")
-        .expect(0, &[])
+        .expect(EXIT_OK, &[])
         .json();
     assert_eq!(report["nodes"]["node-000"]["bridges"][0]["followers"], 2);
     let version = plugin.run("version --client -o json").json();
@@ -76,7 +81,7 @@ fn pause_and_resume_report_progress_on_selected_nodes() {
             2 => answer["static_bindings_left"] = json!(7),
             3 => {
                 let log = "2026-01-01T00:00:00.000000Z  WARN neighsteer::cli: the pause state cannot be saved\n";
-                return Exec::Exits(answer.to_string().into(), log.to_owned(), 0);
+                return Exec::Exits(answer.to_string().into(), log.to_owned(), EXIT_OK);
             }
             4 => return error_reply("it was not selected"),
             _ => {}
@@ -87,23 +92,23 @@ fn pause_and_resume_report_progress_on_selected_nodes() {
     plugin
         .run("pause --node node-000,node-001,node-002,node-003")
         .expect(
-            1,
+            EXIT_FAULT,
             &[
                 "node-000, node-003: paused\n",
-                "node-001: was paused already",
+                "node-001: was already paused",
                 "node-002: paused, but 7 static bindings and 0 scan limits are not deleted yet",
                 "caveats:\n node-003: the pause state cannot be saved",
             ],
         );
     plugin
         .run("resume --node node-000")
-        .expect(0, &["node-000: resumed"]);
+        .expect(EXIT_OK, &["node-000: resumed"]);
     plugin
         .run("resume --all-nodes")
-        .expect(1, &["node-000, node-003: resumed"]);
+        .expect(EXIT_FAULT, &["node-000, node-003: resumed"]);
     plugin
         .run("resume --all-nodes --node node-000")
-        .expect(2, &["cannot be used with --node"]);
+        .expect(EXIT_ERROR, &["cannot be used with --node"]);
 }
 
 #[test]
@@ -113,7 +118,7 @@ fn pause_requires_explicit_node_selection() {
         PAUSES.fetch_add(1, Ordering::SeqCst);
         json_reply(
             &json!({"paused": true, "changed": true, "settled": true}),
-            0,
+            EXIT_OK,
         )
     }));
     for (line, error) in [
@@ -121,33 +126,33 @@ fn pause_requires_explicit_node_selection() {
         ("pause --node-selector=", "or pass --all-nodes"),
         ("--node node-000 pause --all-nodes", "cannot be used with"),
     ] {
-        plugin.run(line).expect(2, &[error]);
+        plugin.run(line).expect(EXIT_ERROR, &[error]);
     }
     assert_eq!(PAUSES.load(Ordering::SeqCst), 0);
     plugin
         .run("pause --all-nodes")
-        .expect(0, &["node-000, node-001: paused"]);
+        .expect(EXIT_OK, &["node-000, node-001: paused"]);
 }
 
 #[test]
 fn closed_incidents_are_merged_and_exit_zero() {
     let plugin = Plugin::new(cluster(2, |number, args| {
-        let mut over = incident("no-answer", "172.18.0.1", "no reply");
-        over["last_ms"] = json!(now_ms() - 600_000 * (number as i64 + 1));
+        let mut closed = incident("no-answer", "172.18.0.1", "no reply");
+        closed["last_ms"] = json!(now_ms() - 600_000 * (number as i64 + 1));
         let over = if args.contains(&"--all") {
-            vec![over]
+            vec![closed]
         } else {
             Vec::new()
         };
         let not_seen = json!({"br-ex": "frames are offloaded"});
         json_reply(
             &json!({"open": [], "over": over, "left_out": 0, "not_seen": not_seen}),
-            0,
+            EXIT_OK,
         )
     }));
     let over = "over:\non 2 of 2 nodes: br-ex: no reply (no-answer, ended 10 min ago)";
     plugin.run("incidents --all").expect(
-        0,
+        EXIT_OK,
         &[
             "no incident is open",
             over,
@@ -162,6 +167,7 @@ fn status_reads_json_problems_and_flags_failing_old_agents() {
     let plugin = Plugin::new(cluster(2, |number, args| {
         let mut status = recorded("status");
         match (number, args) {
+            // Node 0 lists its problems in JSON, so the plugin must not need its text output.
             (0, ["status"]) => return error_reply("its text was read"),
             (0, _) => {
                 status["problems"] = json!([
@@ -173,13 +179,15 @@ fn status_reads_json_problems_and_flags_failing_old_agents() {
                     "br-ex": {"state": "unavailable", "reason": "no table"},
                 });
             }
-            (_, ["status"]) => return Exec::Exits("trouble: a lock\n".into(), String::new(), 1),
+            (_, ["status"]) => {
+                return Exec::Exits("trouble: a lock\n".into(), String::new(), EXIT_FAULT);
+            }
             _ => {}
         }
-        json_reply(&status, 1)
+        json_reply(&status, EXIT_FAULT)
     }));
     plugin.run("status").expect(
-        1,
+        EXIT_FAULT,
         &[
             "observing 0 1\nnode-001",
             "node-000: a lock is lost; to do: wait",
@@ -188,7 +196,9 @@ fn status_reads_json_problems_and_flags_failing_old_agents() {
         ],
     );
     let unknown = ["node-001: `neighsteer status` fails on this node"];
-    plugin.run("status --node node-001").expect(1, &unknown);
+    plugin
+        .run("status --node node-001")
+        .expect(EXIT_FAULT, &unknown);
 }
 
 #[test]
@@ -196,12 +206,12 @@ fn neighbors_reports_nodes_with_unread_routers() {
     let plugin = Plugin::new(cluster(2, |number, _| {
         let mut neighbors = recorded("neighbors");
         neighbors[0]["routers_not_read"] = json!(499 * number);
-        json_reply(&neighbors, 0)
+        json_reply(&neighbors, EXIT_OK)
     }));
     let caveat = "br-ex: gateway routers whose rows were not read or compared: 499";
     plugin
         .run("neighbors 172.18.0.1")
-        .expect(0, &[&format!("caveats:\n node-001: {caveat}")]);
+        .expect(EXIT_OK, &[&format!("caveats:\n node-001: {caveat}")]);
     let json = plugin.run("neighbors 172.18.0.1 -o json").json();
     assert_eq!(json["caveats"], json!({"node-001": [caveat]}));
 }
@@ -211,20 +221,21 @@ fn check_counts_rows_at_scale_for_old_and_new_agents() {
     const ROWS: usize = 499 * 499;
     let plugin = Plugin::new(cluster(500, |number, args| {
         if args[0] != "agent" {
-            return old_agent(args);
+            return old_agent_reply(args);
         }
         let mut run = recorded("dry-run");
         let warning_count = if number == 0 { 1_001 } else { 0 };
         run["nodes"] =
             json!({"static_rows": ROWS, "warnings": vec!["a row is in the way"; warning_count]});
         match (number, args[1]) {
+            // Node 0 runs an old agent, which lists every row instead of a count.
             (0, "--dry-run") => {
                 let row = format!(r#"{{"ip": "172.18.0.9",{:80}"port": "rtoe-GR_blue"}}"#, "");
                 let rows = format!("[{}]", vec![row; ROWS].join(","));
                 let run = run.to_string().replace(&ROWS.to_string(), &rows);
-                Exec::Exits(run.into(), String::new(), 0)
+                Exec::Exits(run.into(), String::new(), EXIT_OK)
             }
-            (1.., "--dry-run=counts") => json_reply(&run, 0),
+            (1.., "--dry-run=counts") => json_reply(&run, EXIT_OK),
             _ => error_reply(
                 "unexpected value 'counts' for '--dry-run' found; no more were expected",
             ),
@@ -241,11 +252,11 @@ fn check_counts_rows_at_scale_for_old_and_new_agents() {
 
 /// Builds a cluster with pods named `web` in these namespaces, and agents in `ovn-kubernetes` and
 /// `agents`. Each agent returns its pod's name as the router, which shows which agent was used.
-fn with_pods(namespaces: &[&str]) -> Plugin {
+fn plugin_with_pods(namespaces: &[&str]) -> Plugin {
     let mut cluster = neighsteer_tests::apiserver::Cluster::new(|pod, _| {
         let mut why = recorded("why");
         why["router"] = json!(pod);
-        json_reply(&why, 0)
+        json_reply(&why, EXIT_OK)
     });
     cluster.add_agent(&node(0), |_| {});
     for (namespace, name) in [("agents", "custom"), ("shop", "tenants-own")] {
@@ -289,7 +300,7 @@ fn namespace_flag_resolves_to_pod_or_agent_namespace() {
             "agent-node-000",
         ),
     ] {
-        let output = with_pods(namespaces).run(&format!("why {flags} 172.18.0.1 -o json"));
+        let output = plugin_with_pods(namespaces).run(&format!("why {flags} 172.18.0.1 -o json"));
         let report: Value = output.json();
         assert_eq!([&report["pod"], &report["router"]], [pod, agent], "{flags}");
     }
@@ -297,8 +308,9 @@ fn namespace_flag_resolves_to_pod_or_agent_namespace() {
 
 #[test]
 fn completion_suggests_commands_flags_and_resources() {
-    let plugin = with_pods(&["bank"]);
+    let plugin = plugin_with_pods(&["bank"]);
     let program = crate::plugin::binary().with_file_name("kubectl_complete-neighsteer");
+    // The output ends with a Cobra directive: `:4` turns off file name completion, `:0` allows it.
     for (line, expected) in [
         ("pau", "pause :4"),
         ("incidents --al", "--all :4"),

@@ -1,51 +1,55 @@
 //! Checks that the plugin and the agent connect to the API server the same way as a real kubectl,
 //! whether directly or through a proxy.
+//!
+//! Each check lists the expected request log. A proxy logs `METHOD HOST LOGIN`, with `-` for no
+//! login, and the server logs [`SERVED`]. An empty log means that no request got through.
 
 use crate::{
     certificates::{CA, Chain, PLAIN},
-    network::{Network, SERVED},
+    network::{MockNetwork, NO_ENV, SERVED},
 };
 
 /// Starts a server whose CA certificate is in `ca.crt`. Returns the network and the server's port.
-pub fn network() -> (Network, u16) {
-    let mut network = Network::new();
+pub fn start_tls_server() -> (MockNetwork, u16) {
+    let mut network = MockNetwork::new();
     let chain = Chain::new(&[&[CA], &[PLAIN]]);
     network.write("ca.crt", &chain.root_pem());
-    let port = network.server(Some(chain.tls()));
+    let port = network.start_server(Some(chain.tls()));
     (network, port)
 }
 
-pub fn cluster(host: &str, port: u16) -> String {
+pub fn cluster_fields(host: &str, port: u16) -> String {
     format!("server: 'https://{host}:{port}', certificate-authority: ca.crt")
 }
 
 #[test]
 fn ordinary_kubeconfigs_connect() {
-    let (mut network, port) = network();
+    let (mut network, port) = start_tls_server();
     let chain = Chain::new(&[&[CA]]);
     network.write("self-signed.crt", &chain.root_pem());
+    // Map the ports in the kubeconfig fixtures to those of the mocks.
     let ports = [
         ("16443", port),
-        ("16444", network.server(Some(chain.tls()))),
+        ("16444", network.start_server(Some(chain.tls()))),
         ("11080", network.socks_proxy(port)),
     ];
     let proxy = format!("http://127.0.0.1:{}", network.http_proxy(port));
     let write = |text: &str| {
         let mut config = text.to_owned();
-        for (fixed, port) in ports {
-            config = config.replace(&format!(":{fixed}"), &format!(":{port}"));
+        for (fixture_port, port) in ports {
+            config = config.replace(&format!(":{fixture_port}"), &format!(":{port}"));
         }
         network.write("config", &config);
     };
 
     write(include_str!("kubeconfigs/kubeconfig-self-signed.yaml"));
-    network.expect(&[], &[SERVED]);
+    network.expect_from_all(NO_ENV, &[SERVED]);
     write(include_str!("kubeconfigs/kubeconfig-socks5.yaml"));
-    network.expect(&[], &["SOCKS [127, 0, 0, 1] -", SERVED]);
+    network.expect_from_all(NO_ENV, &["SOCKS [127, 0, 0, 1] -", SERVED]);
     write(include_str!("kubeconfigs/kubeconfig.yaml"));
     for no_proxy in ["127.0.0.1", "127.0.0.1,", ""] {
         let variables = [("HTTPS_PROXY", &*proxy), ("NO_PROXY", no_proxy)];
-        network.expect(&variables, &[SERVED]);
+        network.expect_from_all(&variables, &[SERVED]);
     }
     network.write("empty", "");
     network.write(
@@ -53,16 +57,16 @@ fn ordinary_kubeconfigs_connect() {
         "apiVersion: v1\nkind: Config\ncurrent-context: \"\"\nclusters: null\n",
     );
     for files in ["gone.yaml:config", ":empty:unset:config:"] {
-        network.expect_of_plugin("", &[("KUBECONFIG", files)], &[SERVED]);
+        network.expect_from_kubectl_and_plugin("", &[("KUBECONFIG", files)], &[SERVED]);
     }
 }
 
 #[test]
 fn proxy_env_vars_apply_to_non_loopback_server() {
-    let (mut network, port) = network();
+    let (mut network, port) = start_tls_server();
     let proxy = format!("127.0.0.1:{}", network.http_proxy(port));
     // 0.0.0.0 connects to 127.0.0.1, but Go does not treat it as loopback.
-    network.write_config(&cluster("0.0.0.0", port), "");
+    network.write_config(&cluster_fields("0.0.0.0", port), "");
     let direct = &[SERVED][..];
     let proxied = &["CONNECT 0.0.0.0 -", SERVED][..];
     for (no_proxy, expected) in [
@@ -72,21 +76,22 @@ fn proxy_env_vars_apply_to_non_loopback_server() {
         ("0.0.0.0/8", direct),
         ("*", direct),
     ] {
-        network.expect(&[("https_proxy", &proxy), ("no_proxy", no_proxy)], expected);
+        network.expect_from_all(&[("https_proxy", &proxy), ("no_proxy", no_proxy)], expected);
     }
-    network.expect(&[("HTTP_PROXY", &proxy), ("ALL_PROXY", &proxy)], direct);
+    network.expect_from_all(&[("HTTP_PROXY", &proxy), ("ALL_PROXY", &proxy)], direct);
     let refusing_address = format!("127.0.0.1:{}", network.refusing_proxy());
-    network.expect(&[("HTTPS_PROXY", &refusing_address)], &[]);
+    network.expect_from_all(&[("HTTPS_PROXY", &refusing_address)], &[]);
 }
 
 #[test]
 fn kubeconfig_proxy_overrides_env_and_receives_credentials() {
-    let (mut network, port) = network();
+    let (mut network, port) = start_tls_server();
     let http = network.http_proxy(port);
     let socks = network.socks_proxy(port);
     for (url, log_entry) in [
         (
             format!("http://a:b%40c@127.0.0.1:{http}"),
+            // The login is `a:b@c` in base64.
             "CONNECT api.invalid YTpiQGM=",
         ),
         (
@@ -94,25 +99,25 @@ fn kubeconfig_proxy_overrides_env_and_receives_credentials() {
             "SOCKS api.invalid a:b@c",
         ),
     ] {
-        let cluster = cluster("api.invalid", port);
+        let cluster = cluster_fields("api.invalid", port);
         network.write_config(&format!("{cluster}, proxy-url: '{url}'"), "");
-        network.expect(&[("NO_PROXY", "*")], &[log_entry, SERVED]);
+        network.expect_from_all(&[("NO_PROXY", "*")], &[log_entry, SERVED]);
     }
 }
 
 #[test]
 fn plain_http_is_proxied_without_tunnel() {
-    let mut network = Network::new();
-    let port = network.server(None);
+    let mut network = MockNetwork::new();
+    let port = network.start_server(None);
     let proxy = format!("http://a:b@127.0.0.1:{}", network.http_proxy(port));
     network.write_config(&format!("server: '0.0.0.0:{port}'"), "");
-    network.expect(&[("HTTP_PROXY", &proxy)], &["GET 0.0.0.0 YTpi", SERVED]);
-    network.expect(&[("HTTPS_PROXY", &proxy)], &[SERVED]);
+    network.expect_from_all(&[("HTTP_PROXY", &proxy)], &["GET 0.0.0.0 YTpi", SERVED]);
+    network.expect_from_all(&[("HTTPS_PROXY", &proxy)], &[SERVED]);
 }
 
 #[test]
 fn flags_override_kubeconfig() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     network.write("other.crt", &Chain::new(&[&[CA]]).root_pem());
     let cluster = format!("server: 'https://127.0.0.1:{port}', certificate-authority: other.crt");
     network.write_config(&cluster, "");
@@ -133,6 +138,10 @@ fn flags_override_kubeconfig() {
             true,
         ),
     ] {
-        network.expect_of_plugin(flags, &[], if is_served { &[SERVED] } else { &[] });
+        network.expect_from_kubectl_and_plugin(
+            flags,
+            NO_ENV,
+            if is_served { &[SERVED] } else { &[] },
+        );
     }
 }

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use neighsteer_tests::apiserver::{Cluster, Exec, Right};
+use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use serde_json::json;
 
-use crate::{access::parse_roles, error_reply, node, old_agent, plugin::Plugin, recorded};
+use crate::{access::parse_roles, error_reply, node, old_agent_reply, plugin::Plugin, recorded};
 
 /// Returns the permissions granted by the chart's Role and ClusterRole.
 fn viewer_rights() -> Vec<Right> {
@@ -58,6 +59,8 @@ fn plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
     Plugin::new(cluster)
 }
 
+/// Turns off permission checks in the mock API server.
+const UNRESTRICTED: Option<Vec<Right>> = None;
 const PASSIVE_WHY: &str = "why shop/web 172.18.0.1 --passive";
 const READ_ONLY_COMMANDS: [&str; 4] = [
     "status",
@@ -68,11 +71,11 @@ const READ_ONLY_COMMANDS: [&str; 4] = [
 
 #[test]
 fn viewer_can_query_but_not_exec() {
-    let plugin = plugin(Some(viewer_rights()), old_agent);
+    let plugin = plugin(Some(viewer_rights()), old_agent_reply);
     for command in READ_ONLY_COMMANDS {
         plugin
             .run(&format!("{command} --node node-000"))
-            .expect(0, &[]);
+            .expect(EXIT_OK, &[]);
     }
     for command in [
         "pause --all-nodes",
@@ -84,38 +87,39 @@ fn viewer_can_query_but_not_exec() {
     ] {
         plugin
             .run(command)
-            .expect(2, &["you lack permission to get pods/exec"]);
+            .expect(EXIT_ERROR, &["you lack permission to get pods/exec"]);
     }
 
     plugin
         .run("why shop/web 172.18.0.1")
-        .expect(2, &["--passive", "pods/exec"]);
+        .expect(EXIT_ERROR, &["--passive", "pods/exec"]);
     let unreachable = "node-002: port-forward failed: error forwarding port 9999";
-    plugin
-        .run("status")
-        .expect(1, &["node-001: its problems are unknown", unreachable]);
+    plugin.run("status").expect(
+        EXIT_FAULT,
+        &["node-001: its problems are unknown", unreachable],
+    );
     plugin
         .run(PASSIVE_WHY)
-        .expect(0, &["node-001: the agent is too old"]);
+        .expect(EXIT_OK, &["node-001: the agent is too old"]);
     plugin
         .run("neighbors 172.18.0.2 --node node-001")
-        .expect(0, &["is unknown on 1 node"]);
+        .expect(EXIT_OK, &["is unknown on 1 node"]);
 }
 
 #[test]
 fn exec_is_only_a_fallback_for_port_forward() {
-    let admin = plugin(None, |_| error_reply("exec was used"));
+    let admin = plugin(UNRESTRICTED, |_| error_reply("exec was used"));
     for command in READ_ONLY_COMMANDS {
         let output = admin.run(&format!("{command} --node node-000"));
-        assert!(!output.expect(0, &[]).stdout.contains("exec was used"));
+        assert!(!output.expect(EXIT_OK, &[]).stdout.contains("exec was used"));
     }
-    plugin(None, old_agent)
+    plugin(UNRESTRICTED, old_agent_reply)
         .run("status")
-        .expect(0, &["node-002"]);
+        .expect(EXIT_OK, &["node-002"]);
     let role = crate::access::shipped_rights().role;
-    plugin(Some(role), old_agent)
+    plugin(Some(role), old_agent_reply)
         .run("status")
-        .expect(0, &["node-002"]);
+        .expect(EXIT_OK, &["node-002"]);
 }
 
 #[test]
@@ -123,7 +127,7 @@ fn permission_error_suggests_port_forward_over_exec() {
     let mut rights = viewer_rights();
     rights.retain(|right| right.resource != "pods/portforward");
     let missing = ["you lack permission to get pods/portforward in the namespace ovn-kubernetes"];
-    plugin(Some(rights), old_agent)
+    plugin(Some(rights), old_agent_reply)
         .run("incidents")
-        .expect(2, &missing);
+        .expect(EXIT_ERROR, &missing);
 }

@@ -29,7 +29,7 @@ fn insert_port_op(name: &str, kind: &str) -> Value {
 
 /// Starts a lab and kills northd, which would otherwise take minutes to process a large zone.
 fn rig_without_northd() -> Rig {
-    let mut rig = Rig::start(1, &[]);
+    let mut rig = Rig::with_udns(1);
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
     rig
 }
@@ -66,6 +66,7 @@ fn set_northd_version(rig: &Rig, version: &str) {
 fn cpu_cost_per_pod_does_not_scale_with_zone_size() {
     let rig = rig_without_northd();
     let agent = rig.steering_agent();
+    // Updates arrive in order, so seeing the marker version means that the agent has caught up.
     let cpu_after_all_updates = |marker: u8| {
         let version = format!("25.03.{marker}");
         set_northd_version(&rig, &version);
@@ -84,23 +85,21 @@ fn cpu_cost_per_pod_does_not_scale_with_zone_size() {
     let cost_of_pods = |round: u8| {
         let before = cpu_after_all_updates(round);
         for name in (0..30).map(|number| format!("pod{round}_{number}")) {
-            let join = json!({
+            let add_to_switch = json!({
                 "op": "mutate",
                 "table": "Logical_Switch",
                 "where": [["name", "==", Network(1).pod_switch()]],
                 "mutations": [["ports", "insert", ["named-uuid", name]]],
             });
-            transact(&rig, vec![insert_port_op(&name, ""), join]);
-            let plug = format!(
+            transact(&rig, vec![insert_port_op(&name, ""), add_to_switch]);
+            let add_ovs_port = format!(
                 "add-port br-int {name} -- set interface {name} type=internal -- set bridge \
                  br-int external_ids:ct-zone-{name}=9"
             );
-            rig.lab.vsctl(plug.split(' ')).unwrap();
+            rig.lab.vsctl(add_ovs_port.split(' ')).unwrap();
             // The agent applies pending updates before it responds, so a status query keeps
             // consecutive pods from being batched together.
-            rig.wait_for_status("a status response", |status| {
-                status["version"].as_str().map(drop)
-            });
+            rig.wait_until_status("a status response", |status| status["version"].is_string());
         }
         agent.cpu().unwrap() - before
     };
@@ -125,6 +124,7 @@ fn status_and_mirroring_work_under_update_flood() {
         update(number);
     }
     thread::scope(|scope| {
+        // The flood ends when `_stop` is dropped at the end of this closure.
         let (_stop, stopped) = mpsc::channel::<()>();
         scope.spawn(move || {
             let pace = Duration::from_millis(2);
@@ -138,9 +138,7 @@ fn status_and_mirroring_work_under_update_flood() {
         for ip in (1..=6).map(|host| format!("172.18.7.{host}")) {
             rig.source_learns_next_hop(&ip);
             rig.wait_for_bindings(ip.parse().unwrap(), &[0, 1]);
-            rig.wait_for_status("a status response", |status| {
-                status["version"].as_str().map(drop)
-            });
+            rig.wait_until_status("a status response", |status| status["version"].is_string());
         }
     });
 }
@@ -148,7 +146,7 @@ fn status_and_mirroring_work_under_update_flood() {
 /// Uses ptrace to stop only the main thread, as a long query would.
 #[test]
 fn deleted_flows_are_restored_while_main_thread_is_stopped() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let agent = rig.steering_agent();
     let main_thread = Pid::from_raw(agent.pid().cast_signed());
     ptrace::seize(main_thread, ptrace::Options::empty()).unwrap();

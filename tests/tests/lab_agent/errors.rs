@@ -5,7 +5,7 @@ use std::process::{Command, Output, Stdio};
 
 use neighsteer_tests::{
     exit_code::{EXIT_ERROR, EXIT_FAULT},
-    lab::binary,
+    lab::{Lab, binary},
 };
 
 use crate::rig::{FLOWS, Rig, STEER, TIMEOUT};
@@ -33,7 +33,7 @@ fn assert_nothing_attached(rig: &Rig) {
 
 #[test]
 fn flood_gate_requires_network_segmentation() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     assert_refused(
         &rig.run(&["agent", "--disable-udn-arp-ndp-flood"]),
         &["enable-network-segmentation"],
@@ -43,7 +43,7 @@ fn flood_gate_requires_network_segmentation() {
 
 #[test]
 fn missing_database_socket_is_reported() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let state = rig.lab.state_directory().display().to_string();
     let output = rig
         .lab
@@ -65,7 +65,7 @@ fn missing_database_socket_is_reported() {
 
 #[test]
 fn bridge_without_uplink_is_reported() {
-    let rig = Rig::unmanaged(1, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
     rig.lab
         .vsctl(["remove", "bridge", "br-ex", "external_ids", "bridge-uplink"])
         .unwrap();
@@ -93,7 +93,7 @@ fn bridge_without_uplink_is_reported() {
 
 #[test]
 fn uplink_in_another_namespace_is_reported() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     // Run outside the node's namespace, so the uplink does not exist. Bridges are still steered.
     let mut agent = Command::new(binary().unwrap())
         .args([&["agent"], &STEER[..]].concat())
@@ -116,7 +116,7 @@ fn uplink_in_another_namespace_is_reported() {
 
 #[test]
 fn second_agent_fails_and_reports_running_pid() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let mut agent = rig.steering_agent();
     assert_refused(&rig.run(&["agent"]), &[&format!("pid {}", agent.pid())]);
     assert!(agent.terminate(TIMEOUT).unwrap().success());

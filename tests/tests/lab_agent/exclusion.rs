@@ -1,5 +1,8 @@
 //! Tests mutual exclusion between agents: an agent may only mirror while it holds the OVSDB lock
 //! for its chassis.
+//!
+//! To *mirror* is to copy MAC binding rows from the *source*, the gateway router of the default
+//! network (network 0), to the *followers*, the routers of the UDNs (networks 1 and up).
 
 use std::net::IpAddr;
 
@@ -21,7 +24,7 @@ fn assert_not_mirrored(rig: &Rig, address: IpAddr) {
 
 #[test]
 fn agent_mirrors_only_while_holding_chassis_lock() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::with_udns(2);
     let first_holder = LockHolder::start(&rig, "steal");
     let _agent = rig.agent(&STEER);
     // The holder steals the lock, so it has the lock even if the agent connected first.

@@ -1,11 +1,13 @@
 //! Tests the handover during a `maxSurge` upgrade, where the new agent starts while the old one is
 //! still running. The old agent releases the node lock and stands by in case the new one fails.
+//!
+//! Dropping an [`AgentProcess`] kills it, which simulates a crash. SIGHUP makes an agent reload.
 
 use std::{sync::mpsc, thread};
 
 use neighsteer_tests::{
     exit_code::EXIT_ERROR,
-    lab::{AgentProcess, Network},
+    lab::{AgentProcess, Lab, Network},
     new_neighbours::NewNeighbours,
 };
 use nix::sys::signal::Signal;
@@ -17,6 +19,8 @@ use crate::{
 
 const HTTP: &str = "127.0.0.1:9477";
 const METRICS: &str = "127.0.0.1:9478";
+/// Logged once per start or reload, when the agent discovers the bridge.
+const STARTUP_LOG_LINE: &str = "has a new group";
 const FLAGS: [&str; 6] = [
     "--steer",
     "--wait-for-lock",
@@ -26,7 +30,7 @@ const FLAGS: [&str; 6] = [
     METRICS,
 ];
 
-fn waiting_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
+fn start_successor(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let mut agent = rig.agent(flags);
     agent
         .wait_for_log("the checks have passed", TIMEOUT)
@@ -51,10 +55,10 @@ fn wait_for_lock(rig: &Rig, agent: &AgentProcess) {
 
 #[test]
 fn old_agent_resumes_whenever_new_agent_crashes() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let old = rig.steering_agent_with(&FLAGS);
     for _ in 0..2 {
-        let new = waiting_agent(&rig, &FLAGS);
+        let new = start_successor(&rig, &FLAGS);
         wait_for_lock(&rig, &new);
         wait_for_http_status_at(&rig, HTTP, "/status", "200");
         drop(new);
@@ -66,10 +70,10 @@ fn old_agent_resumes_whenever_new_agent_crashes() {
 
 #[test]
 fn standby_agent_serves_probes_when_ports_differ() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let mut old = rig.steering_agent_with(&FLAGS);
     let other_address = "127.0.0.1:9479";
-    let new = waiting_agent(
+    let new = start_successor(
         &rig,
         &["--steer", "--wait-for-lock", "--http", other_address],
     );
@@ -81,9 +85,9 @@ fn standby_agent_serves_probes_when_ports_differ() {
 
 #[test]
 fn standby_agent_remains_in_standby_after_reload() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let mut old = rig.steering_agent_with(&FLAGS);
-    let new = waiting_agent(&rig, &FLAGS);
+    let new = start_successor(&rig, &FLAGS);
     old.wait_for_log("standing by", TIMEOUT).unwrap();
     old.signal(Signal::SIGHUP).unwrap();
     eventually("the standby after the reload", || {
@@ -99,15 +103,15 @@ fn standby_agent_remains_in_standby_after_reload() {
 
 #[test]
 fn standby_agent_resumes_on_successor_exit_but_not_reload() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let mut old = rig.steering_agent_with(&FLAGS);
-    let new = waiting_agent(&rig, &FLAGS);
+    let new = start_successor(&rig, &FLAGS);
     old.wait_for_log("standing by", TIMEOUT).unwrap();
     for starts in 1..=15 {
         eventually("the new agent's start", || {
             assert!(!old.log().contains("taking the node back"));
             let log = new.log();
-            if log.matches("has a new group").count() == starts {
+            if log.matches(STARTUP_LOG_LINE).count() == starts {
                 Ok(())
             } else {
                 Err(log)
@@ -121,32 +125,32 @@ fn standby_agent_resumes_on_successor_exit_but_not_reload() {
 
 #[test]
 fn agent_hands_over_after_reload() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let mut old = rig.steering_agent_with(&FLAGS);
     old.signal(Signal::SIGHUP).unwrap();
     eventually("the second start", || {
         let log = old.log();
-        if log.matches("has a new group").count() == 2 {
+        if log.matches(STARTUP_LOG_LINE).count() == 2 {
             Ok(())
         } else {
             Err(log)
         }
     });
-    let new = waiting_agent(&rig, &FLAGS);
+    let new = start_successor(&rig, &FLAGS);
     old.wait_for_log("standing by", TIMEOUT).unwrap();
     wait_for_lock(&rig, &new);
 }
 
 #[test]
 fn handover_does_not_delay_connections_to_new_neighbours() {
-    let rig = Rig::start(2, &[1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
     let mut old = rig.steering_agent_with(&FLAGS);
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
     let neighbours = NewNeighbours::prepare(&rig.lab, Network(1)).unwrap();
     let wait_for_more_connections = || {
-        let wanted = neighbours.connections() + 3;
+        let target_count = neighbours.connections() + 3;
         let has_enough = || {
-            if neighbours.connections() >= wanted {
+            if neighbours.connections() >= target_count {
                 Ok(())
             } else {
                 Err("too few")
@@ -160,7 +164,7 @@ fn handover_does_not_delay_connections_to_new_neighbours() {
         let neighbours = &neighbours;
         let client = scope.spawn(move || neighbours.connect_until(&stopped));
         for _ in 0..3 {
-            let new = waiting_agent(&rig, &FLAGS);
+            let new = start_successor(&rig, &FLAGS);
             wait_for_lock(&rig, &new);
             wait_for_more_connections();
             wait_for_http_status_at(&rig, HTTP, "/status", "200");
@@ -168,7 +172,7 @@ fn handover_does_not_delay_connections_to_new_neighbours() {
             assert!(old.terminate(TIMEOUT).unwrap().success());
             wait_for_http_status_at(&rig, HTTP, "/readyz", "200");
             wait_for_http_status_at(&rig, METRICS, "/metrics", "200");
-            rig.wait_for_lease(true);
+            rig.wait_for_lease();
             wait_for_more_connections();
             assert!(has_lock(&rig, &new));
             assert!(!new.log().contains("cannot listen"), "{}", new.log());
@@ -183,7 +187,7 @@ fn handover_does_not_delay_connections_to_new_neighbours() {
 
 #[test]
 fn misconfigured_new_agent_exits_without_taking_over() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let old = rig.steering_agent_with(&FLAGS);
     let assert_refused = |mut new: AgentProcess, reason: &str| {
         assert_eq!(new.wait(TIMEOUT).unwrap().code(), Some(EXIT_ERROR));
@@ -195,7 +199,7 @@ fn misconfigured_new_agent_exits_without_taking_over() {
         assert!(has_lock(&rig, &old));
     };
 
-    let with_flag = |flag: &str, value: &str| {
+    let start_with_flag = |flag: &str, value: &str| {
         let mut flags = rig.lab.agent_flags();
         let index = flags.iter().position(|argument| argument == flag).unwrap();
         flags[index + 1] = value.to_owned();
@@ -207,28 +211,28 @@ fn misconfigured_new_agent_exits_without_taking_over() {
     let empty = tempfile::tempdir().unwrap();
     let empty = empty.path().display();
     assert_refused(
-        with_flag("--ovn-nb", &format!("unix:{empty}/nb.sock")),
+        start_with_flag("--ovn-nb", &format!("unix:{empty}/nb.sock")),
         "nb.sock",
     );
-    assert_refused(with_flag("--ovs-rundir", &empty.to_string()), "br-ex");
+    assert_refused(start_with_flag("--ovs-rundir", &empty.to_string()), "br-ex");
     assert_refused(rig.lab.agent_with_capabilities(&[], FLAGS).unwrap(), "CAP_");
     wait_for_steering_and_mirroring(&rig, "172.18.7.7");
 }
 
 #[test]
 fn waiting_agent_serves_probes_and_exits_on_sigterm() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     // Without `--wait-for-lock` the old agent never hands over, which is how 0.1.0 behaves.
     let old = rig.steering_agent_with(&["--steer", "--http", HTTP]);
     let other_address = "127.0.0.1:9479";
     let flags = ["--steer", "--wait-for-lock", "--http", other_address];
-    let mut new = waiting_agent(&rig, &flags);
+    let mut new = start_successor(&rig, &flags);
     wait_for_http_status_at(&rig, other_address, "/readyz", "200");
     wait_for_http_status_at(&rig, other_address, "/status", "503");
     assert!(new.terminate(TIMEOUT).unwrap().success());
     assert!(has_lock(&rig, &old));
 
-    let _new = waiting_agent(&rig, &flags);
+    let _new = start_successor(&rig, &flags);
     drop(old);
     wait_for_http_status_at(&rig, other_address, "/status", "200");
 }

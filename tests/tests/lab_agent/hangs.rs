@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer_tests::lab::{Daemon, wait_until};
+use neighsteer_tests::lab::{Daemon, Lab, wait_until};
 use nix::sys::signal::Signal;
 
 use crate::rig::{Rig, STEER, TIMEOUT, eventually, wait_for_steering_and_mirroring};
@@ -45,15 +45,26 @@ fn start_with_log(rig: &Rig, mut command: Command) -> (Child, [UnixStream; 2]) {
     (agent, [log, stderr])
 }
 
-/// Returns a mock of systemd's notify socket, its path, and an agent command with `WatchdogSec=2`.
-fn under_systemd(rig: &Rig) -> (UnixDatagram, PathBuf, Command) {
+/// A mock of systemd's notify socket.
+struct MockSystemd {
+    socket: UnixDatagram,
+    path: PathBuf,
+    /// An agent command that notifies the socket, with `WatchdogSec=2`.
+    command: Command,
+}
+
+fn mock_systemd(rig: &Rig) -> MockSystemd {
     let path = rig.lab.directory().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut command = agent_command(rig);
     command.env("NOTIFY_SOCKET", &path);
     command.env("WATCHDOG_USEC", "2000000");
-    (socket, path, command)
+    MockSystemd {
+        socket,
+        path,
+        command,
+    }
 }
 
 fn read_line_containing(log: &UnixStream, text: &str) -> String {
@@ -66,7 +77,7 @@ fn read_line_containing(log: &UnixStream, text: &str) -> String {
 
 #[test]
 fn blocked_log_drops_lines_without_stalling_agent() {
-    let mut rig = Rig::start(1, &[]);
+    let mut rig = Rig::with_udns(1);
     let (mut agent, [log, mut stderr]) = start_with_log(&rig, agent_command(&rig));
 
     // Fill the log socket so that the agent's next write would block.
@@ -88,10 +99,15 @@ fn blocked_log_drops_lines_without_stalling_agent() {
 
 #[test]
 fn watchdog_logs_location_and_aborts_when_main_loop_hangs() {
-    let rig = Rig::start(1, &[]);
-    let (socket, path, command) = under_systemd(&rig);
+    let rig = Rig::with_udns(1);
+    let MockSystemd {
+        socket,
+        path,
+        command,
+    } = mock_systemd(&rig);
     let (mut agent, [log, _]) = thread::scope(|scope| {
         let startup = scope.spawn(|| start_with_log(&rig, command));
+        // Keep draining notifications so that the agent does not block during startup.
         while !startup.is_finished() {
             socket.recv(&mut [0; 64]).unwrap();
         }
@@ -107,6 +123,8 @@ fn watchdog_logs_location_and_aborts_when_main_loop_hangs() {
         sender.send_to(b"\n", &path).is_ok()
     };
     while try_send() {}
+
+    // The lease is a flow in table 59 that times out unless the agent keeps renewing it.
     eventually("the steering lease to expire", || {
         let flows = rig.lab.flows("br-ex").unwrap();
         match flows.into_iter().find(|flow| flow.contains(" table=59,")) {
@@ -130,8 +148,12 @@ fn watchdog_logs_location_and_aborts_when_main_loop_hangs() {
 
 #[test]
 fn systemd_keepalives_continue_while_other_daemons_hang() {
-    let rig = Rig::unmanaged(1, &[]);
-    let (socket, _, mut command) = under_systemd(&rig);
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    let MockSystemd {
+        socket,
+        mut command,
+        ..
+    } = mock_systemd(&rig);
     let mut agent = command.spawn().unwrap();
     let next_message = || {
         let mut buffer = [0; 64];

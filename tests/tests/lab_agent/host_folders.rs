@@ -10,7 +10,7 @@ use std::{
 
 use neighsteer_tests::{
     chart::Pod,
-    lab::{AgentProcess, Daemon, binary},
+    lab::{AgentProcess, Daemon, Lab, binary},
 };
 
 use crate::{
@@ -45,22 +45,22 @@ fn run_directory(rig: &Rig) -> PathBuf {
 }
 
 /// Starts a steering agent in a pod where the host directory `missing` is unavailable.
-fn agent_without(rig: &Rig, missing: &str, flags: &[&str]) -> AgentProcess {
+fn start_agent_without_dir(rig: &Rig, missing: Option<&str>, flags: &[&str]) -> AgentProcess {
     let arguments = [&["agent"], &STEER[..], flags].concat();
     start_in_pod(rig, &Pod::steering(), missing, &arguments)
 }
 
 /// Starts `neighsteer` with the mounts and capabilities from `pod`, omitting the host directory
 /// `missing`.
-fn start_in_pod(rig: &Rig, pod: &Pod, missing: &str, arguments: &[&str]) -> AgentProcess {
-    let switch = run_directory(rig);
+fn start_in_pod(rig: &Rig, pod: &Pod, missing: Option<&str>, arguments: &[&str]) -> AgentProcess {
+    let ovs_run_dir = run_directory(rig);
     let state = rig.lab.state_directory();
     let mut command = rig.lab.node_netns().command("unshare");
     command.args(["--mount", "sh", "-euc", POD_SCRIPT, "sh"]);
     for (dir, mount_point) in pod.host_folders() {
         let lab_dir = match dir {
-            _ if dir == missing => Path::new(""),
-            "/var/run/openvswitch" => &*switch,
+            _ if Some(dir) == missing => Path::new(""),
+            "/var/run/openvswitch" => &*ovs_run_dir,
             "/sys/fs/bpf" => rig.bpffs(),
             "/run/neighsteer" => &state,
             _ => panic!("no test case for the host directory {dir}"),
@@ -80,20 +80,21 @@ fn start_in_pod(rig: &Rig, pod: &Pod, missing: &str, arguments: &[&str]) -> Agen
 
 #[test]
 fn missing_host_directory_is_reported_and_leaves_no_partial_state() {
-    let rig = Rig::unmanaged(1, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
     fs::create_dir(rig.lab.state_directory()).unwrap();
     let pod = Pod::steering();
     let host_dirs: BTreeSet<&str> = pod.host_folders().into_iter().map(|(dir, _)| dir).collect();
 
     for dir in host_dirs {
+        // Only bpffs is optional: without it, the agent steers but attaches no eBPF program.
         if dir == "/sys/fs/bpf" {
-            let mut agent = agent_without(&rig, dir, &[]);
+            let mut agent = start_agent_without_dir(&rig, Some(dir), &[]);
             assert_steers_without_datapath(&rig, "172.18.7.1", "mount bpffs on /sys/fs/bpf");
             assert!(agent.terminate(TIMEOUT).unwrap().success());
             assert!(rig.run(&["cleanup"]).status.success());
             continue;
         }
-        let mut agent = agent_without(&rig, dir, &["--startup-timeout", "1"]);
+        let mut agent = start_agent_without_dir(&rig, Some(dir), &["--startup-timeout", "1"]);
         assert!(!agent.wait(TIMEOUT).unwrap().success());
         let log = agent.log();
         let last = log.lines().last().unwrap_or_default();
@@ -102,7 +103,7 @@ fn missing_host_directory_is_reported_and_leaves_no_partial_state() {
         assert_eq!(fs::read_dir(rig.bpffs()).unwrap().count(), 0);
     }
 
-    let mut agent = agent_without(&rig, "none", &["--check-interval", "1"]);
+    let mut agent = start_agent_without_dir(&rig, None, &["--check-interval", "1"]);
     wait_for_steering_and_mirroring(&rig, "172.18.7.2");
     rig.wait_until_status("the datapath", |status| {
         status["datapath"][0]["mode"].is_string()
@@ -119,9 +120,9 @@ fn missing_host_directory_is_reported_and_leaves_no_partial_state() {
 
 #[test]
 fn uninstall_pod_removes_all_steering_state() {
-    let rig = Rig::unmanaged(1, &[]);
-    // Remove the manager, or `cleanup` would keep the static FDB entry for OVN-Kubernetes.
-    rig.remove_manager();
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    // `cleanup` would keep the static FDB entry if OVN-Kubernetes' flows were present.
+    rig.remove_ovnkube_flows();
     let mut agent = rig.steering_agent();
     let has_static_fdb_entry = || {
         rig.lab
@@ -137,10 +138,10 @@ fn uninstall_pod_removes_all_steering_state() {
     fs::write(&file, pod.settings()).unwrap();
     let file = file.display().to_string();
     let start = |arguments: Vec<&str>| {
-        let [command, flag, _] = arguments[..] else {
+        let [command, config_flag, _path_in_pod] = arguments[..] else {
             panic!("{arguments:?}")
         };
-        start_in_pod(&rig, &pod, "none", &[command, flag, &file])
+        start_in_pod(&rig, &pod, None, &[command, config_flag, &file])
     };
 
     let mut cleanup = start(pod.init_arguments());
@@ -165,7 +166,7 @@ fn lab_shell_can_attach_program_without_mounted_bpffs() {
         sched::{CloneFlags, unshare},
     };
 
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let attach = || {
         // Give this thread its own mount namespace.
         unshare(CloneFlags::CLONE_NEWNS).unwrap();

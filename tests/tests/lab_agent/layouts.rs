@@ -1,5 +1,8 @@
 //! Tests steering, mirroring and diagnostics on other bridge layouts: an uplink behind a patch
 //! port, Open vSwitch bonds, DPDK ports and a separate egress-gateway bridge.
+//!
+//! *Followers* are the gateway routers that get their MAC bindings from the default network's
+//! router. `wait_for_bindings` takes the numbers of the networks that must have a binding.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -8,7 +11,7 @@ use neighsteer_tests::{
     frames::{Arp, Mac, Tag, arp_announcement},
     lab::{
         BRIDGE, BRIDGE_MAC, BondOn, Daemon, EGRESS_BRIDGE, EGRESS_GATEWAY_IPV4,
-        EGRESS_GATEWAY_IPV6, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, MEMBERS, NODE_IPV4, Network,
+        EGRESS_GATEWAY_IPV6, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, MEMBERS, NODE_IPV4, Network,
         UPLINK_PATCH,
     },
 };
@@ -127,7 +130,7 @@ fn assert_bond_failover(rig: &Rig) {
 
 #[test]
 fn bond_behind_patch_port_is_steered_across_failover() {
-    let rig = Rig::start(2, &[1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
     let bond_location = BondOn::PhysicalBridge(None);
     rig.lab.bond_uplink(bond_location, FlowSet::Legacy).unwrap();
     let _agent = rig.steering_agent();
@@ -145,7 +148,7 @@ fn bond_behind_patch_port_is_steered_across_failover() {
 
 #[test]
 fn access_port_ignores_other_vlans_and_reflected_frames() {
-    let rig = Rig::start(2, &[1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
     let access_vlan = 100;
     let bond_location = BondOn::PhysicalBridge(Some(access_vlan));
     rig.lab.bond_uplink(bond_location, FlowSet::Legacy).unwrap();
@@ -183,7 +186,8 @@ fn access_port_ignores_other_vlans_and_reflected_frames() {
         }
     });
 
-    let claims = |listing: &Value| listing["claims"].as_array().cloned().unwrap_or_default();
+    // A claim is a MAC that was seen using an address.
+    let claims = |neighbour: &Value| neighbour["claims"].as_array().cloned().unwrap_or_default();
     let listing = eventually("a host that announces itself", || {
         let frame = arp_announcement(HOST, same_vlan_ip);
         rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
@@ -214,7 +218,7 @@ fn access_port_ignores_other_vlans_and_reflected_frames() {
 
 #[test]
 fn bond_on_external_bridge_is_steered_on_every_member() {
-    let rig = Rig::start(2, &[1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
     let lab = &rig.lab;
     lab.bond_uplink(BondOn::ExternalBridge, FlowSet::Base)
         .unwrap();
@@ -252,7 +256,7 @@ fn bond_on_external_bridge_is_steered_on_every_member() {
 
 #[test]
 fn egress_gateway_bridge_forms_separate_group() {
-    let rig = Rig::start(2, &[1, 2]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1, 2]));
     rig.lab.add_egress_gateway_bridge().unwrap();
     let mut agent = rig.steering_agent();
     let uplink_count = 2;
@@ -307,9 +311,9 @@ fn egress_gateway_bridge_forms_separate_group() {
     wait_for_output(&rig, &["status", "--details"], EXIT_OK, "mirror br-ex1");
 
     agent.kill().unwrap();
-    let foreign = ["cookie=0xdeff105,priority=1,actions=NORMAL"];
+    let ovnkube_flow = ["cookie=0xdeff105,priority=1,actions=NORMAL"];
     rig.lab
-        .ofctl_on(EGRESS_BRIDGE, &["add-flow"], &foreign)
+        .ofctl_on(EGRESS_BRIDGE, &["add-flow"], &ovnkube_flow)
         .unwrap();
     let has_static_entry = || {
         let show = ["fdb/show", EGRESS_BRIDGE];
@@ -332,14 +336,14 @@ fn egress_gateway_bridge_forms_separate_group() {
 /// last bridge carries the actual traffic.
 #[test]
 fn dpdk_port_behind_patched_bridges_is_steered_without_warning() {
-    let rig = Rig::start(2, &[1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
     rig.lab
         .bond_uplink(BondOn::PhysicalBridge(None), FlowSet::Legacy)
         .unwrap();
     rig.lab.vsctl(["del-port", "patch-phy-to-ex"]).unwrap();
-    let mut text = "-- add-port br-phy p0 -- set interface p0 type=dpdk".to_owned();
+    let mut commands = "-- add-port br-phy p0 -- set interface p0 type=dpdk".to_owned();
     for bridge in ["br-sfc", "br-hbn"] {
-        text += &format!(" -- add-br {bridge} -- set bridge {bridge} datapath_type=netdev");
+        commands += &format!(" -- add-br {bridge} -- set bridge {bridge} datapath_type=netdev");
     }
 
     for (bridge, port, peer) in [
@@ -349,13 +353,13 @@ fn dpdk_port_behind_patched_bridges_is_steered_without_warning() {
         ("br-hbn", "hbn-phy", "phy-hbn"),
         ("br-phy", "phy-hbn", "hbn-phy"),
     ] {
-        text += &format!(
+        commands += &format!(
             " -- add-port {bridge} {port} -- set interface {port} type=patch options:peer={peer}"
         );
     }
 
     rig.lab
-        .vsctl(["--no-wait"].into_iter().chain(text.split_whitespace()))
+        .vsctl(["--no-wait"].into_iter().chain(commands.split_whitespace()))
         .unwrap();
     let _agent = rig.steering_agent();
     let attached_programs = 0;

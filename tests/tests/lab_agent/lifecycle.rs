@@ -3,7 +3,7 @@
 
 use neighsteer_tests::{
     exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK},
-    lab::{Daemon, Network},
+    lab::{Daemon, Lab, Network},
     tools::stdout,
 };
 use serde_json::Value;
@@ -12,7 +12,7 @@ use crate::rig::{FLOWS, Rig, STEER, TIMEOUT};
 
 #[test]
 fn sigterm_exits_cleanly_and_restart_restores_flows_and_flags() {
-    let rig = Rig::unmanaged(2, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(2));
     let mut agent = rig.steering_agent();
     let status = agent.terminate(TIMEOUT).unwrap();
     assert_eq!(status.code(), Some(EXIT_OK), "{}", agent.log());
@@ -21,14 +21,15 @@ fn sigterm_exits_cleanly_and_restart_restores_flows_and_flags() {
     let _agent = rig.steering_agent();
     let bridge = &rig.status()["steering"][0];
     assert_eq!(bridge["flows_added"], FLOWS);
+    // One no-flood flag for each UDN's patch port.
     assert_eq!(bridge["flags_changed"], 2);
     assert_eq!(bridge["fdb_changed"], 0);
 }
 
 #[test]
 fn cleanup_reverts_only_the_agents_changes() {
-    let rig = Rig::unmanaged(3, &[]);
-    rig.remove_manager();
+    let rig = Rig::new(Lab::builder().manager(false).udns(3));
+    rig.remove_ovnkube_flows();
     // Simulate another program having set no-flood on one port.
     for network in rig.lab.udns() {
         rig.lab
@@ -37,7 +38,7 @@ fn cleanup_reverts_only_the_agents_changes() {
     }
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
 
-    let flows = rig.lab.flows("br-ex").unwrap().len();
+    let flow_count_before = rig.lab.flows("br-ex").unwrap().len();
     let mut agent = rig.steering_agent();
     let refused = rig.run(&["cleanup"]);
     assert_eq!(refused.status.code(), Some(EXIT_ERROR));
@@ -55,7 +56,7 @@ fn cleanup_reverts_only_the_agents_changes() {
     assert_eq!(cleanup(&["--dry-run"]), dry_run_report);
     dry_run_report["dry_run"] = false.into();
     assert_eq!(cleanup(&[]), dry_run_report);
-    assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flows);
+    assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flow_count_before);
     assert_eq!(rig.lab.no_flood_ports().unwrap(), [Network(1).patch_port()]);
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
 
@@ -77,7 +78,7 @@ fn cleanup_reverts_only_the_agents_changes() {
 
 #[test]
 fn shared_fdb_entry_survives_pause_gate_off_and_cleanup() {
-    let rig = Rig::unmanaged(1, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
     let run_command = |command: &str| stdout(&mut rig.query(&[command]));
     for teardown in ["cleanup", "gate", "pause"] {
         // Reproduce the order after an ovs-vswitchd restart: the agent writes the entry first, then
@@ -92,6 +93,7 @@ fn shared_fdb_entry_survives_pause_gate_off_and_cleanup() {
         if teardown == "cleanup" {
             assert!(rig.run(&["cleanup"]).status.success());
         } else if teardown == "gate" {
+            // Without flags the steering gate is off, so this agent undoes the steering.
             let _observer = rig.agent(&[]);
             rig.wait_until_status("steering to converge", |status| {
                 status["steering"][0]["converged"] == true
@@ -105,7 +107,7 @@ fn shared_fdb_entry_survives_pause_gate_off_and_cleanup() {
 
 #[test]
 fn cleanup_restores_replaced_foreign_fdb_entry() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let uplink = rig.lab.uplink();
     rig.lab.add_static_fdb_entry_to(&uplink).unwrap();
     let foreign = rig.lab.static_fdb_entry().unwrap();
@@ -122,7 +124,7 @@ fn cleanup_restores_replaced_foreign_fdb_entry() {
 
 #[test]
 fn cleanup_discards_state_for_deleted_bridge() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let directory = rig.lab.state_directory();
     std::fs::create_dir_all(&directory).unwrap();
     let file = directory.join("state.json");
@@ -144,7 +146,7 @@ fn cleanup_discards_state_for_deleted_bridge() {
 
 #[test]
 fn cleanup_removes_flows_despite_corrupt_state_file() {
-    let rig = Rig::unmanaged(1, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
     let mut agent = rig.steering_agent();
     agent.terminate(TIMEOUT).unwrap();
     let file = rig.lab.state_directory().join("state.json");
@@ -169,7 +171,7 @@ fn cleanup_removes_flows_despite_corrupt_state_file() {
 
 #[test]
 fn dry_run_lists_extra_bridge_ports_as_attach_targets() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let mut ip = rig.lab.node_netns().command("ip");
     ip.args("link add guest0 up type veth peer name guest1".split(' '));
     assert!(ip.status().unwrap().success());
@@ -183,7 +185,7 @@ fn dry_run_lists_extra_bridge_ports_as_attach_targets() {
 
 #[test]
 fn dry_run_reports_changes_without_applying_them() {
-    let rig = Rig::unmanaged(2, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(2));
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }
@@ -222,7 +224,7 @@ fn dry_run_reports_changes_without_applying_them() {
 
 #[test]
 fn read_only_commands_agree_with_the_agents_changes() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::with_udns(2);
     let before = rig.run(&["flows", "--diff"]);
     assert_eq!(before.status.code(), Some(EXIT_FAULT), "{before:?}");
     let _agent = rig.steering_agent();
@@ -236,7 +238,7 @@ fn read_only_commands_agree_with_the_agents_changes() {
 
 #[test]
 fn reconnects_are_counted_by_cause() {
-    let mut rig = Rig::start(1, &[]);
+    let mut rig = Rig::with_udns(1);
     let _agent = rig.agent(&[]);
     let southbound = |status: &Value| status["databases"]["OVN_Southbound"].clone();
     rig.wait_until_status("a connection", |status| {

@@ -1,5 +1,8 @@
 //! Tests that a running agent copies the MAC bindings learned by the source to its followers, keeps
 //! them up to date and skips invalid ones.
+//!
+//! To *mirror* is to copy MAC binding rows from the *source*, the gateway router of the default
+//! network (network 0), to the *followers*, the routers of the UDNs (networks 1 and up).
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
@@ -9,7 +12,7 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     frames::{arp_announcement, arp_reply},
-    lab::{BRIDGE_MAC, GATEWAY_IPV4, NODE_IPV4, Network},
+    lab::{BRIDGE_MAC, GATEWAY_IPV4, Lab, NODE_IPV4, Network},
 };
 
 use crate::rig::{LockHolder, PING, Rig, eventually, now_ms};
@@ -20,7 +23,7 @@ const HOST_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
 
 #[test]
 fn first_packet_to_unresolved_host_is_answered() {
-    let rig = Rig::start(3, &[3]).mirroring_to_all();
+    let rig = Rig::new(Lab::builder().udns(3).pods_on_networks([3])).mirroring_to_all();
     let _agent = rig.steering_agent();
     for host in [HOST, HOST6] {
         rig.lab.add_external_host(host).unwrap();
@@ -45,7 +48,7 @@ fn first_packet_to_unresolved_host_is_answered() {
 
 #[test]
 fn new_follower_receives_existing_bindings() {
-    let mut rig = Rig::start(1, &[]).mirroring_to_all();
+    let mut rig = Rig::with_udns(1).mirroring_to_all();
     let _agent = rig.steering_agent();
     rig.lab
         .send_from_outside(
@@ -65,7 +68,7 @@ fn new_follower_receives_existing_bindings() {
 
 #[test]
 fn announced_mac_change_reaches_every_follower() {
-    let rig = Rig::start(2, &[2]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([2]));
     let _agent = rig.steering_agent();
     assert!(
         rig.lab
@@ -89,7 +92,7 @@ fn announced_mac_change_reaches_every_follower() {
 
 #[test]
 fn deleted_follower_row_is_restored_from_source() {
-    let rig = Rig::start(2, &[2]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([2]));
     let _agent = rig.steering_agent();
     let gateway = IpAddr::V4(GATEWAY_IPV4);
     rig.ping(Network(2), gateway);
@@ -104,7 +107,7 @@ fn deleted_follower_row_is_restored_from_source() {
 /// OVN does not validate the IP or MAC address that it learns from a reply.
 #[test]
 fn off_subnet_and_invalid_mac_bindings_are_not_mirrored() {
-    let rig = Rig::start(2, &[]).mirroring_to_all();
+    let rig = Rig::with_udns(2).mirroring_to_all();
     let _agent = rig.steering_agent();
     let off_subnet = Ipv4Addr::new(8, 8, 8, 8);
     let reply = |ip| arp_reply(HOST_MAC, ip, BRIDGE_MAC, NODE_IPV4);
@@ -135,7 +138,7 @@ fn off_subnet_and_invalid_mac_bindings_are_not_mirrored() {
 
 #[test]
 fn deleting_a_source_row_keeps_the_followers_rows() {
-    let rig = Rig::start(2, &[]).mirroring_to_all();
+    let rig = Rig::with_udns(2).mirroring_to_all();
     let _agent = rig.steering_agent();
     rig.lab
         .insert_mac_binding(
@@ -166,7 +169,7 @@ fn deleting_a_source_row_keeps_the_followers_rows() {
 
 #[test]
 fn malformed_rows_are_counted_and_skipped() {
-    let rig = Rig::start(1, &[]).mirroring_to_all();
+    let rig = Rig::with_udns(1).mirroring_to_all();
     let _agent = rig.steering_agent();
     for (ip, mac) in [
         ("", "02:aa:00:00:00:09"),
@@ -190,16 +193,16 @@ fn malformed_rows_are_counted_and_skipped() {
     rig.wait_for_bindings(HOST, &[0, 1]);
 
     let rows = rig.lab.all_mac_bindings().unwrap();
-    let followers: Vec<&str> = rows
+    let follower_ips: Vec<&str> = rows
         .iter()
         .filter(|row| row.logical_port == Network(1).external_port())
         .map(|row| row.ip.as_str())
         .collect();
     assert!(
-        !followers
+        !follower_ips
             .iter()
             .any(|ip| ["", "not-an-address", "172.18.7.9", "172.18.7.10"].contains(ip)),
-        "{followers:?}"
+        "{follower_ips:?}"
     );
     let bad = rig.status()["bad_bindings"].as_u64().unwrap();
     assert_eq!(bad, 4, "{}", rig.status());
@@ -207,7 +210,7 @@ fn malformed_rows_are_counted_and_skipped() {
 
 #[test]
 fn missing_follower_rows_are_inserted_at_startup() {
-    let rig = Rig::start(2, &[]).mirroring_to_all();
+    let rig = Rig::with_udns(2).mirroring_to_all();
     rig.lab
         .insert_mac_binding(
             Network::DEFAULT,
@@ -239,18 +242,20 @@ fn missing_follower_rows_are_inserted_at_startup() {
 
 #[test]
 fn unanswered_requests_expire_while_lock_is_lost() {
-    let rig = Rig::start(1, &[1]);
+    let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
     let _agent = rig.steering_agent_with(&[
         "--steer",
         "--mirror-compare-interval=1",
         crate::rig::LONG_GRACE,
     ]);
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
 
+    // Another client takes the agent's database lock, so the agent stops mirroring and steering.
     let _holder = LockHolder::start(&rig, "steal");
-    rig.wait_for_lease(false);
+    rig.wait_for_lease_removal();
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
+    // Nobody has this address, so the router's Neighbor Solicitation stays unanswered.
     rig.wait_until_status("the request", |status| {
         socket.send_to(b"absent", (HOST6, 9)).unwrap();
         status["mirror"]["br-ex"]["unanswered"] == 1

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use neighsteer_tests::{
     frames::{neighbor_advertisement, who_has},
-    lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, NODE_IPV4, NODE_IPV6},
+    lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6},
     monitoring::http_get,
 };
 
@@ -49,7 +49,7 @@ fn send_and_wait(rig: &Rig, times: usize) {
 
 #[test]
 fn observer_counts_frames_and_changes_nothing() {
-    let rig = Rig::unmanaged(2, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(2));
     let flows = rig.lab.flows("br-ex").unwrap().len();
     let flags = rig.lab.no_flood_ports().unwrap();
     let rows = rig.lab.all_mac_bindings().unwrap().len();
@@ -65,7 +65,7 @@ fn observer_counts_frames_and_changes_nothing() {
 
 #[test]
 fn counters_and_steering_survive_agent_crash() {
-    let rig = Rig::unmanaged(2, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(2));
     let mut agent = rig.steering_agent_with(&STEER_WITHOUT_LEASE);
     send_and_wait(&rig, 5);
     agent.kill().unwrap();
@@ -90,7 +90,7 @@ fn counters_and_steering_survive_agent_crash() {
 
 #[test]
 fn externally_detached_program_is_reattached() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let _agent = rig.agent(&["--check-interval", "1"]);
     rig.wait_for_status("an attached datapath", |status| {
         status["datapath"][0]["mode"].as_str().map(str::to_owned)
@@ -112,7 +112,7 @@ fn externally_detached_program_is_reattached() {
 
 #[test]
 fn metrics_are_served_only_to_allowed_networks() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let from = GATEWAY_IPV4.to_string();
     let mut agent = rig.agent(&["--metrics", "0.0.0.0:9478", "--metrics-from", &from]);
     let port = format!("{NODE_IPV4}:9478");

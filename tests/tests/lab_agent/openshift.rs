@@ -18,37 +18,37 @@ use crate::{
     rig::{Rig, STEER, TIMEOUT, eventually, wait_for_steering_and_mirroring},
 };
 
-const SWITCH_USER: u32 = 800;
+const OVS_UID: u32 = 800;
 
 /// A lab with directories that stand in for the host's `/var/run/openvswitch` and
 /// `/var/run/ovn-ic`.
 struct Host {
     rig: Rig,
-    switch: PathBuf,
-    ovn: PathBuf,
+    ovs_run_dir: PathBuf,
+    ovn_run_dir: PathBuf,
 }
 
 impl Host {
     fn start() -> Self {
-        let builder = Lab::builder().manager(false).switch_user(SWITCH_USER);
-        let rig = Rig::build(builder, 1, &[]);
+        let builder = Lab::builder().manager(false).switch_user(OVS_UID);
+        let rig = Rig::new(builder.udns(1));
         let lab = &rig.lab;
         let dir = rig.lab.directory();
         for socket in ["db.sock", "br-ex.mgmt"] {
-            assert_eq!(fs::metadata(dir.join(socket)).unwrap().uid(), SWITCH_USER);
+            assert_eq!(fs::metadata(dir.join(socket)).unwrap().uid(), OVS_UID);
         }
         let entries: Vec<_> = fs::read_dir(dir).unwrap().flatten().collect();
-        let switch = dir.join("openvswitch");
-        let ovn = dir.join("ovn-ic");
-        for dir in [&switch, &ovn, &lab.state_directory()] {
+        let ovs_run_dir = dir.join("openvswitch");
+        let ovn_run_dir = dir.join("ovn-ic");
+        for dir in [&ovs_run_dir, &ovn_run_dir, &lab.state_directory()] {
             fs::create_dir(dir).unwrap();
         }
         for entry in entries {
             let link = match entry.file_name().to_str().unwrap() {
-                "nb.sock" => ovn.join("ovnnb_db.sock"),
-                "sb.sock" => ovn.join("ovnsb_db.sock"),
-                name if name.starts_with("ovn-") => ovn.join(name),
-                name => switch.join(name),
+                "nb.sock" => ovn_run_dir.join("ovnnb_db.sock"),
+                "sb.sock" => ovn_run_dir.join("ovnsb_db.sock"),
+                name if name.starts_with("ovn-") => ovn_run_dir.join(name),
+                name => ovs_run_dir.join(name),
             };
             symlink(entry.path(), link).unwrap();
         }
@@ -61,7 +61,11 @@ impl Host {
         let default_remote = "external_ids:ovn-remote=unix:/var/run/ovn/ovnsb_db.sock";
         lab.vsctl(["set", "Open_vSwitch", ".", &chassis_remote, default_remote])
             .unwrap();
-        Self { rig, switch, ovn }
+        Self {
+            rig,
+            ovs_run_dir,
+            ovn_run_dir,
+        }
     }
 
     /// Builds a `neighsteer` command without socket flags. `mounts` lists
@@ -71,8 +75,8 @@ impl Host {
         command.args(["--mount", "sh", "-euc", POD_SCRIPT, "sh"]);
         for (dir, mount_point) in mounts {
             command.arg(mount_point).arg(match *dir {
-                "/var/run/openvswitch" => self.switch.clone(),
-                "/var/run/ovn-ic" => self.ovn.clone(),
+                "/var/run/openvswitch" => self.ovs_run_dir.clone(),
+                "/var/run/ovn-ic" => self.ovn_run_dir.clone(),
                 "/sys/fs/bpf" => self.rig.bpffs().to_owned(),
                 "/run/neighsteer" => self.rig.lab.state_directory(),
                 _ => panic!("unexpected host directory {dir}"),
@@ -118,6 +122,7 @@ fn openshift_pod_steers_and_requires_dac_override() {
     let host = Host::start();
     let pod = Pod::on_openshift();
     let mounts = pod.host_folders();
+    // The chart's default capabilities cannot open another user's sockets.
     let mut agent = host.neighsteer(&mounts, &Pod::steering().capabilities());
     agent.arg("agent");
     let mut agent = host.rig.lab.start_agent(agent).unwrap();
@@ -130,6 +135,7 @@ fn openshift_pod_steers_and_requires_dac_override() {
 fn ovn_ic_sockets_are_discovered_when_running_on_host() {
     let host = Host::start();
     let pod = Pod::on_openshift();
+    // Mount each directory at its host path, as a process outside a pod sees it.
     let mounts: Vec<_> = pod
         .host_folders()
         .into_iter()

@@ -29,7 +29,7 @@ pub fn wait_for_http_status_at(rig: &Rig, address: &str, path: &str, code: &str)
 
 #[test]
 fn agent_is_live_but_not_ready_until_node_is_configured() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let vsctl = |line: &str| drop(rig.lab.vsctl(line.split(' ')).unwrap());
     vsctl("set open . external_ids:system-id=\"\"");
     vsctl("set bridge br-ex external_ids:bridge-uplink=none");
@@ -61,7 +61,7 @@ fn agent_is_live_but_not_ready_until_node_is_configured() {
 
 #[test]
 fn agent_waits_for_database_to_be_added_to_server() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let server = |command: &[&str]| rig.lab.appctl(Daemon::Northbound, command).unwrap();
     server(&["ovsdb-server/remove-db", "OVN_Northbound"]);
     let mut agent = rig.agent(&STEER);
@@ -73,7 +73,7 @@ fn agent_waits_for_database_to_be_added_to_server() {
 
 #[test]
 fn idle_connections_do_not_block_probes() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let _agent = rig.agent(&["--http", HTTP]);
     wait_for_http_status(&rig, "/readyz", "200");
     let connect = |_| {

@@ -6,7 +6,7 @@ use std::{fs, net::Ipv4Addr, time::Duration};
 use neighsteer_common::abi;
 use neighsteer_tests::{
     frames::{Mac, arp_reply},
-    lab::{BRIDGE, BRIDGE_MAC, FlowSet, NODE_IPV4},
+    lab::{BRIDGE, BRIDGE_MAC, FlowSet, Lab, NODE_IPV4},
     stream::during_stream,
 };
 
@@ -30,7 +30,7 @@ fn move_pins_to_version(rig: &Rig, version: &str, missing_maps: &[&str]) {
 
 #[test]
 fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
-    let rig = Rig::unmanaged(2, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(2));
     let lab = &rig.lab;
     lab.set_flows(FlowSet::Legacy).unwrap();
     let before = lab.bridge_state().unwrap();
@@ -41,11 +41,16 @@ fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
     let mut first_agent = rig.steering_agent();
     let (sent, mut last_agent) = during_stream(lab, &reply, || {
         first_agent.terminate(TIMEOUT).unwrap();
+        // Upgrade from an older ABI version.
         move_pins_to_version(&rig, "v4", &["neighbours", "events"]);
         let mut upgraded = rig.steering_agent();
+
+        // Crash and restart.
         upgraded.kill().unwrap();
         let mut restarted = rig.steering_agent();
         restarted.terminate(TIMEOUT).unwrap();
+
+        // Roll back from a newer ABI version.
         move_pins_to_version(&rig, "v99", &[]);
         rig.steering_agent()
     });
@@ -56,9 +61,13 @@ fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
         "every frame to be counted, and the last ones steered",
         || {
             let (steered, flows) = lab.flow_counters(&[COOKIE, "priority=52,arp"]).unwrap();
-            match (steered, flows, packets(&rig, "arp-reply", "steer-arp")) {
-                (1.., 1, counted) if counted == sent => Ok(()),
-                seen => Err(format!("{seen:?} of {sent}")),
+            let counted = packets(&rig, "arp-reply", "steer-arp");
+            if steered >= 1 && flows == 1 && counted == sent {
+                Ok(())
+            } else {
+                Err(format!(
+                    "{counted} of {sent} counted, {steered} steered by {flows} flows"
+                ))
             }
         },
     );

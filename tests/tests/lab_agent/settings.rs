@@ -9,11 +9,12 @@ use serde_json::Value;
 
 use crate::rig::{FLOWS, Rig, TIMEOUT, eventually};
 
+/// The two feature gates that together turn steering on.
 const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
 
 #[test]
 fn sighup_applies_valid_settings_and_rejects_invalid_ones() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::with_udns(2);
     let file = rig.lab.directory().join("config.toml");
     fs::write(&file, "check-interval = 5\n").unwrap();
     let path = file.display().to_string();
@@ -37,9 +38,9 @@ fn sighup_applies_valid_settings_and_rejects_invalid_ones() {
     wait_for_gate("steering to stay on", true);
 
     // These settings parse, but an agent could not start with them.
-    let foreign = "cookie=0xdeff105,priority=500,ip,nw_dst=192.0.2.1,actions=drop";
+    let ovnkube_flow = "cookie=0xdeff105,priority=500,ip,nw_dst=192.0.2.1,actions=drop";
     rig.lab
-        .ofctl_on("br-ex", &["add-flow"], &[foreign])
+        .ofctl_on("br-ex", &["add-flow"], &[ovnkube_flow])
         .unwrap();
     for (setting, expected_error) in [
         (
@@ -99,7 +100,7 @@ fn config_show_reports_origin_of_each_setting() {
 
 #[test]
 fn signals_during_reload_are_neither_lost_nor_fatal() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let mut agent = rig.steering_agent();
     eventually("three reloads", || {
         agent.signal(Signal::SIGHUP).unwrap();
@@ -146,6 +147,7 @@ fn config_show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<
     (Some(settings.join(" ")), stderr)
 }
 
+/// Returns the result of a [`config_show`] that lists `settings` and prints nothing to stderr.
 fn without_warnings(settings: &str) -> (Option<String>, String) {
     (Some(settings.to_owned()), String::new())
 }
@@ -174,7 +176,8 @@ fn alternative_spellings_and_encodings_are_equivalent() {
     assert_eq!(config_show("", variables, ""), expected);
 
     let plain = "enable-network-segmentation = true\ncheck-interval = 120\nmirror-neighbours = 9\n";
-    let utf16 = [0xfeff]
+    let byte_order_mark = 0xfeff;
+    let utf16 = [byte_order_mark]
         .into_iter()
         .chain(plain.encode_utf16())
         .flat_map(u16::to_le_bytes);
@@ -237,6 +240,7 @@ fn invalid_file_or_variable_produces_one_line_error() {
         let (settings, error) = config_show("", variables, file);
         assert_eq!((settings, error.lines().count()), (None, 1), "{error}");
         assert!(
+            // The error must not contain escaped control characters or leak the file's secret.
             error.contains(cause) && !error.contains("\\u00") && !error.contains("s3cret"),
             "{error}"
         );
@@ -290,6 +294,7 @@ fn ignored_variables_warn_unless_set_by_kubernetes_or_lab() {
 fn log_level_warning_is_alias_for_warn() {
     // With JSON output, warnings are emitted as log records.
     for (level, warnings) in [("warning", 1), ("error", 0)] {
+        // The deprecated `--match` flag causes one warning.
         let (_, log) = config_show(
             "-o json --match mark",
             &format!("NEIGHSTEER_LOG={level}"),

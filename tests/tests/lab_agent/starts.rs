@@ -14,7 +14,7 @@ use neighsteer_common::abi;
 use neighsteer_tests::{
     chart::Pod,
     exit_code::{EXIT_ERROR, EXIT_FAULT},
-    lab::{BRIDGE_MAC, Daemon, wait_until},
+    lab::{BRIDGE_MAC, Daemon, Lab, wait_until},
 };
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
@@ -31,31 +31,31 @@ fn send_and_count_replies(rig: &Rig, sent: usize) -> u64 {
 
 #[test]
 fn pins_from_other_versions_are_adopted_with_their_counters() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let uplink = rig.lab.uplink();
     let mac = BRIDGE_MAC.to_string();
     let attached = rig.datapath(&["attach", &uplink, "--bridge-mac", &mac]);
     assert!(attached.status.success(), "{attached:?}");
 
-    let counted = || match send_and_count_replies(&rig, 1) {
+    let nonzero_count = || match send_and_count_replies(&rig, 1) {
         0 => Err("none".to_owned()),
         counted => Ok(counted),
     };
-    let mut before = eventually("frames to be counted", counted);
+    let mut before = eventually("frames to be counted", nonzero_count);
     let versions = rig.bpffs().join("neighsteer");
-    let ours = versions.join(format!("v{}", abi::VERSION));
+    let current_pins = versions.join(format!("v{}", abi::VERSION));
 
     // ABI version 2 has the same counters but lacks the `checks` map. A future version may have
     // maps that this agent does not recognise.
-    for (other, neighbour) in [("v2", "172.18.7.2"), ("v9", "172.18.7.9")] {
-        let other = versions.join(other);
-        fs::rename(&ours, &other).unwrap();
-        if other.ends_with("v2") {
-            fs::remove_file(other.join(&uplink).join("checks")).unwrap()
+    for (version, neighbour) in [("v2", "172.18.7.2"), ("v9", "172.18.7.9")] {
+        let other_pins = versions.join(version);
+        fs::rename(&current_pins, &other_pins).unwrap();
+        if other_pins.ends_with("v2") {
+            fs::remove_file(other_pins.join(&uplink).join("checks")).unwrap()
         } else {
             fs::rename(
-                other.join(&uplink).join("checks"),
-                other.join(&uplink).join("later"),
+                other_pins.join(&uplink).join("checks"),
+                other_pins.join(&uplink).join("later"),
             )
             .unwrap()
         }
@@ -63,10 +63,10 @@ fn pins_from_other_versions_are_adopted_with_their_counters() {
         wait_for_steering_and_mirroring(&rig, neighbour);
         let status = rig.status();
         assert!(status["datapath"][0]["mode"].is_string(), "{status}");
-        assert!(!other.exists());
-        let now = packets(&rig, "arp-reply", "steer-arp");
-        assert!(now >= before, "{now}, {before} before");
-        before = now;
+        assert!(!other_pins.exists());
+        let after = packets(&rig, "arp-reply", "steer-arp");
+        assert!(after >= before, "{after}, {before} before");
+        before = after;
         assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
 }
@@ -74,7 +74,7 @@ fn pins_from_other_versions_are_adopted_with_their_counters() {
 /// Older agents could steer by matching a packet mark set by their eBPF program.
 #[test]
 fn legacy_mark_based_flows_are_replaced() {
-    let rig = Rig::unmanaged(1, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
     for flow in [
         "priority=52,in_port=1,pkt_mark=0x6e730034,actions=load:0->NXM_NX_PKT_MARK[],output:2,NORMAL",
         "priority=51,in_port=1,arp,actions=output:2,NORMAL",
@@ -85,10 +85,10 @@ fn legacy_mark_based_flows_are_replaced() {
     assert_eq!(rig.our_flows().len(), 2);
     let _agent = rig.steering_agent();
     let flows = rig.our_flows();
-    let is_older =
+    let is_legacy =
         |flow: &String| flow.contains("pkt_mark=0x6e730034") || flow.contains("priority=51");
     assert!(
-        flows.len() == FLOWS && !flows.iter().any(is_older),
+        flows.len() == FLOWS && !flows.iter().any(is_legacy),
         "{flows:#?}"
     );
 }
@@ -106,7 +106,7 @@ pub fn assert_steers_without_datapath(rig: &Rig, neighbour: &str, expected_error
 
 #[test]
 fn steering_and_mirroring_continue_if_no_program_can_be_attached() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let file = rig.lab.directory().join("no-bpffs");
     fs::write(&file, "").unwrap();
     let file = file.display().to_string();
@@ -128,7 +128,7 @@ fn steering_and_mirroring_continue_if_no_program_can_be_attached() {
 #[test]
 fn chart_capabilities_suffice_and_only_datapath_needs_them() {
     let mut capabilities = Pod::steering().capabilities();
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let pins = rig.bpffs().display().to_string();
     let flags = [&STEER[..], &["--bpffs", &pins]].concat();
 
@@ -181,8 +181,9 @@ fn chart_capabilities_suffice_and_only_datapath_needs_them() {
 
 #[test]
 fn datapath_attaches_once_foreign_xdp_program_is_removed() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let uplink = rig.lab.uplink();
+    // A program pinned in another directory looks foreign to the agent.
     let foreign = rig.bpffs().join("theirs");
     fs::create_dir(&foreign).unwrap();
     let foreign = foreign.display().to_string();
@@ -202,7 +203,9 @@ fn datapath_attaches_once_foreign_xdp_program_is_removed() {
 }
 
 /// A small tmpfs that is mounted on the state directory.
-struct SmallTmpfs(PathBuf);
+struct SmallTmpfs {
+    path: PathBuf,
+}
 
 impl SmallTmpfs {
     fn mount(rig: &Rig, options: &str) -> Self {
@@ -210,11 +213,12 @@ impl SmallTmpfs {
         fs::create_dir(&path).unwrap();
         let kind = Some("tmpfs");
         mount(kind, &path, kind, MsFlags::empty(), Some(options)).unwrap();
-        Self(path)
+        Self { path }
     }
 
+    /// Uses up all free space, and returns the file that occupies it.
     fn fill(&self) -> PathBuf {
-        let filler = self.0.join("filler");
+        let filler = self.path.join("filler");
         let error = fs::write(&filler, vec![0; 1 << 20]).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::StorageFull);
         filler
@@ -223,13 +227,13 @@ impl SmallTmpfs {
 
 impl Drop for SmallTmpfs {
     fn drop(&mut self) {
-        umount2(&self.0, MntFlags::MNT_DETACH).unwrap();
+        umount2(&self.path, MntFlags::MNT_DETACH).unwrap();
     }
 }
 
 #[test]
 fn full_file_system_delays_steering_but_not_mirroring() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
     let filler = tmpfs.fill();
     let mut agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
@@ -254,7 +258,7 @@ fn full_file_system_delays_steering_but_not_mirroring() {
 
 #[test]
 fn agent_waits_for_space_for_lock_file_and_logs_once() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     // The root directory uses the only inode.
     let tmpfs = SmallTmpfs::mount(&rig, "nr_inodes=1");
     let mut agent = rig.agent(&STEER);
@@ -262,16 +266,16 @@ fn agent_waits_for_space_for_lock_file_and_logs_once() {
         .wait_for_log("starts when there is free space", TIMEOUT)
         .unwrap();
 
-    let make_room = |inodes: &str| {
+    let remount_with = |inodes: &str| {
         let kind = Some("tmpfs");
-        mount(kind, &tmpfs.0, kind, MsFlags::MS_REMOUNT, Some(inodes)).unwrap();
+        mount(kind, &tmpfs.path, kind, MsFlags::MS_REMOUNT, Some(inodes)).unwrap();
     };
     // Add an inode for the lock file, but none for the socket.
-    make_room("nr_inodes=2");
+    remount_with("nr_inodes=2");
     let message = "do not work until there is free space";
     agent.wait_for_log(message, TIMEOUT).unwrap();
 
-    make_room("nr_inodes=100");
+    remount_with("nr_inodes=100");
     wait_for_steering_and_mirroring(&rig, "172.18.7.7");
     assert_eq!(agent.log().matches(message).count(), 1);
     assert_eq!(
@@ -286,7 +290,7 @@ fn agent_waits_for_space_for_lock_file_and_logs_once() {
 
 #[test]
 fn corrupt_state_file_is_backed_up_and_agent_starts() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let state = rig.lab.state_directory().join("state.json");
     let backup = state.with_extension("json.damaged");
     let mut agent = rig.steering_agent();
@@ -308,6 +312,7 @@ fn corrupt_state_file_is_backed_up_and_agent_starts() {
         assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
 
+    // A directory in place of the file also counts as damage.
     drop(fs::remove_file(&state));
     fs::create_dir(&state).unwrap();
     let _agent = rig.steering_agent();
@@ -316,9 +321,9 @@ fn corrupt_state_file_is_backed_up_and_agent_starts() {
 
 #[test]
 fn pause_works_on_full_file_system() {
-    let rig = Rig::unmanaged(1, &[]);
-    // Remove the manager, or `pause` would keep the static FDB entry for OVN-Kubernetes.
-    rig.remove_manager();
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
+    // While OVN-Kubernetes has flows on the bridge, `pause` keeps the static FDB entry for it.
+    rig.remove_ovnkube_flows();
     let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
     let mut agent = rig.steering_agent();
     let filler = tmpfs.fill();
@@ -349,13 +354,14 @@ fn pause_works_on_full_file_system() {
 
 #[test]
 fn cleanup_removes_flows_even_if_state_cannot_be_saved() {
-    let rig = Rig::unmanaged(1, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
     let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
     rig.steering_agent_with(&STEER_WITHOUT_LEASE)
         .kill()
         .unwrap();
     assert_ne!(rig.our_flows(), Vec::<String>::new());
     let file = rig.lab.state_directory().join("state.json");
+    // Record a bridge that no longer exists, so that `cleanup` has to rewrite the state file.
     let state = serde_json::json!({ "format": 2, "bridges": { "br-gone": {
         "no_flood_set": ["patch-x"], "no_flood_cleared": [], "static_fdb": []
     }}});
@@ -372,7 +378,7 @@ fn cleanup_removes_flows_even_if_state_cannot_be_saved() {
 
 #[test]
 fn agent_waits_for_missing_database_socket() {
-    let mut rig = Rig::start(1, &[]);
+    let mut rig = Rig::with_udns(1);
     for daemon in [Daemon::Northbound, Daemon::Southbound] {
         rig.lab.kill_daemon(daemon).unwrap();
         let remote = match daemon {
@@ -400,7 +406,7 @@ fn agent_waits_for_missing_database_socket() {
 
 #[test]
 fn agent_exits_on_sigterm_while_waiting_for_database() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let flags = ["--startup-timeout", "3600", "--state-dir"];
     let state = rig.lab.state_directory().display().to_string();
     let missing_socket = ["--ovs-db", "unix:/nonexistent/db.sock"];
@@ -424,7 +430,7 @@ fn agent_exits_on_sigterm_while_waiting_for_database() {
 
 #[test]
 fn unprivileged_directory_locks_do_not_block_startup() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let state = rig.lab.state_directory();
     fs::create_dir(&state).unwrap();
     let locked_dirs = [&state, rig.lab.directory()].map(|path| File::open(path).unwrap());
@@ -437,7 +443,8 @@ fn unprivileged_directory_locks_do_not_block_startup() {
 
 #[test]
 fn ovn_sockets_are_discovered_in_ovs_run_directory() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
+    // Points a remote at OVN's default directory, where its socket does not exist.
     let default_remote = |remote: String| {
         let name = Path::new(&remote).file_name().unwrap().to_owned();
         let path = Path::new("/var/run/ovn").join(name);
@@ -469,6 +476,7 @@ fn ovn_sockets_are_discovered_in_ovs_run_directory() {
         .unwrap();
     let mut line = String::new();
     let output = watcher.stdout.take().unwrap();
+    // Dropping the reader closes the pipe, which makes the watcher exit.
     BufReader::new(output).read_line(&mut line).unwrap();
     assert!(watcher.wait().unwrap().success());
     assert!(line.contains("br-ex bindings of"), "{line}");

@@ -28,13 +28,14 @@ fn sorted_no_flood_ports(lab: &Lab) -> Vec<String> {
 
 #[test]
 fn steered_frames_reach_only_source_and_host_at_any_scale() {
+    let steering_priority = 52;
     let count_lookups = |udns| {
-        let rig = Rig::start(udns, &[]);
+        let rig = Rig::with_udns(udns);
         let _agent = rig.steering_agent();
         [gateway_reply(), advertisement()].map(|frame| {
             let trace = rig.lab.trace(&rig.lab.uplink(), &frame).unwrap();
-            assert_eq!(trace.priority(), Some(52), "{}", trace.raw);
-            assert_eq!(trace.entered, 1, "{}", trace.raw);
+            assert_eq!(trace.priority(), Some(steering_priority), "{}", trace.raw);
+            assert_eq!(trace.br_int_copies, 1, "{}", trace.raw);
             let to_source = format!("output:\"{}\"", Network::DEFAULT.patch_port());
             assert!(trace.raw.contains(&to_source), "{}", trace.raw);
             assert!(
@@ -55,7 +56,7 @@ fn steered_frames_reach_only_source_and_host_at_any_scale() {
 
 #[test]
 fn no_flood_is_set_only_on_followers() {
-    let rig = Rig::start(3, &[]);
+    let rig = Rig::with_udns(3);
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }
@@ -66,7 +67,7 @@ fn no_flood_is_set_only_on_followers() {
 
 #[test]
 fn steering_is_restored_after_vswitchd_restart() {
-    let mut rig = Rig::unmanaged(2, &[]);
+    let mut rig = Rig::new(Lab::builder().manager(false).udns(2));
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_until_status("all flows", |status| {
         status["steering"][0]["flows_added"] == FLOWS
@@ -76,25 +77,25 @@ fn steering_is_restored_after_vswitchd_restart() {
     eventually("ovnkube-node's flows", || rig.lab.set_flows(FlowSet::Base));
     eventually("flows, flags and entry", || {
         // The bridge is briefly unavailable after the restart.
-        let Ok(flows) = rig.lab.whole_flows("br-ex") else {
+        let Ok(flows) = rig.lab.merged_flows("br-ex") else {
             return Err("no bridge".to_owned());
         };
-        let Ok(flags) = rig.lab.no_flood_ports() else {
+        let Ok(no_flood_ports) = rig.lab.no_flood_ports() else {
             return Err("no bridge".to_owned());
         };
         let flows: Vec<_> = flows.into_iter().filter(|flow| is_planned(flow)).collect();
         let has_fdb_entry = rig.lab.has_static_fdb_entry().unwrap_or(false);
-        if flows.len() == FLOWS && flags.len() == 2 && has_fdb_entry {
+        if flows.len() == FLOWS && no_flood_ports.len() == 2 && has_fdb_entry {
             Ok(())
         } else {
-            Err(format!("{flows:?} {flags:?} {has_fdb_entry}"))
+            Err(format!("{flows:?} {no_flood_ports:?} {has_fdb_entry}"))
         }
     });
 }
 
 #[test]
 fn agent_writes_nothing_on_idle_node() {
-    let rig = Rig::unmanaged(2, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(2));
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_until_status("all flows", |status| {
         status["steering"][0]["flows_added"] == FLOWS
@@ -116,11 +117,11 @@ fn agent_writes_nothing_on_idle_node() {
     // The routers' startup announcements are mirrored. After that, nothing needs to be written.
     eventually("two checks that write nothing", || {
         let before = write_counters();
-        let first = checks();
+        let checks_before = checks();
         rig.wait_until_status("two more checks", |status| {
             status["steering"][0]["checks"]
                 .as_u64()
-                .is_some_and(|checks| checks >= first + 2)
+                .is_some_and(|checks| checks >= checks_before + 2)
         });
         let after = write_counters();
         if after == before {
@@ -133,7 +134,7 @@ fn agent_writes_nothing_on_idle_node() {
 
 #[test]
 fn foreign_flows_are_left_untouched() {
-    let rig = Rig::unmanaged(1, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
     let switch = rig.lab.management_remote("br-ex");
     let foreign = format!(
         "cookie=0xdeff105,table=0,priority=52,in_port=1,dl_dst={BRIDGE_MAC},arp,actions=NORMAL"
@@ -148,6 +149,7 @@ fn foreign_flows_are_left_untouched() {
 
     let before = rig.lab.flows("br-ex").unwrap();
     let _agent = rig.agent(&STEER);
+    // The agent stands down (leaves the bridge alone) if another program already steers on it.
     let status = rig.wait_for_status("standing down", |status| {
         let bridge = &status["steering"][0];
         (bridge["standing_down"] == true).then(|| bridge.clone())
@@ -163,8 +165,8 @@ fn foreign_flows_are_left_untouched() {
 
 #[test]
 fn disabling_gate_removes_leftover_steering_and_stops_mirroring() {
-    let rig = Rig::unmanaged(2, &[]);
-    rig.remove_manager();
+    let rig = Rig::new(Lab::builder().manager(false).udns(2));
+    rig.remove_ovnkube_flows();
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }
@@ -191,7 +193,7 @@ fn disabling_gate_removes_leftover_steering_and_stops_mirroring() {
 
 #[test]
 fn routers_still_learn_neighbours_after_agent_dies() {
-    let rig = Rig::unmanaged(2, &[2]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(2).pods_on_networks([2]));
     let mut agent = rig.steering_agent();
     agent.kill().unwrap();
     assert_eq!(
@@ -199,7 +201,7 @@ fn routers_still_learn_neighbours_after_agent_dies() {
         FLOWS,
         "flows should outlive the agent"
     );
-    rig.wait_for_lease(false);
+    rig.wait_for_lease_removal();
     for host in ["172.18.9.9", "fd00:18::9:9"] {
         let host = host.parse().unwrap();
         rig.lab.add_external_host(host).unwrap();

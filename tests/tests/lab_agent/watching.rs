@@ -63,7 +63,7 @@ impl Watcher {
         fs::read_to_string(&self.stderr).unwrap()
     }
 
-    fn wait(&self, what: &str, predicate: impl Fn(&[Value]) -> bool) {
+    fn wait_for_records(&self, what: &str, predicate: impl Fn(&[Value]) -> bool) {
         eventually(what, || {
             let records = self.records();
             if predicate(&records) {
@@ -74,7 +74,7 @@ impl Watcher {
         });
     }
 
-    fn wait_for_line(&self, what: &str) {
+    fn wait_for_stderr(&self, what: &str) {
         eventually(what, || {
             let stderr = self.read_stderr();
             if stderr.contains(what) {
@@ -120,17 +120,17 @@ fn is_fully_mirrored(records: &[Value], ip: &str, followers: u64) -> bool {
 
 #[test]
 fn watch_reports_bindings_across_group_changes_and_reconnects() {
-    let mut rig = Rig::start(2, &[]).mirroring_to_all();
+    let mut rig = Rig::with_udns(2).mirroring_to_all();
     let _agent = rig.steering_agent();
     let mut watcher = Watcher::start(&rig);
-    watcher.wait("the initial group record", |records| {
+    watcher.wait_for_records("the initial group record", |records| {
         records
             .first()
             .is_some_and(|record| record["event"] == "group" && record["follower_count"] == 2)
     });
 
     rig.source_learns(HOST);
-    watcher.wait("both followers to sync", |records| {
+    watcher.wait_for_records("both followers to sync", |records| {
         is_fully_mirrored(records, HOST, 2)
     });
     let records = watcher.records();
@@ -140,27 +140,28 @@ fn watch_reports_bindings_across_group_changes_and_reconnects() {
     assert_eq!(first["mac"], "02:aa:00:00:00:09");
 
     rig.lab.delete_mac_binding(Network::DEFAULT, HOST).unwrap();
-    watcher.wait("the binding's removal", |records| {
+    // `keeping` counts the followers that still have a row after the source lost its own.
+    watcher.wait_for_records("the binding's removal", |records| {
         records_for(records, HOST)
             .last()
             .is_some_and(|last| last["event"] == "gone" && last["followers"]["keeping"] == 2)
     });
 
     rig.lab.add_udn(3).unwrap();
-    watcher.wait("a third follower", |records| {
+    watcher.wait_for_records("a third follower", |records| {
         records.iter().any(|record| record["follower_count"] == 3)
     });
     rig.source_learns("172.18.7.8");
-    watcher.wait("all three followers to sync", |records| {
+    watcher.wait_for_records("all three followers to sync", |records| {
         is_fully_mirrored(records, "172.18.7.8", 3)
     });
 
     rig.lab.kill_daemon(Daemon::Southbound).unwrap();
-    watcher.wait_for_line("lost OVN_Southbound");
+    watcher.wait_for_stderr("lost OVN_Southbound");
     rig.lab.start_daemon(Daemon::Southbound).unwrap();
-    watcher.wait_for_line("OVN_Southbound is back");
+    watcher.wait_for_stderr("OVN_Southbound is back");
     rig.source_learns("172.18.7.9");
-    watcher.wait("followers to sync after the reconnect", |records| {
+    watcher.wait_for_records("followers to sync after the reconnect", |records| {
         is_fully_mirrored(records, "172.18.7.9", 3)
     });
     let stderr = watcher.read_stderr();
@@ -178,7 +179,7 @@ fn watch_reports_bindings_across_group_changes_and_reconnects() {
 
 #[test]
 fn idle_watch_exits_on_sigint_or_closed_stdout() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     for interrupted in [true, false] {
         let mut command = rig.command(&["bindings", "--watch"]);
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
@@ -198,7 +199,7 @@ fn idle_watch_exits_on_sigint_or_closed_stdout() {
 
 #[test]
 fn moved_routers_keep_rows_marked_as_learned_elsewhere() {
-    let rig = Rig::start(3, &[]).mirroring_to_all();
+    let rig = Rig::with_udns(3).mirroring_to_all();
     let _agent = rig.steering_agent();
     rig.source_learns(HOST);
     rig.wait_for_bindings(HOST.parse().unwrap(), &[0, 1, 2, 3]);

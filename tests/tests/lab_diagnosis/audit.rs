@@ -19,7 +19,7 @@ const ARP_FLOW_MATCH: &str = "priority=52,arp,in_port=";
 
 /// Starts a node with the stock fan-out flows and no manager to rewrite them.
 fn start_node() -> Rig {
-    Rig::on(Lab::builder().manager(false).udns(UDNS).start().unwrap())
+    Rig::from_lab(Lab::builder().manager(false).udns(UDNS).start().unwrap())
 }
 
 /// Runs `audit` and returns its findings, asserting that the exit code is consistent with them.
@@ -56,8 +56,9 @@ fn ofctl(rig: &Rig, command: &str, flow: &str) {
 }
 
 /// Lets an agent steer the bridge and then kills it, which leaves its flows and flags in place.
-fn steer(rig: &Rig) {
-    // Lasting flows would expire during the test.
+fn install_steering(rig: &Rig) {
+    // "Lasting" flows expire once the agent no longer renews them, which would change the bridge
+    // in the middle of the test, so disable them.
     let mut agent = rig.agent(&[STEER[0], STEER[1], "--no-lasting-flows"]);
     eventually("a clean audit", || {
         let output = rig.run(&["audit"]);
@@ -74,14 +75,14 @@ fn trace_arp_reply(rig: &Rig, extra_arguments: &[&str]) -> (Value, Option<i32>) 
     rig.json_and_code(&[&["trace", "--arp-reply", "--from", &from], extra_arguments].concat())
 }
 
-fn kinds(findings: &[Value]) -> Vec<&str> {
+fn finding_kinds(findings: &[Value]) -> Vec<&str> {
     findings
         .iter()
         .map(|finding| finding["finding"].as_str().unwrap())
         .collect()
 }
 
-fn routers(trace: &Value) -> Vec<&str> {
+fn receiving_routers(trace: &Value) -> Vec<&str> {
     trace["seen_by"]
         .as_array()
         .unwrap()
@@ -98,12 +99,12 @@ fn audit_covers_stock_steered_and_tampered_flows() {
     assert_stock_flows_fan_out(&rig);
 
     // Steer first on top of the fan-out flows, and then without them.
-    steer(&rig);
+    install_steering(&rig);
     let broadcast_copies = 2;
     assert_frames_reach_only_source(&rig, &secondary.patch_port(), broadcast_copies);
     rig.lab.set_flows(FlowSet::Base).unwrap();
     assert_eq!(
-        kinds(&findings(&rig)),
+        finding_kinds(&findings(&rig)),
         [
             "node-fault",
             "node-fault",
@@ -112,7 +113,7 @@ fn audit_covers_stock_steered_and_tampered_flows() {
         ]
     );
 
-    steer(&rig);
+    install_steering(&rig);
     let broadcast_copies = 1;
     assert_frames_reach_only_source(&rig, &secondary.patch_port(), broadcast_copies);
     assert_tampering_is_detected(&rig);
@@ -147,21 +148,24 @@ fn router_reached_by_output_and_flood_is_counted_once() {
 #[test]
 fn host_replies_are_steered_and_audit_reports_their_fan_out() {
     let rig = start_node();
-    let resubmits = |arguments: &[&str]| {
+    let resubmits_and_routers = |arguments: &[&str]| {
         let trace = rig.json(&[&["trace", "--arp-reply"], arguments].concat());
         (
             trace["translation"]["lookups"].as_u64().unwrap(),
-            routers(&trace).len(),
+            receiving_routers(&trace).len(),
         )
     };
 
     let host = format!("169.254.0.2/{BRIDGE_MAC}");
     let gateway = format!("{GATEWAY_IPV4}/{GATEWAY_MAC}");
-    let host_reply_resubmits = || resubmits(&["--from", &host, "--in-port", "LOCAL"]);
-    steer(&rig);
-    let (outside, _) = resubmits(&["--from", &gateway]);
-    let (inside, routers) = host_reply_resubmits();
-    assert!(inside <= outside, "{inside} and {outside}");
+    let trace_host_reply = || resubmits_and_routers(&["--from", &host, "--in-port", "LOCAL"]);
+    install_steering(&rig);
+    let (gateway_resubmits, _) = resubmits_and_routers(&["--from", &gateway]);
+    let (host_resubmits, routers) = trace_host_reply();
+    assert!(
+        host_resubmits <= gateway_resubmits,
+        "{host_resubmits} and {gateway_resubmits}"
+    );
     assert_eq!(routers, 1);
 
     ofctl(
@@ -169,11 +173,11 @@ fn host_replies_are_steered_and_audit_reports_their_fan_out() {
         "del-flows",
         &format!("priority=16,arp,dl_dst={BRIDGE_MAC}"),
     );
-    let (unsteered, _) = host_reply_resubmits();
-    assert!(unsteered > outside);
+    let (unsteered_resubmits, _) = trace_host_reply();
+    assert!(unsteered_resubmits > gateway_resubmits);
 
     let findings = findings(&rig);
-    assert_eq!(kinds(&findings), ["missing-flow", "fan-out"]);
+    assert_eq!(finding_kinds(&findings), ["missing-flow", "fan-out"]);
     let fan_out = &findings[1];
     assert_eq!(fan_out["traffic"], serde_json::json!(["unicast-arp"]));
     let in_ports = fan_out["in_ports"].as_array().unwrap();
@@ -185,6 +189,7 @@ fn host_replies_are_steered_and_audit_reports_their_fan_out() {
 fn upstream_service_bypass_fails_audit_only_over_resubmit_limit() {
     let rig = start_node();
     rig.lab.set_flows(FlowSet::Steering).unwrap();
+    // A Service's bypass flow outranks steering and copies requests for its IP to every network.
     let bypasses = ["172.18.0.50", "fd00:18::50"].map(|address| {
         let flow = rig
             .lab
@@ -195,7 +200,7 @@ fn upstream_service_bypass_fails_audit_only_over_resubmit_limit() {
     });
     let (audits, code) = rig.json_and_code(&["audit"]);
     assert_eq!(
-        kinds(audits[0]["findings"].as_array().unwrap()),
+        finding_kinds(audits[0]["findings"].as_array().unwrap()),
         ["fan-out"; 2]
     );
     assert_eq!(code, Some(EXIT_OK), "{audits}");
@@ -213,19 +218,23 @@ fn upstream_service_bypass_fails_audit_only_over_resubmit_limit() {
             &bypass.trim().replace(&output, &output.repeat(500)),
         );
         let findings = findings(&rig);
-        assert_eq!(kinds(&findings), ["fan-out", "fan-out", "lookup-limit"]);
+        assert_eq!(
+            finding_kinds(&findings),
+            ["fan-out", "fan-out", "lookup-limit"]
+        );
         assert_eq!(findings[2]["frame"], frame);
         assert_eq!(rig.json(&["audit"])[0]["verdict"]["limit"], "over");
         ofctl(&rig, "add-flow", bypass.trim());
     }
 }
 
+/// Uses the flows of past OVN-Kubernetes releases, which reach the routers by flooding.
 #[test]
 fn released_flows_report_flood_fan_out_and_stray_no_flood() {
     for release in [Release::V1_1, Release::V1_3] {
-        let rig = Rig::on(Lab::builder().release(release).udns(3).start().unwrap());
-        let healthy = findings(&rig);
-        let mut found = kinds(&healthy);
+        let rig = Rig::from_lab(Lab::builder().release(release).udns(3).start().unwrap());
+        let stock_findings = findings(&rig);
+        let mut found = finding_kinds(&stock_findings);
         found.dedup();
         assert_eq!(found, ["not-steered", "fan-out"], "{release}");
         for (table, priority) in [(0, 0), (1, 14)] {
@@ -233,7 +242,10 @@ fn released_flows_report_flood_fan_out_and_stray_no_flood() {
                 let flow = &finding["flow"];
                 flow["table"] == table && flow["priority"] == priority && finding["routers"] == 4
             };
-            assert!(healthy.iter().any(is_flood), "{release}: {healthy:#?}");
+            assert!(
+                stock_findings.iter().any(is_flood),
+                "{release}: {stock_findings:#?}"
+            );
         }
 
         let _observer = rig.agent(&[]);
@@ -265,13 +277,13 @@ fn released_flows_report_flood_fan_out_and_stray_no_flood() {
 }
 
 fn assert_topology_output(rig: &Rig, secondary: &str) {
-    let elsewhere = serde_json::json!({
+    let insert_remote_router = serde_json::json!({
         "op": "insert", "table": "Logical_Router",
         "row": {"name": "GR_elsewhere", "options": ["map", [["chassis", "another"]]]},
     });
     rig.lab
         .with_database(Daemon::Northbound, |northbound| {
-            northbound.transact(vec![elsewhere])
+            northbound.transact(vec![insert_remote_router])
         })
         .unwrap();
     let (topology, code) = rig.json_and_code(&["topology"]);
@@ -289,9 +301,9 @@ fn assert_topology_output(rig: &Rig, secondary: &str) {
 
     let output = rig.run(&["topology"]);
     let text = String::from_utf8(output.stdout).unwrap();
-    let elsewhere = "1 router";
+    let skipped_count = "1 router";
     let router = Network(UDNS).gateway_router();
-    for expected_text in [secondary, &rig.lab.uplink(), &router, elsewhere] {
+    for expected_text in [secondary, &rig.lab.uplink(), &router, skipped_count] {
         assert!(
             text.contains(expected_text),
             "{expected_text} is not in\n{text}"
@@ -299,10 +311,19 @@ fn assert_topology_output(rig: &Rig, secondary: &str) {
     }
 }
 
+/// A flow that copies a frame to several routers, as reported by `audit`.
+#[derive(Debug, PartialEq)]
+struct FanOut {
+    table: u64,
+    priority: u64,
+    outputs: u64,
+    routers: u64,
+}
+
 fn assert_stock_flows_fan_out(rig: &Rig) {
     let findings = findings(rig);
     assert_eq!(
-        kinds(&findings),
+        finding_kinds(&findings),
         [
             "not-steered",
             "fan-out",
@@ -319,25 +340,50 @@ fn assert_stock_flows_fan_out(rig: &Rig) {
         .map(|finding| {
             let number = |key: &str| finding[key].as_u64().unwrap();
             let flow = |key: &str| finding["flow"][key].as_u64().unwrap();
-            (
-                flow("table"),
-                flow("priority"),
-                number("outputs"),
-                number("routers"),
-            )
+            FanOut {
+                table: flow("table"),
+                priority: flow("priority"),
+                outputs: number("outputs"),
+                routers: number("routers"),
+            }
         })
         .collect();
 
-    // Each tuple is (table, priority, outputs, routers). UDNs are reached through explicit outputs,
-    // and the default network through either an output or flooding.
+    // UDNs are reached through explicit outputs, and the default network through either an output
+    // or flooding.
     assert_eq!(
         fan_outs,
         [
-            (0, 11, 6, 6),
-            (0, 11, 6, 6),
-            (0, 10, 6, 6),
-            (1, 14, 5, 6),
-            (1, 14, 5, 6)
+            FanOut {
+                table: 0,
+                priority: 11,
+                outputs: 6,
+                routers: 6
+            },
+            FanOut {
+                table: 0,
+                priority: 11,
+                outputs: 6,
+                routers: 6
+            },
+            FanOut {
+                table: 0,
+                priority: 10,
+                outputs: 6,
+                routers: 6
+            },
+            FanOut {
+                table: 1,
+                priority: 14,
+                outputs: 5,
+                routers: 6
+            },
+            FanOut {
+                table: 1,
+                priority: 14,
+                outputs: 5,
+                routers: 6
+            }
         ]
     );
 
@@ -354,7 +400,7 @@ fn assert_stock_flows_fan_out(rig: &Rig) {
         .collect();
     expected.sort();
 
-    let mut seen = routers(&trace);
+    let mut seen = receiving_routers(&trace);
     seen.sort_unstable();
     assert_eq!(seen, expected);
     let audits = rig.json(&["audit"]);
@@ -377,7 +423,7 @@ fn assert_frames_reach_only_source(rig: &Rig, secondary: &str, copies: usize) {
         assert_eq!(code, Some(EXIT_OK), "{reply}");
         assert_eq!(na_code, Some(EXIT_OK), "{advertisement}");
         for trace in [&reply, &advertisement] {
-            assert_eq!(routers(trace), [source.as_str()], "{trace}");
+            assert_eq!(receiving_routers(trace), [source.as_str()], "{trace}");
             assert_eq!(trace["in_port"], in_port);
             let step = &trace["translation"]["visits"][0]["steps"][0];
             assert_eq!(step["priority"], 52, "{trace}");
@@ -392,18 +438,21 @@ fn assert_frames_reach_only_source(rig: &Rig, secondary: &str, copies: usize) {
     }
 
     let from = format!("{GATEWAY_IPV4}/{GATEWAY_MAC}");
-    let gratuitous = GATEWAY_IPV4.to_string();
+    let sender_ip = GATEWAY_IPV4.to_string();
     let (announcement, code) = rig.json_and_code(&[
         "trace",
         "--arp-request",
         "--from",
         &from,
         "--to",
-        &gratuitous,
+        &sender_ip,
     ]);
     assert_eq!(code, Some(EXIT_OK), "{announcement}");
     assert_eq!(announcement["classifier"]["decision"], "flood");
-    assert_eq!(routers(&announcement), vec![source.as_str(); copies]);
+    assert_eq!(
+        receiving_routers(&announcement),
+        vec![source.as_str(); copies]
+    );
 
     let output = rig.run(&["trace", "--arp-reply", "--from", &from]);
     let text = String::from_utf8(output.stdout).unwrap();
@@ -427,6 +476,7 @@ fn assert_tampering_is_detected(rig: &Rig) {
         .find(|flow| flow.contains(ARP_FLOW_MATCH))
         .unwrap();
     let (flow_match, _) = arp.split_once(" actions=").unwrap();
+    // Strip the cookie.
     let (_, flow_match) = flow_match.split_once(", ").unwrap();
     ofctl(rig, "del-flows", flow_match);
     let finding = only_finding(rig);

@@ -42,14 +42,14 @@ fn send_gateway_replies(interface: &str) {
 
     let from = "fd00:18::1".parse().unwrap();
     let to = "fd00:18::3".parse().unwrap();
-    let packet = Ndp::advertisement(from, true, gateway).packet(from, to);
+    let packet = Ndp::solicited_advertisement(from, gateway).packet(from, to);
     socket
         .send(&packet.frame(gateway, node).to_bytes())
         .unwrap();
 }
 
 /// Sorts the lines, because hash maps are dumped in arbitrary order.
-fn sorted(text: &str) -> Vec<&str> {
+fn sorted_lines(text: &str) -> Vec<&str> {
     let mut lines: Vec<_> = text.lines().collect();
     lines.sort_unstable();
     lines
@@ -66,6 +66,7 @@ fn documented_examples_and_pins_match_actual_output() {
     let mut script = "";
     let mut comparisons = 0;
 
+    // Each `console` block is a script, and any other block is the output of the last script.
     for block in examples.split("```").skip(1).step_by(2) {
         let (language, text) = block.split_once('\n').unwrap();
         if language == "console" {
@@ -79,7 +80,7 @@ fn documented_examples_and_pins_match_actual_output() {
         } else {
             eventually(script, || {
                 let output = shell(script);
-                if sorted(&output) == sorted(text) {
+                if sorted_lines(&output) == sorted_lines(text) {
                     Ok(())
                 } else {
                     Err(output)

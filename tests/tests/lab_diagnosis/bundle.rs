@@ -26,14 +26,14 @@ use crate::rig::{PING, Rig, STEER, now_ms};
 const TIMEOUT: Duration = Duration::from_secs(180);
 const NODE: &str = "worker-7";
 const HTTP: &str = "127.0.0.1:9477";
-const NOBODY: u32 = 65_534;
+const NOBODY_ID: u32 = 65_534;
 const SECRET: &str = "s3cr3t-v4lue";
 
 /// A command's exit code and JSON output.
 type CommandResult = (Option<i32>, Value);
 
 /// Builds a command that runs on the node with JSON output.
-fn command(rig: &Rig, line: &str) -> Command {
+fn json_command(rig: &Rig, line: &str) -> Command {
     let mut command = rig.lab.neighsteer(&["--output=json"]).unwrap();
     command.envs(rig.lab.shell_environment());
     command.env("NEIGHSTEER_BPFFS", rig.bpffs());
@@ -48,7 +48,7 @@ fn stderr(output: &Output) -> String {
 /// Runs a command and normalises the fields that are expected to differ in a bundle: ages, and the
 /// reason no probe was sent.
 fn run_normalised(mut command: Command) -> CommandResult {
-    fn clean(value: &mut Value) {
+    fn normalise(value: &mut Value) {
         match value {
             Value::Object(fields) => {
                 fields.remove("age_ms");
@@ -56,12 +56,12 @@ fn run_normalised(mut command: Command) -> CommandResult {
                     fields.remove("advice");
                 }
                 for field in fields.values_mut() {
-                    clean(field);
+                    normalise(field);
                 }
             }
             Value::Array(values) => {
                 for item in values {
-                    clean(item);
+                    normalise(item);
                 }
             }
             Value::String(text) => *text = text.replace("this is a bundle", "--passive is given"),
@@ -71,7 +71,7 @@ fn run_normalised(mut command: Command) -> CommandResult {
     let output = command.output().unwrap();
     let mut json =
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| stderr(&output).into());
-    clean(&mut json);
+    normalise(&mut json);
     (output.status.code(), json)
 }
 
@@ -97,7 +97,9 @@ impl Laptop {
 
     /// Saves the bundle that `neighsteer bundle -` writes to stdout, and returns any warnings.
     fn record(&self, rig: &Rig, flags: &str) -> Result<String, String> {
-        let output = command(rig, &format!("bundle - {flags}")).output().unwrap();
+        let output = json_command(rig, &format!("bundle - {flags}"))
+            .output()
+            .unwrap();
         fs::write(self.file(), &output.stdout).unwrap();
         fs::set_permissions(self.file(), fs::Permissions::from_mode(0o644)).unwrap();
         if output.status.success() {
@@ -110,7 +112,7 @@ impl Laptop {
     /// Runs a command against the bundle as an unprivileged user.
     fn run_on_bundle(&self, line: &str) -> CommandResult {
         let mut command = Command::new(self.0.path().join("neighsteer"));
-        command.env_clear().uid(NOBODY).gid(NOBODY);
+        command.env_clear().uid(NOBODY_ID).gid(NOBODY_ID);
         command.arg("--output=json").args(line.split_whitespace());
         command.arg("--from").arg(self.file());
         run_normalised(command)
@@ -124,6 +126,7 @@ impl Laptop {
         flags: &str,
         lines: &[(&str, i32)],
     ) -> Vec<CommandResult> {
+        // `--address` comes last, and only the `bundle` command accepts it.
         let (common_flags, _) = flags.split_once("--address").unwrap_or((flags, ""));
         wait_until(TIMEOUT, "bundle and live output to match", || {
             let warnings = self.record(rig, flags)?;
@@ -133,8 +136,8 @@ impl Laptop {
             if warnings.lines().any(is_stall) {
                 return Err(warnings);
             }
-            let answers = lines.iter().map(|(line, code)| {
-                let live = run_normalised(command(rig, &format!("{line} {common_flags}")));
+            let live_results = lines.iter().map(|(line, code)| {
+                let live = run_normalised(json_command(rig, &format!("{line} {common_flags}")));
                 let recorded = self.run_on_bundle(line);
                 let (live_code, live_json) = &live;
                 let (recorded_code, recorded_json) = &recorded;
@@ -146,7 +149,7 @@ impl Laptop {
                     Err(difference)
                 }
             });
-            answers.collect::<Result<_, String>>()
+            live_results.collect::<Result<_, String>>()
         })
         .unwrap()
     }
@@ -164,9 +167,9 @@ impl Laptop {
 /// Pings the gateway from a pod, and makes two hosts claim one address until an incident opens.
 fn generate_traffic(rig: &Rig) {
     let address = Ipv4Addr::new(172, 18, 0, 9);
-    let other = Ipv4Addr::new(172, 18, 0, 77);
+    let target = Ipv4Addr::new(172, 18, 0, 77);
     let claims =
-        [0xa, 0xb].map(|last| frames::who_has(Mac([0x52, 0, 0, 0, 0, last]), address, other));
+        [0xa, 0xb].map(|last| frames::who_has(Mac([0x52, 0, 0, 0, 0, last]), address, target));
     wait_until(TIMEOUT, "a reply from the gateway", || {
         let reply = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
         reply.unwrap().ok_or("no reply")
@@ -174,7 +177,7 @@ fn generate_traffic(rig: &Rig) {
     .unwrap();
     wait_until(TIMEOUT, "an incident", || {
         rig.lab.send_from_outside(&claims, Duration::ZERO).unwrap();
-        let (code, incidents) = run_normalised(command(rig, "incidents"));
+        let (code, incidents) = run_normalised(json_command(rig, "incidents"));
         if code == Some(EXIT_FAULT) {
             Ok(())
         } else {
@@ -186,7 +189,7 @@ fn generate_traffic(rig: &Rig) {
 
 #[test]
 fn unprivileged_offline_replay_matches_live_output() {
-    let rig = Rig::start(2, &[1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
     let laptop = Laptop::new();
     let secret = format!("external_ids:k8s-api-token={SECRET}");
     rig.lab.vsctl(["set", "open", ".", &secret]).unwrap();
@@ -201,7 +204,7 @@ fn unprivileged_offline_replay_matches_live_output() {
         ("why default 2001:db8::8 --passive", EXIT_OK),
         ("why tenant-2 172.18.0.99 --passive", EXIT_OK),
     ];
-    let answers = laptop.assert_matches_live(&rig, "--address 172.18.0.99", &lines);
+    let live_results = laptop.assert_matches_live(&rig, "--address 172.18.0.99", &lines);
 
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(!text(&laptop.extract("*")).contains(SECRET));
@@ -213,19 +216,21 @@ fn unprivileged_offline_replay_matches_live_output() {
     let capture = rig.lab.directory().join("events.pcapng");
     fs::write(&capture, laptop.extract("*/events.pcapng")).unwrap();
     let classify = format!("classify {}", capture.display());
-    let frames = command(&rig, &classify).output().unwrap().stdout;
+    let frames = json_command(&rig, &classify).output().unwrap().stdout;
     assert!(text(&frames).contains("arp-request"));
+    // Set this variable to save the bundle as a test fixture.
     if let Some(fixture) = env::var_os("NEIGHSTEER_TEST_BUNDLE") {
         fs::copy(laptop.file(), fixture).unwrap();
     }
 
     // The incident eventually closes, so compare it using a separate bundle.
-    let other = Laptop::new();
+    let second_laptop = Laptop::new();
     let incidents = wait_until(TIMEOUT, "the same incidents", || {
-        other.record(&rig, "")?;
-        let live = run_normalised(command(&rig, "incidents --all"));
+        second_laptop.record(&rig, "")?;
+        let live = run_normalised(json_command(&rig, "incidents --all"));
         let (_, live_json) = &live;
-        let is_same = live == other.run_on_bundle("incidents --all") && live_json.is_object();
+        let is_same =
+            live == second_laptop.run_on_bundle("incidents --all") && live_json.is_object();
         if is_same {
             Ok(live)
         } else {
@@ -236,11 +241,12 @@ fn unprivileged_offline_replay_matches_live_output() {
     let (_, incidents_json) = &incidents;
     assert!(incidents_json.to_string().contains("address-disputed"));
 
+    // The bundles must still give the same results after the node is gone.
     drop((agent, rig));
-    for ((line, _), live) in lines.iter().zip(answers) {
+    for ((line, _), live) in lines.iter().zip(live_results) {
         assert_eq!(laptop.run_on_bundle(line), live, "{line}");
     }
-    assert_eq!(other.run_on_bundle("incidents --all"), incidents);
+    assert_eq!(second_laptop.run_on_bundle("incidents --all"), incidents);
     let (code, unknown) = laptop.run_on_bundle("why tenant-2 172.18.0.98");
     assert_eq!(code, Some(EXIT_UNKNOWN));
     assert_eq!(unknown["verdict"], "unknown");
@@ -249,7 +255,7 @@ fn unprivileged_offline_replay_matches_live_output() {
 
 #[test]
 fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
-    let mut rig = Rig::unmanaged(2, &[]);
+    let mut rig = Rig::new(Lab::builder().manager(false).udns(2));
     let laptop = Laptop::new();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     for (network, mac) in [
@@ -304,16 +310,17 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
     assert_eq!(code, Some(EXIT_ERROR));
     assert!(error.to_string().contains("OVN_Southbound"), "{error}");
 
+    // `bundle` must not overwrite an existing file.
     let file = rig.lab.directory().join("case.tar.gz");
     let to_file = format!("bundle {}", file.display());
     fs::write(&file, "kept").unwrap();
-    let (code, _) = run_normalised(command(&rig, &to_file));
+    let (code, _) = run_normalised(json_command(&rig, &to_file));
     assert_eq!(code, Some(EXIT_ERROR));
     assert_eq!(fs::read_to_string(&file).unwrap(), "kept");
 
     fs::remove_file(&file).unwrap();
     rig.lab.stop_daemon(Daemon::OvsDatabase).unwrap();
-    let (code, error) = run_normalised(command(&rig, &to_file));
+    let (code, error) = run_normalised(json_command(&rig, &to_file));
     assert!(error.to_string().contains("nothing to record"), "{error}");
     assert_eq!(code, Some(EXIT_ERROR));
     assert!(!file.exists());
@@ -321,17 +328,17 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
 
 #[test]
 fn dpu_bundle_includes_representor() {
-    let rig = Rig::build(Lab::builder().manager(false), 1, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
     let laptop = Laptop::new();
     rig.lab.become_dpu("pf0hpf").unwrap();
     let flags = format!("--mode dpu --sysfs {}", rig.lab.sysfs().display());
     for flags in [flags.clone(), flags + " --host-representor br-ex=pf0hpf"] {
-        let answers = laptop.assert_matches_live(
+        let live_results = laptop.assert_matches_live(
             &rig,
             &flags,
             &[("topology", EXIT_OK), ("audit", EXIT_FAULT)],
         );
-        let (_, topology) = &answers[0];
+        let (_, topology) = &live_results[0];
         let host = topology["groups"][0]["host"].to_string();
         assert!(host.contains("pf0hpf"), "{host}");
     }
@@ -370,7 +377,7 @@ fn all_commands(binary: &Path) -> BTreeSet<String> {
 
 #[test]
 fn all_json_output_includes_node_name() {
-    let rig = Rig::start(1, &[1]);
+    let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
     let lab = &rig.lab;
     let flags = ["--node-name", NODE, "--http", HTTP];
     let mut agent = rig.steering_agent_with(&[&STEER[..], &flags].concat());
@@ -379,11 +386,15 @@ fn all_json_output_includes_node_name() {
     // Exempt `classify`, which can read captures from any node, and the commands without JSON
     // output.
     let mut checked = BTreeSet::from(["classify", "top", "help"].map(String::from));
-    let mut check = |line: &str, field, variable: Option<&str>| {
-        checked.extend(line.split(' ').next().map(String::from));
+    let mut check = |line: &str, field, node_name_env: Option<&str>| {
+        if let Some(command_name) = line.split(' ').next() {
+            checked.insert(command_name.to_owned());
+        }
         wait_until(TIMEOUT, line, || {
-            let mut command = command(&rig, line);
-            command.envs(variable.map(|node| ("NEIGHSTEER_NODE_NAME", node)));
+            let mut command = json_command(&rig, line);
+            if let Some(node) = node_name_env {
+                command.env("NEIGHSTEER_NODE_NAME", node);
+            }
             let output = command.current_dir(lab.directory()).output().unwrap();
             check_node_name(&String::from_utf8_lossy(&output.stdout), field)
                 .map_err(|text| text + &stderr(&output))
@@ -418,12 +429,15 @@ fn all_json_output_includes_node_name() {
     // These two commands use `node_name`, because `node` already means something else in their
     // released output.
     check("neighbors", "node_name", None);
-    let watch = lab.start_agent(command(&rig, "bindings --watch")).unwrap();
+    let watch = lab
+        .start_agent(json_command(&rig, "bindings --watch"))
+        .unwrap();
     wait_until(TIMEOUT, "bindings --watch", || {
         check_node_name(&watch.log(), "node_name")
     })
     .unwrap();
 
+    // Check every HTTP route. The response for an unknown path lists them.
     let get = |path: &str| http_get(lab.node_netns(), HTTP, path).unwrap_or_default();
     let routes = wait_until(TIMEOUT, "the list of routes", || {
         let answer = get("/none");
@@ -439,7 +453,7 @@ fn all_json_output_includes_node_name() {
         .split([' ', ',', '\n'])
         .filter(|word| word.starts_with('/'))
     {
-        json_routes += wait_until(TIMEOUT, path, || {
+        let is_json_route = wait_until(TIMEOUT, path, || {
             let answer = get(&path.replace("/why", "/why?from=default&address=172.18.0.1"));
             let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
             let is_json = head.contains("application/json");
@@ -448,16 +462,21 @@ fn all_json_output_includes_node_name() {
             {
                 return Err(answer);
             }
+            if !is_json {
+                return Ok(false);
+            }
             match path {
-                _ if !is_json => return Ok(0),
                 // This object is keyed by bridge name.
                 "/rates" => {}
                 "/neighbors" => check_node_name(body, "node_name")?,
                 _ => check_node_name(body, "node")?,
             }
-            Ok(1)
+            Ok(true)
         })
         .unwrap();
+        if is_json_route {
+            json_routes += 1;
+        }
     }
     assert!(json_routes >= 4, "{routes}");
 

@@ -19,7 +19,7 @@ fn northd_check(rig: &Rig) -> [String; 2] {
 
 #[test]
 fn northd_check_falls_back_to_heartbeat_without_pid_file() {
-    let mut rig = Rig::start(1, &[]);
+    let mut rig = Rig::with_udns(1);
     let [verdict, found] = northd_check(&rig);
     assert_eq!(verdict, "ok", "{found}");
     assert!(found.contains("active"), "{found}");
@@ -35,6 +35,7 @@ fn northd_check_falls_back_to_heartbeat_without_pid_file() {
     assert_eq!(verdict, "warning", "{found}");
     assert!(found.contains("is not known"), "{found}");
 
+    // ovnkube writes this heartbeat, and a running northd copies it to the Southbound database.
     let now = now_ms() / 1000;
     let heartbeat = format!("options:e2e_timestamp={now}");
     rig.nbctl(&["set", "NB_Global", ".", &heartbeat]);
@@ -71,7 +72,7 @@ fn doctor_check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String
 
 #[test]
 fn untested_ovn_version_warns_and_uses_default_mode() {
-    let mut rig = Rig::start(1, &[]);
+    let mut rig = Rig::with_udns(1);
     assert_eq!(doctor_check(&rig, &[], "OVN"), None);
     // Kill northd so that it cannot overwrite the fake version.
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
@@ -86,7 +87,7 @@ fn untested_ovn_version_warns_and_uses_default_mode() {
 
 #[test]
 fn neighbour_table_check_reports_limit_and_busiest_interface() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let ip = |arguments: String| {
         let mut ip = rig.lab.node_netns().command("ip");
         assert!(
@@ -97,9 +98,10 @@ fn neighbour_table_check_reports_limit_and_busiest_interface() {
 
     // Leave the interface down so that the kernel does not add any entries.
     ip("link add busy0 type veth peer name busy1".to_owned());
-    let enable = || std::fs::write("/proc/sys/net/ipv6/conf/busy0/disable_ipv6", "0");
-    rig.lab.node_netns().enter(enable).unwrap().unwrap();
+    let enable_ipv6 = || std::fs::write("/proc/sys/net/ipv6/conf/busy0/disable_ipv6", "0");
+    rig.lab.node_netns().enter(enable_ipv6).unwrap().unwrap();
     for (family, prefix) in [("ipv4", "192.0.2."), ("ipv6", "2001:db8::")] {
+        // Permanent entries do not count towards the limit.
         let kinds = [
             (1..=30, "lladdr 02:00:00:00:00:01 nud reachable"),
             (31..=35, "nud incomplete"),
@@ -127,7 +129,7 @@ fn neighbour_table_check_reports_limit_and_busiest_interface() {
 
 #[test]
 fn bridge_table_checks_report_usage_and_warn_without_ageing() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     rig.source_learns("172.18.7.7");
     let (verdict, found) = doctor_check(&rig, &[], "FDB of br-ex").unwrap();
     assert!(

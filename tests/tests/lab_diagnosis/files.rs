@@ -68,7 +68,7 @@ fn compare_with_ovsdb_tool(lab: &Lab, file: &Path) -> usize {
 
 /// Copies the databases while they are in use, compares their rows, and runs the plugin on the
 /// copies.
-fn check(lab: &Lab) -> PluginOutput {
+fn check_database_copies(lab: &Lab) -> PluginOutput {
     lab.sync().unwrap();
     let dir = tempfile::tempdir().unwrap();
     for name in ["nb.db", "sb.db", "ovs.db"] {
@@ -93,7 +93,10 @@ fn parser_matches_ovsdb_tool_after_deletions_and_compaction() {
             .unwrap();
     }
     lab.remove_udn(2).unwrap();
-    check(&lab).expect(
+
+    // The expected text is part of a row in the plugin's table. It starts with the bridge, its
+    // number of networks and the recommended step.
+    check_database_copies(&lab).expect(
         EXIT_FAULT,
         &["br-ex 3 heal 8 ~", "disagree on the neighbour 172.18.9.9"],
     );
@@ -102,9 +105,9 @@ fn parser_matches_ovsdb_tool_after_deletions_and_compaction() {
     }
     lab.remove_udn(3).unwrap();
     lab.recreate_udn(1).unwrap();
-    check(&lab).expect(EXIT_OK, &["br-ex 2 nothing 12 ~"]);
+    check_database_copies(&lab).expect(EXIT_OK, &["br-ex 2 nothing 12 ~"]);
     let port_count = 300;
     let vlan = Some(200);
     lab.crowd_localnet(port_count, vlan).unwrap();
-    check(&lab).expect(EXIT_FAULT, &["br-ex 2 no-cure 12 >4096"]);
+    check_database_copies(&lab).expect(EXIT_FAULT, &["br-ex 2 no-cure 12 >4096"]);
 }

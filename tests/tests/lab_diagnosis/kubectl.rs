@@ -20,7 +20,7 @@ use serde_json::json;
 
 use crate::rig::Rig;
 
-const SHARED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
+const DISPUTED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 const HTTP: &str = "127.0.0.1:9477";
@@ -41,6 +41,7 @@ fn plugin_for(rig: &Arc<Rig>, subresource: &str) -> Plugin {
         command.env("NEIGHSTEER_BPFFS", rig.bpffs());
         command.output().unwrap().into()
     });
+    // Handle port-forward requests by relaying them to the agent.
     cluster.ports = Arc::new(move |_, port, request| {
         let request = request.replace("shop%2Fweb", "default");
         port_forward_rig
@@ -80,14 +81,18 @@ fn plugin_for(rig: &Arc<Rig>, subresource: &str) -> Plugin {
 
 #[test]
 fn plugin_commands_work_with_real_agent() {
-    let rig = Arc::new(Rig::build(Lab::builder().meter(false), 2, &[0]));
+    let rig = Arc::new(Rig::new(
+        Lab::builder().meter(false).udns(2).pods_on_networks([0]),
+    ));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&["--datapath=xdp", "--http", HTTP]);
     let plugin = plugin_for(&rig, "pods/exec");
     let viewer = plugin_for(&rig, "pods/portforward");
-    let expect_after = |before: &dyn Fn(), arguments: &str, code, expected: &[&str]| {
+
+    // Repeats `setup` and the command until the exit code and output are as expected.
+    let expect_with_setup = |setup: &dyn Fn(), arguments: &str, code, expected: &[&str]| {
         wait_until(TIMEOUT, arguments, || {
-            before();
+            setup();
             let outcome = plugin.run(arguments);
             outcome
                 .check(code, expected)
@@ -96,9 +101,11 @@ fn plugin_commands_work_with_real_agent() {
         .unwrap()
     };
 
-    let expect =
-        |arguments: &str, code, expected: &[&str]| expect_after(&|| {}, arguments, code, expected);
+    let expect = |arguments: &str, code, expected: &[&str]| {
+        expect_with_setup(&|| {}, arguments, code, expected)
+    };
 
+    // The expected texts are parts of table rows, with runs of spaces collapsed.
     expect("check", EXIT_OK, &["node-1 br-ex 3 ", " nothing "]);
     let status = expect("status -o json", EXIT_OK, &[]).json();
     assert_eq!(status["nodes"]["node-2"]["state"], "observing");
@@ -131,31 +138,35 @@ fn plugin_commands_work_with_real_agent() {
 
     expect_as_viewer("status", EXIT_OK, &["observing 0 0"]);
     expect_as_viewer("neighbors 172.18.0.1", EXIT_OK, &["same MAC: 2 of 2 nodes"]);
-    let passive = [
+    let expected_texts = [
         "ok route",
         "--passive is given",
         "permission to create pods/exec",
         "node-2: ",
     ];
-    expect_as_viewer("why shop/web 172.18.0.1 --passive", EXIT_OK, &passive);
+    expect_as_viewer(
+        "why shop/web 172.18.0.1 --passive",
+        EXIT_OK,
+        &expected_texts,
+    );
 
-    let dispute = || {
+    let send_conflicting_claims = || {
         let claims: Vec<_> = (0..30)
-            .map(|number| arp_announcement(Mac([0x52, 0, 0, 0, 0, number % 2]), SHARED))
+            .map(|number| arp_announcement(Mac([0x52, 0, 0, 0, 0, number % 2]), DISPUTED_IP))
             .collect();
         let pace = Duration::from_millis(100);
         rig.lab.send_from_outside(&claims, pace).unwrap();
     };
-    expect_after(
-        &dispute,
+    expect_with_setup(
+        &send_conflicting_claims,
         "incidents",
         EXIT_FAULT,
         &["on 2 of 2 nodes: br-ex: ", "(address-disputed, began"],
     );
 
     let claimants = ["duplicate: claimed by 52:00:00:00:00:00, 52:00:00:00:00:01"];
-    expect_after(
-        &dispute,
+    expect_with_setup(
+        &send_conflicting_claims,
         "neighbors 52:00:00:00:00:01",
         EXIT_FAULT,
         &claimants,
@@ -181,6 +192,7 @@ fn plugin_commands_work_with_real_agent() {
     assert_eq!(nodes.next().unwrap()["are_problems_known"], true);
     assert!(plugin.folder.path().join("case/node-1.tar.gz").is_file());
 
+    // OVN is released in March and September, as YY.03 and YY.09.
     let version = status["nodes"]["node-1"]["ovn_version"].as_str();
     assert!(
         version.is_some_and(|version| version.contains(".03.") || version.contains(".09.")),

@@ -42,23 +42,25 @@ pub(crate) fn text_contents(browser: &mut Browser, selector: &str) -> Value {
 
 #[test]
 fn page_shows_networks_highlights_incidents_and_fits_viewport() {
-    let rig = Rig::start(3, &[1]);
+    let rig = Rig::new(Lab::builder().udns(3).pods_on_networks([1]));
     let lab = &rig.lab;
     rename_network(lab, Network(1), "team-a_blue");
+    // The page must escape both the right-to-left override character and the markup.
     rename_network(lab, Network(2), "u\u{202e}dn");
     rename_network(lab, Network(3), MARKUP);
     let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
     let mut browser = Browser::open(lab.node_netns(), &format!("http://{HTTP}/")).unwrap();
 
     let macs = [1, 2, 3].map(|last| Mac([2, 0, 0, 0, 9, last]));
-    let longest = "fd00:18::aaaa:bbbb:cccc:dddd".parse().unwrap();
+    let long_ipv6 = "fd00:18::aaaa:bbbb:cccc:dddd".parse().unwrap();
     let frames = [
         arp_announcement(macs[0], DUPLICATE_IP),
         arp_announcement(macs[1], DUPLICATE_IP),
-        unsolicited_advertisement(macs[2], longest),
+        unsolicited_advertisement(macs[2], long_ipv6),
         // Duplicate address detection.
-        neighbor_solicitation(macs[2], Ipv6Addr::UNSPECIFIED, longest),
+        neighbor_solicitation(macs[2], Ipv6Addr::UNSPECIFIED, long_ipv6),
     ];
+    // The highlighted entries in the host list, the table and the network list.
     let expected = json!([
         [UNUSED_IP, DUPLICATE_IP],
         [UNUSED_IP, DUPLICATE_IP],
@@ -69,8 +71,8 @@ fn page_shows_networks_highlights_incidents_and_fits_viewport() {
             .unwrap();
         lab.ping(Network(1), UNUSED_IP.into(), Duration::from_secs(1))
             .unwrap();
-        let marked = [".hosts .marked", "tbody .marked", ".networks .marked"];
-        let marked = json!(marked.map(|selector| text_contents(&mut browser, selector)));
+        let selectors = [".hosts .marked", "tbody .marked", ".networks .marked"];
+        let marked = json!(selectors.map(|selector| text_contents(&mut browser, selector)));
         if marked == expected {
             Ok(())
         } else {

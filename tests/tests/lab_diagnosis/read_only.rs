@@ -42,7 +42,7 @@ fn start_rig(version: OvnVersion) -> Rig {
         .version(version)
         .age_threshold(86_400)
         .manager(false);
-    let rig = Rig::build(builder, UDNS, &[]);
+    let rig = Rig::new(builder.udns(UDNS));
     // The external host repeats MLDv2 reports for seconds (RFC 3810, section 6.1). Disable its
     // IPv6, or the bridge would learn from them while a command runs.
     let disable_ipv6 = format!("net/ipv6/conf/{EXTERNAL_INTERFACE}/disable_ipv6");
@@ -53,7 +53,7 @@ fn start_rig(version: OvnVersion) -> Rig {
 }
 
 /// Dumps all rows in a database, omitting interface statistics.
-fn rows(lab: &Lab, remote: &str, database: &str) -> Vec<String> {
+fn dump_rows(lab: &Lab, remote: &str, database: &str) -> Vec<String> {
     let mut command = lab.tool("ovsdb-client");
     command.args(["--format=json", "dump", remote, database]);
     let mut rows = Vec::new();
@@ -94,7 +94,7 @@ fn snapshot_state(rig: &Rig) -> BTreeSet<String> {
         (lab.northbound_remote(), "OVN_Northbound"),
         (lab.southbound_remote(), "OVN_Southbound"),
     ] {
-        add(database, rows(lab, &remote, database));
+        add(database, dump_rows(lab, &remote, database));
     }
 
     let appctl = |arguments: &[&str]| lab.appctl(Daemon::Vswitchd, arguments).unwrap();
@@ -120,19 +120,19 @@ fn snapshot_state(rig: &Rig) -> BTreeSet<String> {
         add(arguments[0], to_lines(stdout(&mut command)));
     }
 
-    add("pins", pins(rig.bpffs()));
+    add("pins", list_pins(rig.bpffs()));
     let state_file = fs::read_to_string(lab.state_directory().join("state.json"));
     add("state", state_file.into_iter().collect());
     lines
 }
 
 /// Lists the pinned objects, with the ID of each map.
-fn pins(dir: &Path) -> Vec<String> {
+fn list_pins(dir: &Path) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            found.extend(pins(&path));
+            found.extend(list_pins(&path));
             continue;
         }
         let mut command = Command::new("bpftool");
@@ -206,6 +206,7 @@ fn learn_host(rig: &Rig, mac: Mac, ip: Ipv4Addr, networks: &[u16]) {
 fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<String> {
     learn_host(rig, GATEWAY_MAC, GATEWAY_IPV4, &[0, 1, 2, 3]);
     eventually("flows for all four bindings", || {
+        // Table 66 of br-int holds OVN's MAC bindings.
         let is_binding =
             |flow: &&String| flow.contains("table=66") && flow.contains(&GATEWAY_MAC.to_string());
         let flows = rig.lab.flows("br-int").unwrap();
@@ -228,6 +229,7 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
             line.starts_with("OVN_Southbound: \"MAC_Binding") || line.starts_with("br-int");
         // The bridge treats such an announcement as an ARP request, and learns flows for the node's
         // address and the routers' masquerade addresses.
+        // These flows match only the low 10 bits of the address.
         let is_announced = |last: u8| line.contains(&format!("arp_spa=0.0.0.{last}/0.0.3.255"));
         let last_octets = [0, 1, 2, 3].map(|id| Network(id).snat_ipv4().octets()[3]);
         let is_learned_flow = line.starts_with("br-ex: cookie=0x6e656967")
@@ -256,6 +258,7 @@ fn assert_read_only_without_agent(version: OvnVersion) {
 fn assert_read_only_with_agent(version: OvnVersion) {
     let rig = start_rig(version);
     let _agent = rig.steering_agent();
+    // With the shared lookup, UDN routers use the default router's rows and learn none themselves.
     rig.wait_until_status("the shared lookup", |status| {
         status["shared_lookup"]["br-ex"]["state"] == "active"
     });

@@ -5,7 +5,7 @@ use neighsteer::{
     openflow::Cookie,
     plan::{COOKIE, FALLBACK_COOKIE, LEASE_COOKIE, OVERRIDE_COOKIE},
 };
-use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Network};
+use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Lab, Network};
 
 use crate::rig::{PING, Rig, eventually};
 
@@ -31,7 +31,7 @@ fn successful_output(rig: &Rig, line: &str) -> String {
 
 #[test]
 fn commands_inherit_agent_settings_unless_overridden() {
-    let rig = Rig::start(2, &[1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
     let _agent = rig.steering_agent_with(&["--steer", "--no-lasting-flows"]);
     rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING).unwrap();
     for (line, expected, unexpected) in [
@@ -66,7 +66,7 @@ fn commands_inherit_agent_settings_unless_overridden() {
 
 #[test]
 fn status_and_cleanup_report_correct_flow_counts() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::with_udns(2);
     let _agent = rig.steering_agent();
     let count_flows = |cookie: Cookie| {
         rig.lab
@@ -77,7 +77,7 @@ fn status_and_cleanup_report_correct_flow_counts() {
             .count()
     };
 
-    // ovs-ofctl lists each lasting flow twice.
+    // ovs-ofctl lists each "lasting" flow (one that survives ovnkube-node's flow sync) twice.
     let steering = count_flows(COOKIE) / 2;
     let status = successful_output(&rig, "status --details");
     let expected = format!(
@@ -86,21 +86,22 @@ fn status_and_cleanup_report_correct_flow_counts() {
     );
     assert!(status.contains(&expected), "{status}");
 
-    let mut fallback = rig.lab.whole_flows(BRIDGE).unwrap();
+    let mut fallback = rig.lab.merged_flows(BRIDGE).unwrap();
     let cookies =
         [FALLBACK_COOKIE, OVERRIDE_COOKIE, LEASE_COOKIE].map(|cookie| format!("cookie={cookie}"));
     fallback.retain(|flow| cookies.iter().any(|cookie| flow.starts_with(cookie)));
     let cleanup = successful_output(&rig, "cleanup --dry-run");
-    let all = format!("{BRIDGE}: {} flows deleted", steering + fallback.len());
-    for expected in [&*all, "unlike `status`, this counts fallback"] {
+    let deleted_total = format!("{BRIDGE}: {} flows deleted", steering + fallback.len());
+    for expected in [&*deleted_total, "unlike `status`, this counts fallback"] {
         assert!(cleanup.contains(expected), "{expected}: {cleanup}");
     }
 }
 
 #[test]
 fn database_disconnect_reports_active_socket() {
-    let mut rig = Rig::start(1, &[]);
+    let mut rig = Rig::with_udns(1);
     let active_remote = rig.lab.southbound_remote();
+    // List eight sockets that never exist before the real one. Errors must name the real one.
     let missing_remotes = (0..8).map(|number| format!("{active_remote}.never{number},"));
     let mut agent = rig.lab.neighsteer(&["agent", "--datapath=none"]).unwrap();
     let remotes = missing_remotes.collect::<String>() + &active_remote;
@@ -143,7 +144,7 @@ fn database_disconnect_reports_active_socket() {
 
 #[test]
 fn audit_and_doctor_mention_eight_follower_trace_limit() {
-    let rig = Rig::start(12, &[]);
+    let rig = Rig::with_udns(12);
     let _agent = rig.steering_agent();
     for command in ["audit", "doctor"] {
         let text = successful_output(&rig, command);

@@ -1,5 +1,9 @@
 //! Validates the verdict from `audit` on whether a node needs steering. The tests send gratuitous
 //! ARP and ordinary requests to a lab node and compare the outcome with the prediction.
+//!
+//! Two limits decide the verdict: Open vSwitch's 4096 resubmits per frame, and the OVN meter that
+//! limits how many ARP and NDP packets a second reach ovn-controller. Fan-out copies each frame to
+//! every router, and every copy counts against both.
 
 use std::{
     net::Ipv4Addr,
@@ -26,9 +30,9 @@ use crate::{
 const RESUBMIT_WARNING: &str = "over 4096 resubmit actions";
 const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
 
-fn start_node(release: Release, udns: u16) -> Rig {
+fn start_node_with_udns(release: Release, udns: u16) -> Rig {
     let builder = Lab::builder().release(release).manager(false).udns(udns);
-    Rig::on(builder.start().unwrap())
+    Rig::from_lab(builder.start().unwrap())
 }
 
 fn verdict(rig: &Rig) -> Value {
@@ -60,23 +64,23 @@ fn assert_predicted_headroom(release: Release) {
         rig.lab.add_udn(id).unwrap();
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
     };
-    let mut rig = start_node(release, 0);
-    let (limit, without_udns) = resubmit_limit(&rig);
+    let mut rig = start_node_with_udns(release, 0);
+    let (limit, initial_headroom) = resubmit_limit(&rig);
     assert_eq!(limit, "below");
 
     add_udn(&mut rig, 1);
-    let (_, room) = resubmit_limit(&rig);
+    let (_, headroom) = resubmit_limit(&rig);
     let expected_text =
         "verdict: br-ex does not need steering: it has room for about 23 more networks";
     wait_for_audit_prefix(&rig, expected_text);
-    let max_udns = 1 + room;
+    let max_udns = 1 + headroom;
     assert!(
-        without_udns.abs_diff(max_udns) <= 1,
-        "{without_udns}, {max_udns}"
+        initial_headroom.abs_diff(max_udns) <= 1,
+        "{initial_headroom}, {max_udns}"
     );
     drop(rig);
 
-    let mut rig = start_node(release, max_udns);
+    let mut rig = start_node_with_udns(release, max_udns);
     assert_eq!(resubmit_limit(&rig), ("near".to_owned(), 0));
     add_udn(&mut rig, max_udns + 1);
     assert_eq!(resubmit_limit(&rig), ("over".to_owned(), 0));
@@ -107,12 +111,12 @@ fn metered_packets(lab: &Lab) -> u64 {
         .sum()
 }
 
-/// Inserts rows for `addresses` IPs on every router, then sends a gratuitous ARP with a new MAC for
+/// Inserts rows for `address_count` IPs on every router, then sends a gratuitous ARP with a new MAC for
 /// each IP. Returns how many tokens the meter may have refilled while sending, or an error if the
 /// trial was disturbed.
-fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
-    let ips: Vec<_> = (1..=addresses)
-        .map(|host| Ipv4Addr::new(172, 18, addresses, host))
+fn announce_new_mac(lab: &Lab, address_count: u8, rate: u64) -> Result<u64, &'static str> {
+    let ips: Vec<_> = (1..=address_count)
+        .map(|host| Ipv4Addr::new(172, 18, address_count, host))
         .collect();
     lab.clear_mac_bindings().unwrap();
     for network in lab.networks() {
@@ -127,6 +131,7 @@ fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
         .iter()
         .map(|ip| arp_announcement(NEW_MAC, *ip))
         .collect();
+    // Wait until the meter's token bucket is full, and note its packet count.
     let before = eventually("a full meter", || {
         let before = metered_packets(lab);
         control_plane::wait_for_refill();
@@ -144,24 +149,24 @@ fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
     let copies = (lab.networks().count() * frames.len()) as u64;
 
     // After v1.3, the default network's router gets a second copy.
-    if metered_packets(lab) > before + copies + u64::from(addresses) {
+    if metered_packets(lab) > before + copies + u64::from(address_count) {
         // New routers announce themselves for half a minute.
         Err("other frames have used the meter")
-    } else if addresses > 1 && (rate..=rate + refill).contains(&copies) {
+    } else if address_count > 1 && (rate..=rate + refill).contains(&copies) {
         Err("the machine stalled between announcements")
     } else {
         Ok(refill)
     }
 }
 
-/// Moves `addresses` IPs to a new MAC, and compares the updated rows with the verdict. Returns
-/// whether all were updated.
-fn all_rows_update(lab: &Lab, addresses: u8, need: &Value) -> bool {
+/// Moves `address_count` IPs to a new MAC, and compares the updated rows with the verdict. Returns
+/// whether all were updated. `need` is the part of the verdict on whether steering is needed.
+fn all_rows_update(lab: &Lab, address_count: u8, need: &Value) -> bool {
     let routers = need["routers"].as_u64().unwrap();
     let rate = need["meter_rate"].as_u64().unwrap();
     let at_once = need["addresses_at_once"].as_u64().unwrap();
     let refill = wait_until(Duration::from_secs(90), "an undisturbed trial", || {
-        announce(lab, addresses, rate)
+        announce_new_mac(lab, address_count, rate)
     })
     .unwrap();
     let mut previous_count = None;
@@ -171,39 +176,44 @@ fn all_rows_update(lab: &Lab, addresses: u8, need: &Value) -> bool {
         control_plane::wait_for_refill();
         lab.sync().unwrap();
         let rows = lab.all_mac_bindings().unwrap();
-        let new = rows
+        let count = rows
             .iter()
             .filter(|row| row.mac == NEW_MAC.to_string())
             .count() as u64;
-        let is_settled = previous_count.replace(new) == Some(new);
-        if is_settled { Ok(new) } else { Err(new) }
+        let is_settled = previous_count == Some(count);
+        previous_count = Some(count);
+        if is_settled { Ok(count) } else { Err(count) }
     });
-    let rows = routers * u64::from(addresses);
-    let result = format!("{routers} routers, {addresses} addresses: {updated} of {rows} rows");
+    let rows = routers * u64::from(address_count);
+    let result = format!("{routers} routers, {address_count} addresses: {updated} of {rows} rows");
     println!("{result}");
     assert!(
         (rate.min(rows)..=rate + refill).contains(&updated),
         "{result}"
     );
-    assert_eq!(updated == rows, u64::from(addresses) <= at_once, "{result}");
+    assert_eq!(
+        updated == rows,
+        u64::from(address_count) <= at_once,
+        "{result}"
+    );
     updated == rows
 }
 
 #[test]
 fn verdict_predicts_simultaneous_moves_and_updates_after_loss() {
     // With 18 routers, the meter (25 packets a second) passes one announcement in full, not two.
-    let rig = start_node(Release::V1_3, 17);
+    let rig = start_node_with_udns(Release::V1_3, 17);
     let need = verdict(&rig)["need"].clone();
     assert_eq!(need["step"], "heal", "{need}");
     assert!(all_rows_update(&rig.lab, 1, &need));
     assert!(!all_rows_update(&rig.lab, 2, &need));
 
     let agent = rig.agent(&[]);
-    let wait_for =
+    let wait_for_steering_need =
         |answer| rig.wait_until_status(answer, |status| status["need"][BRIDGE]["answer"] == answer);
-    wait_for("no");
+    wait_for_steering_need("no");
     assert!(!all_rows_update(&rig.lab, 16, &need));
-    wait_for("yes");
+    wait_for_steering_need("yes");
 
     for name in ["audit", "doctor"] {
         let mut command = rig.command(&[name]);
@@ -248,7 +258,7 @@ fn logs_limit_after_requests(lab: &Lab) -> bool {
 fn assert_verdict_matches_measurement(release: Release, default_sizes: &str) {
     let sizes = std::env::var("NEIGHSTEER_LAB_UDNS").unwrap_or_else(|_| default_sizes.to_owned());
     for udns in sizes.split(',').map(|size| size.parse().unwrap()) {
-        let rig = start_node(release, udns);
+        let rig = start_node_with_udns(release, udns);
         let verdict = verdict(&rig);
         let need = &verdict["need"];
         let text = verdict["description"].as_str().unwrap();
@@ -274,9 +284,9 @@ fn verdict_matches_measurement_with_explicit_outputs() {
 
 #[test]
 fn all_commands_agree_on_verdict_for_configured_meter_rate() {
-    let rig = start_node(Release::V1_3, 5);
+    let rig = start_node_with_udns(Release::V1_3, 5);
     let meter_rate = 4;
-    control_plane::set(&rig.lab, meter_rate).unwrap();
+    control_plane::set_rate_limit(&rig.lab, meter_rate).unwrap();
     let verdict = verdict(&rig);
     assert_eq!(verdict["need"]["answer"], "yes", "{verdict}");
     assert!(!all_rows_update(&rig.lab, 1, &verdict["need"]));
@@ -319,7 +329,7 @@ fn all_commands_agree_on_verdict_for_configured_meter_rate() {
 
 #[test]
 fn status_discards_stale_verdict_when_steering_starts() {
-    let rig = start_node(Release::V1_3, 5);
+    let rig = start_node_with_udns(Release::V1_3, 5);
     let _agent = rig.steering_agent();
     let is_steered = |status: &Value| {
         let answer = status["need"][BRIDGE]["answer"].as_str()?;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
+    exit_code::{EXIT_OK, EXIT_UNKNOWN},
     healing::{
         EGRESS_IPS, OTHER_MAC, REMOTE, add_egress_ips, misdirect_egress_ips, routed_streams, status,
     },
@@ -42,7 +43,7 @@ fn egress_ip_is_not_announced_if_another_host_replies_late() {
             misdirect_egress_ips(&rig);
             assert_ne!(
                 wait_for_why(&rig, &format!("{OTHER_MAC} has answered for it")),
-                Some(0)
+                Some(EXIT_OK)
             );
             rig.wait_for_status("the announcement delay to elapse", |status| {
                 let silent = status["healing"][BRIDGE]["silent_egress_ips"]
@@ -57,15 +58,14 @@ fn egress_ip_is_not_announced_if_another_host_replies_late() {
 
 #[test]
 fn observer_sends_nothing_and_why_reports_missing_replies() {
-    let rig = Rig::on(Lab::builder().pods([0]).start().unwrap());
+    let rig = Rig::from_lab(Lab::builder().pods_on_networks([0]).start().unwrap());
     add_egress_ips(&rig);
     let _streams = routed_streams(&rig, Network::DEFAULT);
     misdirect_egress_ips(&rig);
     // Start the agent last so that it never sees a reply, as if the EgressIP had just moved to this
     // node.
     let _agent = rig.agent(&[]);
-    let inconclusive = Some(2);
-    assert_eq!(wait_for_why(&rig, "--heal"), inconclusive);
+    assert_eq!(wait_for_why(&rig, "--heal"), Some(EXIT_UNKNOWN));
     let status = status(&rig);
     for counter in ["probes", "requests", "announcements"] {
         assert_eq!(status[counter], 0, "{counter}");

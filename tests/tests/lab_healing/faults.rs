@@ -68,7 +68,13 @@ fn heal_only_mode_works_on_newest_ovn() {
 
 #[test]
 fn node_without_udns_heals_behind_ovs_bond() {
-    let rig = Rig::on(Lab::builder().udns(0).pods([0]).start().unwrap());
+    let rig = Rig::from_lab(
+        Lab::builder()
+            .udns(0)
+            .pods_on_networks([0])
+            .start()
+            .unwrap(),
+    );
     rig.lab
         .bond_uplink(BondOn::PhysicalBridge(Some(100)), FlowSet::Legacy)
         .unwrap();
@@ -86,10 +92,10 @@ fn agent_still_heals_when_ovnkube_steers() {
 
 #[test]
 fn routers_heal_after_meter_drops_announcement() {
-    let rig = Rig::on(
+    let rig = Rig::from_lab(
         Lab::builder()
             .udns(40)
-            .pods([40])
+            .pods_on_networks([40])
             .shuffle(false)
             .start()
             .unwrap(),

@@ -17,7 +17,7 @@ use serde_json::json;
 
 /// Starts a node with pods in three networks, and an agent with `--steer` or `--heal`.
 fn start_node(builder: Builder, flag: &str) -> (Rig, AgentProcess) {
-    let rig = Rig::on(builder.pods([0, 1, 2]).start().unwrap());
+    let rig = Rig::from_lab(builder.pods_on_networks([0, 1, 2]).start().unwrap());
     let agent = healing_agent(&rig, &[flag]);
     (rig, agent)
 }

@@ -1,5 +1,7 @@
 //! Tests situations that could mislead healing: one-way traffic, slow hosts, proxies that answer
 //! for other hosts, and many dead hosts at once.
+//!
+//! To *heal* is to probe a neighbour whose traffic goes unanswered, and correct its stale MAC.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -18,11 +20,11 @@ use nix::sys::signal::Signal;
 
 use crate::{
     assert_no_incident, start_node,
-    wire::{Host, is_udp_for, while_sending, with_hosts},
+    wire::{Host, is_udp_for, while_sending_udp, with_hosts},
 };
 
-const OWNER: Mac = Mac([2, 0xaa, 0, 0, 0, 7]);
-/// The rate at which [`while_sending`] sends to each address.
+const OWNER_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 7]);
+/// The rate at which [`while_sending_udp`] sends to each address.
 const PACKETS_PER_SECOND: usize = 5;
 
 /// Returns how many probes, requests and announcements the agent has sent.
@@ -40,6 +42,7 @@ fn only_one_way_traffic_is_probed_once_per_address() {
     assert_eq!(frames_sent(&rig), [0, 0, 0]);
 
     let _one_way = MovingHost::start(&rig.lab, 21, &pod, &[Kind::OneWay]).unwrap();
+    // Stall the agent for a while. The exchanges of the stream serve as a clock.
     agent.signal(Signal::SIGSTOP).unwrap();
     routed_stream.wait_for_exchanges(6).unwrap();
     agent.signal(Signal::SIGCONT).unwrap();
@@ -53,8 +56,8 @@ fn only_one_way_traffic_is_probed_once_per_address() {
 
 /// Asserts that hosts keep their traffic when a proxy also answers, even if they are slow or ignore
 /// unicast requests.
-fn assert_proxy_does_not_displace_owner(flag: &str) {
-    let (rig, _agent) = start_node(Lab::builder(), flag);
+fn assert_proxy_does_not_displace_owner(mode_flag: &str) {
+    let (rig, _agent) = start_node(Lab::builder(), mode_flag);
     let addresses = ["172.18.0.7", "fd00:18::7", "172.18.0.8", "fd00:18::8"]
         .map(|literal| literal.parse::<IpAddr>().unwrap());
     let mut hosts = Vec::new();
@@ -63,11 +66,11 @@ fn assert_proxy_does_not_displace_owner(flag: &str) {
         let delay_ms = if ignores_unicast { 0 } else { 700 };
         hosts.push(Host {
             ignores_unicast,
-            ..Host::new(OWNER, ip, Duration::from_millis(delay_ms))
+            ..Host::new(OWNER_MAC, ip, Duration::from_millis(delay_ms))
         });
         hosts.push(Host::new(OTHER_MAC, ip, Duration::from_millis(300)));
         rig.lab
-            .send_from_outside(&[reply(OWNER, ip)], Duration::ZERO)
+            .send_from_outside(&[reply(OWNER_MAC, ip)], Duration::ZERO)
             .unwrap();
     }
 
@@ -75,7 +78,7 @@ fn assert_proxy_does_not_displace_owner(flag: &str) {
         rig.wait_until_known_to_all(ip);
     }
     with_hosts(&rig, &hosts, |frames| {
-        while_sending(&rig, Network(1), &addresses, || {
+        while_sending_udp(&rig, Network(1), &addresses, || {
             for ip in addresses {
                 let packets = eventually("seven seconds of packets", || {
                     let packets = frames.matching(|frame| is_udp_for(frame, ip));
@@ -89,12 +92,12 @@ fn assert_proxy_does_not_displace_owner(flag: &str) {
                 // the agent corrects it.
                 let lost = packets
                     .iter()
-                    .filter(|packet| !packet.starts_with(&OWNER.0))
+                    .filter(|packet| !packet.starts_with(&OWNER_MAC.0))
                     .count();
                 assert!(lost <= 2, "{lost} packets for {ip}");
                 let rows = rig.lab.mac_bindings(ip).unwrap();
                 assert!(
-                    rows.iter().all(|row| row.mac == OWNER.to_string()),
+                    rows.iter().all(|row| row.mac == OWNER_MAC.to_string()),
                     "{rows:?}"
                 );
             }
@@ -124,16 +127,18 @@ fn moved_host_wins_over_later_proxy_reply() {
     let mut hosts = Vec::new();
     for ip in addresses {
         hosts.extend([
-            Host::new(OWNER, ip, Duration::ZERO),
+            Host::new(OWNER_MAC, ip, Duration::ZERO),
             Host::new(OTHER_MAC, ip, Duration::from_millis(500)),
         ]);
-        let old = reply(Mac([2, 0xaa, 0, 0, 0, 6]), ip);
-        rig.lab.send_from_outside(&[old], Duration::ZERO).unwrap();
+        let old_mac_reply = reply(Mac([2, 0xaa, 0, 0, 0, 6]), ip);
+        rig.lab
+            .send_from_outside(&[old_mac_reply], Duration::ZERO)
+            .unwrap();
         rig.wait_until_known_to_all(ip);
     }
 
     with_hosts(&rig, &hosts, |frames| {
-        while_sending(&rig, Network(1), &addresses, || {
+        while_sending_udp(&rig, Network(1), &addresses, || {
             for ip in addresses {
                 let sent_to = |mac: Mac| {
                     frames
@@ -141,7 +146,7 @@ fn moved_host_wins_over_later_proxy_reply() {
                         .len()
                 };
                 eventually("four seconds of packets to the new MAC", || {
-                    match sent_to(OWNER) {
+                    match sent_to(OWNER_MAC) {
                         count if count >= 4 * PACKETS_PER_SECOND => Ok(()),
                         few => Err(few),
                     }
@@ -164,7 +169,8 @@ fn moved_address_heals_despite_traffic_from_old_and_new_mac() {
     old.namespace()
         .ip(&format!("addr add {address}/16 dev eth0\n"))
         .unwrap();
-    let _other = Stream::start(&pod, old.namespace(), old.ipv4().into(), Kind::Queries).unwrap();
+    let _old_owner_traffic =
+        Stream::start(&pod, old.namespace(), old.ipv4().into(), Kind::Queries).unwrap();
     rig.ping(Network(1), address);
 
     // Give the new owner a static entry for the node. Otherwise it would send an ARP request that
@@ -173,12 +179,12 @@ fn moved_address_heals_despite_traffic_from_old_and_new_mac() {
     old.namespace()
         .ip(&format!("addr del {address}/16 dev eth0\n"))
         .unwrap();
-    let lines = format!(
+    let ip_commands = format!(
         "addr add {address}/16 dev eth0\n\
          neigh replace {NODE_IPV4} lladdr {BRIDGE_MAC} dev eth0\n\
          route add {NODE_IPV4} dev eth0 src {address}\n"
     );
-    new.namespace().ip(&lines).unwrap();
+    new.namespace().ip(&ip_commands).unwrap();
     let inbound = Stream::start(
         new.namespace(),
         lab.node_netns(),
@@ -208,7 +214,7 @@ fn probes_to_dead_hosts_are_rate_limited_and_fair_across_tenants() {
     rig.lab.sync().unwrap();
     let capture = rig.lab.capture_outside().unwrap();
     let requests = || capture.count(|frame| dead_hosts.iter().any(|ip| is_request(frame, *ip)));
-    while_sending(&rig, Network::DEFAULT, &dead_hosts, || {
+    while_sending_udp(&rig, Network::DEFAULT, &dead_hosts, || {
         let start = Instant::now();
         healing::move_host(&rig, Network(1));
         let count = requests();

@@ -18,7 +18,7 @@ use neighsteer_tests::{
 
 #[test]
 fn pause_stops_healing_and_later_repair_is_reported() {
-    let rig = Rig::on(Lab::builder().pods([1]).start().unwrap());
+    let rig = Rig::from_lab(Lab::builder().pods_on_networks([1]).start().unwrap());
     let start_server = || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -67,7 +67,7 @@ fn pause_stops_healing_and_later_repair_is_reported() {
 
 #[test]
 fn status_and_doctor_explain_why_healing_is_unavailable() {
-    let rig = Rig::on(Lab::builder().udns(0).start().unwrap());
+    let rig = Rig::from_lab(Lab::builder().udns(0).start().unwrap());
     for (flag, reason) in [
         ("--datapath=none", "--datapath none"),
         ("--datapath=xdp", "no outgoing packets"),

@@ -1,5 +1,5 @@
 //! Tests healing when a follower does not have its own row and inherits a stale MAC through the
-//! shared lookup.
+//! shared lookup, which lets followers use the source's MAC bindings.
 
 use std::time::{Duration, Instant};
 
@@ -65,10 +65,10 @@ fn traffic_moves_to_second_mac_once_first_stops_answering() {
         || {
             let (neighbours, _) = rig.query_json(&["neighbors", &host.ipv4().to_string()]);
             let rows = rig.lab.mac_bindings(host.ipv4().into()).unwrap();
-            if neighbours[0]["claims"][1].is_object()
-                && rows[0].mac == OTHER_MAC.to_string()
-                && neighbours[0]["record"]["shared_lookup"] == host.mac().to_string()
-            {
+            let has_second_claim = neighbours[0]["claims"][1].is_object();
+            let lookup_has_old_mac =
+                neighbours[0]["record"]["shared_lookup"] == host.mac().to_string();
+            if has_second_claim && rows[0].mac == OTHER_MAC.to_string() && lookup_has_old_mac {
                 Ok(())
             } else {
                 Err(neighbours)

@@ -20,6 +20,8 @@ use neighsteer_tests::{
     stream::with_background_task,
 };
 
+const DISCARD_PORT: u16 = 9;
+
 /// A simulated host that only responds to ARP requests and neighbour solicitations.
 #[derive(Clone, Copy)]
 pub(crate) struct Host {
@@ -42,9 +44,9 @@ impl Host {
 
 /// The frames that the external network has received so far.
 #[derive(Default)]
-pub(crate) struct Frames(Mutex<Vec<Vec<u8>>>);
+pub(crate) struct ReceivedFrames(Mutex<Vec<Vec<u8>>>);
 
-impl Frames {
+impl ReceivedFrames {
     pub(crate) fn matching(&self, predicate: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
         let frames = self.0.lock().unwrap();
         frames
@@ -56,13 +58,17 @@ impl Frames {
 }
 
 /// Runs `work` while a background thread answers requests on behalf of `hosts`.
-pub(crate) fn with_hosts<T>(rig: &Rig, hosts: &[Host], work: impl FnOnce(&Frames) -> T) -> T {
+pub(crate) fn with_hosts<T>(
+    rig: &Rig,
+    hosts: &[Host],
+    work: impl FnOnce(&ReceivedFrames) -> T,
+) -> T {
     let outside = rig.lab.external_netns();
     let socket = outside
         .enter(|| PacketSocket::open(EXTERNAL_INTERFACE))
         .unwrap()
         .unwrap();
-    let frames = Frames::default();
+    let frames = ReceivedFrames::default();
     let serve = |stop: &AtomicBool| {
         let mut replies: Vec<(Instant, Vec<u8>)> = Vec::new();
         while !stop.load(Ordering::Relaxed) {
@@ -90,7 +96,7 @@ pub(crate) fn with_hosts<T>(rig: &Rig, hosts: &[Host], work: impl FnOnce(&Frames
 }
 
 /// Runs `work` while a network's pod sends UDP to each address five times a second.
-pub(crate) fn while_sending<T>(
+pub(crate) fn while_sending_udp<T>(
     rig: &Rig,
     network: Network,
     addresses: &[IpAddr],
@@ -105,7 +111,7 @@ pub(crate) fn while_sending<T>(
     let send = |stop: &AtomicBool| {
         while !stop.load(Ordering::Relaxed) {
             for address in addresses {
-                socket.send_to(b"x", (*address, 9)).unwrap();
+                socket.send_to(b"x", (*address, DISCARD_PORT)).unwrap();
             }
             // Five packets a second.
             thread::sleep(Duration::from_millis(200));

@@ -20,13 +20,14 @@ use crate::{
 /// Uses `promtool` to assert that `alert` would fire with `labels` if the agent's current metrics
 /// stayed unchanged for 16 minutes.
 #[track_caller]
-pub(crate) fn assert_fires(rig: &Rig, alert: &str, labels: &str) {
+pub(crate) fn assert_alert_fires(rig: &Rig, alert: &str, labels: &str) {
     let metrics = get_from_agent(rig, "/metrics");
     let series: Vec<_> = metrics
         .lines()
         .filter(|line| line.starts_with("neighsteer_"))
         .map(|line| {
             let (series, value) = line.rsplit_once(' ').unwrap();
+            // In promtool's notation, `+0x20` repeats the value 20 more times.
             json!({"series": series, "values": format!("{value}+0x20")})
         })
         .collect();
@@ -90,7 +91,7 @@ fn dead_gateway_and_address_conflict_fire_alerts() {
         send(&rig, &[arp_announcement(MAC_B, NODE_IPV4)]);
         send_from_pod(&rig, Network(1), &[GATEWAY_IPV4.into()]);
     });
-    assert_fires(&rig, "NeighsteerIncident", "cause='no-answer'");
+    assert_alert_fires(&rig, "NeighsteerIncident", "cause='no-answer'");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use neighsteer_tests::{
 use serde_json::{Value, json};
 
 use crate::{
-    HTTP, MAC_A, MAC_B, SHARED, UNUSED_IP, get_from_agent,
+    HOST_IP, HTTP, MAC_A, MAC_B, UNUSED_IP, get_from_agent,
     ordinary::run_on_host,
     rig::{PING, Rig, STEER, TIMEOUT, eventually},
 };
@@ -32,7 +32,7 @@ pub(crate) enum Mode {
 /// Starts a node with two UDNs and OVN-Kubernetes' fan-out, and waits for the agent's first
 /// readings.
 pub(crate) fn start_node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
-    let rig = Rig::build(builder, 2, &[0, 1]);
+    let rig = Rig::new(builder.udns(2).pods_on_networks([0, 1]));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let agent = match mode {
         Mode::Observing => rig.agent(&["--http", HTTP]),
@@ -40,14 +40,15 @@ pub(crate) fn start_node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
     };
     // Wait for two counter readings: rates need two samples, and the agent reads the meters in
     // between.
-    wait_for_reading(&rig, 1);
-    wait_for_reading(&rig, 2);
+    sync_with_marker(&rig, 1);
+    sync_with_marker(&rig, 2);
     (rig, agent)
 }
 
 /// Sends a marker frame and waits for the agent to report it, which shows that all earlier frames
-/// have been processed. Each call needs a unique `number`.
-pub(crate) fn wait_for_reading(rig: &Rig, number: u8) {
+/// have been processed. The agent reads its eBPF counters every 2 s, so tests also call this
+/// to let a reading pass. Each call needs a unique `number`, which identifies the marker.
+pub(crate) fn sync_with_marker(rig: &Rig, number: u8) {
     let marker = Ipv4Addr::new(172, 18, 9, number);
     eventually("a reading of the counters", || {
         send(
@@ -73,12 +74,12 @@ pub(crate) fn send(rig: &Rig, frames: &[Vec<u8>]) {
 pub(crate) fn send_from_pod(rig: &Rig, network: Network, addresses: &[IpAddr]) {
     let send = || {
         for address in addresses {
-            let any = if address.is_ipv4() {
+            let bind_address = if address.is_ipv4() {
                 "0.0.0.0:0"
             } else {
                 "[::]:0"
             };
-            UdpSocket::bind(any)
+            UdpSocket::bind(bind_address)
                 .unwrap()
                 .send_to(b"", (*address, 9))
                 .unwrap();
@@ -111,14 +112,14 @@ fn incident_key(incident: &Value) -> String {
 /// Repeats `fault` until each `(key, text)` pair matches an incident, and returns those incidents
 /// in order. `key` is `"cause subject"`, and `text` must appear in the description, effect or
 /// advice.
-pub(crate) fn provoke<const N: usize>(
+pub(crate) fn provoke_incidents<const N: usize>(
     rig: &Rig,
     expected: [(String, &str); N],
     fault: impl Fn(),
 ) -> [Value; N] {
     wait_until(TIMEOUT * 2, format!("{expected:?}"), || {
         fault();
-        let all = all_incidents(rig);
+        let incidents = all_incidents(rig);
         let found = expected.iter().filter_map(|(expected_key, expected_text)| {
             let contains_text = |incident: &Value| {
                 ["what", "effect", "advice"]
@@ -126,13 +127,15 @@ pub(crate) fn provoke<const N: usize>(
                     .join("; ")
                     .contains(expected_text)
             };
-            all.iter()
+            incidents
+                .iter()
                 .find(|incident| incident_key(incident) == *expected_key && contains_text(incident))
                 .cloned()
         });
         let found = <[Value; N]>::try_from(found.collect::<Vec<_>>());
         found.map_err(|_| {
-            all.iter()
+            incidents
+                .iter()
                 .map(|incident| format!("{}: {}", incident_key(incident), incident["what"]))
                 .collect::<Vec<_>>()
                 .join("\n")
@@ -166,15 +169,15 @@ fn check_unanswered_requests(mode: Mode) {
     rig.lab.pause_manager().unwrap();
     let flow = format!("priority=200,arp,arp_op=2,arp_spa={dropped_ip},actions=drop");
     rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
-    let sender = match mode {
+    let sender_text = match mode {
         Mode::Observing => "this node has sent",
         Mode::Steering => "for network tenant-1",
     };
     let expected = [
-        (format!("no-answer {UNUSED_IP}"), sender),
-        (format!("answer-lost {dropped_ip}"), sender),
+        (format!("no-answer {UNUSED_IP}"), sender_text),
+        (format!("answer-lost {dropped_ip}"), sender_text),
     ];
-    provoke(&rig, expected, || {
+    provoke_incidents(&rig, expected, || {
         send_from_pod(&rig, Network(1), &[UNUSED_IP.into(), dropped_ip.into()])
     });
 
@@ -186,7 +189,7 @@ fn check_unanswered_requests(mode: Mode) {
     rig.lab.clear_mac_bindings().unwrap();
     let remote = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().unwrap());
     let expected = hops.map(|hop| (format!("no-answer {hop}"), "whole networks are cut off"));
-    for incident in provoke(&rig, expected, || {
+    for incident in provoke_incidents(&rig, expected, || {
         send_from_pod(&rig, Network::DEFAULT, &remote)
     }) {
         let figures = &incident["figures"];
@@ -225,7 +228,7 @@ fn check_unanswered_requests(mode: Mode) {
             "set --scan-limit",
         ),
     };
-    provoke(&rig, [expected], || {
+    provoke_incidents(&rig, [expected], || {
         send_from_pod(&rig, Network(1), &scan_targets)
     });
 }
@@ -252,19 +255,29 @@ fn follower_without_row_is_listed_with_shared_lookup_mac() {
     wait_for_mac_on_three_routers(&rig, peer.ipv4(), peer.mac(), &[0, 1]);
 }
 
-fn wait_for_mac_on_three_routers(rig: &Rig, address: Ipv4Addr, mac: Mac, with_row: &[u16]) {
+/// Pings `address`, then waits until `neighbors` shows `mac` on all three routers. Only
+/// `networks_with_row` have their own row; the others use that of the default network.
+fn wait_for_mac_on_three_routers(
+    rig: &Rig,
+    address: Ipv4Addr,
+    mac: Mac,
+    networks_with_row: &[u16],
+) {
     assert!(
         rig.lab
             .ping(Network(1), address.into(), PING)
             .unwrap()
             .is_some()
     );
-    rig.wait_for_bindings(address.into(), with_row);
+    rig.wait_for_bindings(address.into(), networks_with_row);
     eventually("three routers with the MAC", || {
         let (neighbours, _) = rig.query_json(&["neighbors", &address.to_string()]);
-        let found =
-            ["source", "routers", "others", "routers_not_read"].map(|field| &neighbours[0][field]);
-        if json!(found) == json!([mac.to_string(), 3, 0, 0]) {
+        let neighbour = &neighbours[0];
+        let all_routers_agree = neighbour["source"] == mac.to_string()
+            && neighbour["routers"] == 3
+            && neighbour["others"] == 0
+            && neighbour["routers_not_read"] == 0;
+        if all_routers_agree {
             Ok(())
         } else {
             Err(neighbours)
@@ -272,12 +285,12 @@ fn wait_for_mac_on_three_routers(rig: &Rig, address: Ipv4Addr, mac: Mac, with_ro
     });
 }
 
-fn check_stale_mac_incident(mode: Mode, with_row: &[u16]) {
+fn check_stale_mac_incident(mode: Mode, networks_with_row: &[u16]) {
     let (rig, _agent) = start_node(Lab::builder(), mode);
     let mut peer = rig.lab.add_peer_node(1).unwrap();
     let address = peer.ipv4();
-    let old = peer.mac();
-    wait_for_mac_on_three_routers(&rig, address, old, with_row);
+    let old_mac = peer.mac();
+    wait_for_mac_on_three_routers(&rig, address, old_mac, networks_with_row);
 
     // The host changes its MAC without announcing it. Its reply to the kernel's probe is delivered
     // to the node but not to the routers.
@@ -287,7 +300,7 @@ fn check_stale_mac_incident(mode: Mode, with_row: &[u16]) {
     rig.lab.sync_datapath().unwrap();
     peer.set_mac(MAC_B).unwrap();
     let expected = [(format!("old-mac {address}"), "--heal")];
-    let [incident] = provoke(&rig, expected, || {
+    let [incident] = provoke_incidents(&rig, expected, || {
         send(&rig, &[arp_reply(MAC_B, address, BRIDGE_MAC, NODE_IPV4)])
     });
 
@@ -299,7 +312,7 @@ fn check_stale_mac_incident(mode: Mode, with_row: &[u16]) {
     );
     assert_eq!(
         incident["figures"]["macs"],
-        json!([MAC_B, old].map(|mac| mac.to_string()))
+        json!([MAC_B, old_mac].map(|mac| mac.to_string()))
     );
 }
 
@@ -316,7 +329,7 @@ fn rate_limited_burst_reports_meter_rate_and_drops() {
             "rate-limit arp-rate-limiter".to_owned(),
             "allows 25 packets a second",
         )];
-        let [incident] = provoke(&rig, expected, || {
+        let [incident] = provoke_incidents(&rig, expected, || {
             // Resend only after a long wait, in case a stall caused the first burst to arrive
             // before the agent's baseline meter reading.
             if last_burst.get().is_none_or(|at| at.elapsed() > TIMEOUT / 2) {
@@ -340,15 +353,15 @@ fn conflicting_requests_and_announcements_raise_dispute() {
     // For three seconds one host sends requests, and the other announcements.
     let pair = || {
         [
-            who_has(MAC_A, SHARED, GATEWAY_IPV4),
-            arp_announcement(MAC_B, SHARED),
+            who_has(MAC_A, HOST_IP, GATEWAY_IPV4),
+            arp_announcement(MAC_B, HOST_IP),
         ]
     };
     let expected = [(
-        format!("address-disputed {SHARED}"),
+        format!("address-disputed {HOST_IP}"),
         "its MAC changed at least",
     )];
-    provoke(&rig, expected, || {
+    provoke_incidents(&rig, expected, || {
         let frames: Vec<_> = (0..15).flat_map(|_| pair()).collect();
         send(&rig, &frames);
     });
@@ -402,7 +415,7 @@ fn address_conflict_advice_matches_likely_cause() {
             "turn off proxy ARP",
         ),
     ];
-    provoke(&rig, expected, || {
+    provoke_incidents(&rig, expected, || {
         rig.lab.clear_mac_bindings().unwrap();
         send_from_pod(&rig, Network(1), &[load_balancer_ip.into()]);
         send(&rig, &frames);
@@ -423,7 +436,7 @@ fn self_induced_reply_flood_is_attributed_to_node() {
         "flood this node".to_owned(),
         "this node's own requests cause",
     )];
-    provoke(&rig, expected, || {
+    provoke_incidents(&rig, expected, || {
         let uplink = rig.lab.uplink();
         let pace = Duration::from_micros(250);
         rig.lab

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::{
     MAC_A, MAC_B,
-    faults::{Mode, add_host_address, send, send_from_pod, start_node, wait_for_reading},
+    faults::{Mode, add_host_address, send, send_from_pod, start_node, sync_with_marker},
 };
 
 /// Long enough for any fault to raise an incident. The node checks, for example, wait 15.5 s.
@@ -70,7 +70,7 @@ fn assert_no_incidents(mode: Mode) {
     // Change a host's MAC while ovs-vswitchd is stalled, then stall the agent.
     let moved_ip = Ipv4Addr::new(172, 18, 6, 100);
     send(&rig, &[arp_reply(MAC_A, moved_ip, BRIDGE_MAC, NODE_IPV4)]);
-    wait_for_reading(&rig, 3);
+    sync_with_marker(&rig, 3);
     rig.lab
         .signal_daemon(Daemon::Vswitchd, Signal::SIGSTOP)
         .unwrap();
@@ -86,8 +86,8 @@ fn assert_no_incidents(mode: Mode) {
     // Stall the agent long enough to miss several counter readings.
     thread::sleep(STALL);
     agent.signal(Signal::SIGCONT).unwrap();
-    for number in 4..8 {
-        wait_for_reading(&rig, number);
+    for marker in 4..8 {
+        sync_with_marker(&rig, marker);
     }
 
     let (report, _) = rig.query_json(&["incidents", "--all"]);

@@ -13,14 +13,14 @@ use neighsteer_tests::{
 use serde_json::Value;
 
 use crate::{
-    SHARED,
-    faults::{Mode, all_incidents, provoke, send, wait_for_reading},
+    HOST_IP,
+    faults::{Mode, all_incidents, provoke_incidents, send, sync_with_marker},
     rig::{Rig, STEER, eventually},
 };
 
 /// Starts a node whose agent reads Node objects.
 fn start_node(mode: Mode) -> (Rig, Manifests, AgentProcess) {
-    let rig = Rig::build(Lab::builder(), 1, &[0, 1]);
+    let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([0, 1]));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let manifests = rig.lab.manifests().unwrap();
     let nodes = ["--nodes", manifests.directory().to_str().unwrap()];
@@ -28,7 +28,7 @@ fn start_node(mode: Mode) -> (Rig, Manifests, AgentProcess) {
         Mode::Observing => rig.agent(&nodes),
         Mode::Steering => rig.steering_agent_with(&[&STEER[..], &nodes].concat()),
     };
-    wait_for_reading(&rig, 1);
+    sync_with_marker(&rig, 1);
     (rig, manifests, agent)
 }
 
@@ -46,21 +46,21 @@ fn cloned_node_mac_is_detected_from_node_object_and_frames() {
         let ipv6 = "fd00:18::9".parse().unwrap();
         let key = format!("node-address-taken {BRIDGE_MAC}");
         // A clone of the disk image also has the same chassis ID.
-        let clone = node_manifest("clone", &rig.lab.chassis(), BRIDGE_MAC, SHARED, ipv6);
+        let clone = node_manifest("clone", &rig.lab.chassis(), BRIDGE_MAC, HOST_IP, ipv6);
         manifests.write("clone", &clone).unwrap();
-        provoke(&rig, [(key.clone(), "the node clone, at")], || {});
-        let why = rig.run(&["why", "tenant-1", &SHARED.to_string()]);
+        provoke_incidents(&rig, [(key.clone(), "the node clone, at")], || {});
+        let why = rig.run(&["why", "tenant-1", &HOST_IP.to_string()]);
         let text = String::from_utf8(why.stdout).unwrap();
         assert!(text.contains("another host has this node's MAC"), "{text}");
         assert!(text.contains("the node clone"), "{text}");
 
         manifests.remove("clone").unwrap();
         let frames = [
-            who_has(BRIDGE_MAC, SHARED, GATEWAY_IPV4),
+            who_has(BRIDGE_MAC, HOST_IP, GATEWAY_IPV4),
             neighbor_solicitation(BRIDGE_MAC, ipv6, GATEWAY_IPV6),
         ];
-        let expected_text = format!("it sends ARP or NDP as {SHARED}, {ipv6}");
-        provoke(&rig, [(key, &*expected_text)], || send(&rig, &frames));
+        let expected_text = format!("it sends ARP or NDP as {HOST_IP}, {ipv6}");
+        provoke_incidents(&rig, [(key, &*expected_text)], || send(&rig, &frames));
         assert_eq!(causes(&rig), ["node-address-taken"]);
     }
 }
@@ -86,12 +86,12 @@ fn new_bridge_mac_and_link_local_address_are_recognised_as_local() {
             on_host(&format!("ping -c1 -W1 -I {LINK_LOCAL}%br-ex fe80::9%br-ex"));
         };
         let expected = ("old-mac this node".to_owned(), "restart ovnkube-node");
-        provoke(&rig, [expected], resolve);
+        provoke_incidents(&rig, [expected], resolve);
         // Wait long enough that an incident would open if the agent treated the address as a VIP
         // claimed by another host.
-        for number in 2..7 {
+        for marker in 2..7 {
             resolve();
-            wait_for_reading(&rig, number);
+            sync_with_marker(&rig, marker);
         }
         eventually(
             "the link-local address to be attributed to this node",

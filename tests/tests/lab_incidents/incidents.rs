@@ -6,11 +6,11 @@ use std::{net::Ipv4Addr, time::Duration};
 use neighsteer_tests::{
     control_plane,
     frames::Mac,
-    lab::{FlowSet, GATEWAY_IPV4, Network},
+    lab::{FlowSet, GATEWAY_IPV4, Lab, Network},
 };
 
 use crate::{
-    ChildGuard, MAC_A, MAC_B, SHARED, add_port, arping, arping_at, failing_step,
+    ChildGuard, HOST_IP, MAC_A, MAC_B, add_vm_port, arping, arping_at, failing_step,
     ordinary::run_on_host,
     rig::{LockHolder, PING, Rig, STEER},
     wait_for_incidents,
@@ -18,44 +18,44 @@ use crate::{
 
 #[test]
 fn duplicate_address_does_not_affect_other_destinations() {
-    let rig = Rig::start(1, &[1]);
+    let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
     let _agent = rig.steering_agent();
-    let shared = SHARED.to_string();
+    let duplicate_ip = HOST_IP.to_string();
     for number in [1, 2] {
         let host = rig.lab.add_peer_node(number).unwrap();
-        let address = format!("{shared}/16");
+        let address = format!("{duplicate_ip}/16");
         run_on_host(&host, &["ip", "addr", "add", &address, "dev", "eth0"]);
     }
-    wait_for_incidents(&rig, &[format!("address-disputed {SHARED}")], || {
+    wait_for_incidents(&rig, &[format!("address-disputed {HOST_IP}")], || {
         rig.lab.clear_mac_bindings().unwrap();
         rig.lab.sync().unwrap();
-        rig.lab.ping(Network(1), SHARED.into(), PING).unwrap();
+        rig.lab.ping(Network(1), HOST_IP.into(), PING).unwrap();
     });
 
     let failed_step = |address: &str| failing_step(&rig, &["tenant-1", address]);
     // `why` sends an ARP request, and both hosts reply.
-    assert_eq!(failed_step(&shared).as_deref(), Some("wire"));
+    assert_eq!(failed_step(&duplicate_ip).as_deref(), Some("wire"));
     assert_eq!(failed_step(&GATEWAY_IPV4.to_string()), None);
 }
 
 #[test]
 fn stale_mac_fails_why_only_for_affected_networks() {
-    let rig = Rig::start(2, &[0, 1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     // Disable redirects, which would hide the fault by delivering the followers' packets for a
     // minute.
     let _agent =
         rig.steering_agent_with(&[STEER[0], STEER[1], "--no-redirect", crate::rig::LONG_GRACE]);
-    arping(&rig, MAC_A, SHARED).wait();
-    crate::give_followers_rows(&rig);
+    arping(&rig, MAC_A, HOST_IP).wait();
+    crate::insert_follower_rows(&rig);
     // Simulate another agent that holds the lock but does not mirror.
     let holder = LockHolder::start(&rig, "steal");
     rig.wait_until_status("the agent to lose the mirror lock", |status| {
         status["mirror_lock"] != "held"
     });
 
-    let expected = [format!("old-mac {SHARED}")];
-    wait_for_incidents(&rig, &expected, || arping(&rig, MAC_B, SHARED).wait());
-    let address = SHARED.to_string();
+    let expected = [format!("old-mac {HOST_IP}")];
+    wait_for_incidents(&rig, &expected, || arping(&rig, MAC_B, HOST_IP).wait());
+    let address = HOST_IP.to_string();
     let failed_step = |network: &str| failing_step(&rig, &[network, &address, "--passive"]);
     assert_eq!(failed_step("tenant-1").as_deref(), Some("binding"));
     assert_eq!(failed_step("default"), None);
@@ -65,28 +65,29 @@ fn stale_mac_fails_why_only_for_affected_networks() {
 
 #[test]
 fn drop_flows_raise_answer_lost_and_not_learnt() {
-    let rig = Rig::start(2, &[0, 1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     let _agent = rig.steering_agent();
-    rig.lab.add_external_host(SHARED.into()).unwrap();
-    let flow = format!("priority=200,arp,arp_op=2,arp_spa={SHARED},actions=drop");
+    rig.lab.add_external_host(HOST_IP.into()).unwrap();
+    let flow = format!("priority=200,arp,arp_op=2,arp_spa={HOST_IP},actions=drop");
     let drop_mac = format!("priority=200,dl_src={MAC_A},actions=drop");
     rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
     rig.lab
         .ofctl_on("br-ex", &["add-flow"], &[&drop_mac])
         .unwrap();
+    // The routers never learn this address, because all frames from its MAC are dropped.
     let hidden_ip = Ipv4Addr::new(172, 18, 0, 8);
     let expected = [
-        format!("answer-lost {SHARED}"),
+        format!("answer-lost {HOST_IP}"),
         format!("not-learnt {MAC_A}"),
     ];
     wait_for_incidents(&rig, &expected, || {
         arping(&rig, MAC_A, hidden_ip).wait();
         rig.lab
-            .ping(Network(1), SHARED.into(), Duration::from_secs(1))
+            .ping(Network(1), HOST_IP.into(), Duration::from_secs(1))
             .unwrap();
     });
     assert_eq!(
-        failing_step(&rig, &["tenant-1", &SHARED.to_string()]).as_deref(),
+        failing_step(&rig, &["tenant-1", &HOST_IP.to_string()]).as_deref(),
         Some("answer")
     );
     let to_hidden = ["tenant-1", "172.18.0.8", "--passive"];
@@ -101,16 +102,16 @@ fn drop_flows_raise_answer_lost_and_not_learnt() {
 
 #[test]
 fn flapping_mac_is_reported_with_both_ports() {
-    let rig = Rig::start(1, &[]);
-    add_port(&rig);
+    let rig = Rig::with_udns(1);
+    add_vm_port(&rig);
     let _agent = rig.steering_agent();
     let expected = [format!("mac-moves {MAC_A}")];
     wait_for_incidents(&rig, &expected, || {
-        arping(&rig, MAC_A, SHARED).wait();
-        arping_at(rig.lab.node_netns(), "vm1", MAC_A, SHARED).wait();
+        arping(&rig, MAC_A, HOST_IP).wait();
+        arping_at(rig.lab.node_netns(), "vm1", MAC_A, HOST_IP).wait();
     });
 
-    let why_arguments = ["tenant-1", &SHARED.to_string(), "--passive"];
+    let why_arguments = ["tenant-1", &HOST_IP.to_string(), "--passive"];
     // The `flows` step may fail first, because the router's packets do not reach the MAC while it
     // is on vm0.
     let failed_step = failing_step(&rig, &why_arguments);
@@ -128,7 +129,7 @@ fn flapping_mac_is_reported_with_both_ports() {
         description.contains("vm0") && description.contains(&rig.lab.uplink()),
         "{description}"
     );
-    let (neighbours, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
+    let (neighbours, _) = rig.query_json(&["neighbors", &HOST_IP.to_string()]);
     let claims = neighbours[0]["claims"].as_array().unwrap();
     let mut ports: Vec<_> = claims
         .iter()
@@ -136,20 +137,20 @@ fn flapping_mac_is_reported_with_both_ports() {
         .collect();
     ports.sort_unstable();
     assert_eq!(ports, [&*rig.lab.uplink(), "vm0"], "{neighbours}");
-    wait_for_incidents(&rig, &[], || arping(&rig, MAC_A, SHARED).wait());
+    wait_for_incidents(&rig, &[], || arping(&rig, MAC_A, HOST_IP).wait());
 }
 
 #[test]
 fn full_tables_and_rate_limits_are_reported() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::with_udns(2);
     let meter_rate = 2;
-    control_plane::set(&rig.lab, meter_rate).unwrap();
+    control_plane::set_rate_limit(&rig.lab, meter_rate).unwrap();
     let size = "other_config:mac-table-size=16";
     rig.lab.vsctl(["set", "bridge", "br-ex", size]).unwrap();
-    // `auto` would switch to `asked`, which never raises `mirror-full`.
+    // `--mirror auto` would switch to mirroring on demand, which never raises `mirror-full`.
     let limit = ["--mirror", "all", "--mirror-neighbours", "2"];
     let _agent = rig.steering_agent_with(&[&STEER[..], &limit].concat());
-    let many_hosts = || {
+    let reply_from_many_hosts = || {
         let hosts: Vec<ChildGuard> = (100..140)
             .map(|host| {
                 let mac = Mac([2, 0, 0, 0, 1, host]);
@@ -160,12 +161,13 @@ fn full_tables_and_rate_limits_are_reported() {
             host.wait();
         }
     };
+    // Each key is the cause of an incident, followed by its subject.
     let expected = [
         "forwarding-table-full forwarding table".to_owned(),
         "rate-limit arp".to_owned(),
         "mirror-full mirror".to_owned(),
     ];
-    wait_for_incidents(&rig, &expected, many_hosts);
+    wait_for_incidents(&rig, &expected, reply_from_many_hosts);
     let failed_step = |address| failing_step(&rig, &["tenant-1", address, "--passive"]);
     assert_eq!(failed_step("172.18.0.99").as_deref(), Some("incident"));
     assert_eq!(failed_step("fd00:18::1"), None);

@@ -41,7 +41,8 @@ use crate::rig::{PING, Rig, STEER, eventually};
 
 const MAC_A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
 const MAC_B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
-const SHARED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
+/// An external host's address. Tests for conflicts claim it from both `MAC_A` and `MAC_B`.
+const HOST_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
 const UNUSED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 const HTTP: &str = "127.0.0.1:9477";
 const PROMETHEUS: &str = "127.0.0.1:9490";
@@ -82,14 +83,18 @@ fn wait_for_incidents(rig: &Rig, expected: &[String], fault: impl Fn()) {
 fn failing_step(rig: &Rig, arguments: &[&str]) -> Option<String> {
     let (report, code) = rig.json_and_code(&[&["why"], arguments].concat());
     let steps = report["steps"].as_array().unwrap();
-    let wrong = steps.iter().find(|step| step["is_right"] == false);
+    let failed_step = steps.iter().find(|step| step["is_right"] == false);
     assert_eq!(
         code,
-        Some(if wrong.is_some() { EXIT_FAULT } else { EXIT_OK }),
+        Some(if failed_step.is_some() {
+            EXIT_FAULT
+        } else {
+            EXIT_OK
+        }),
         "{report}"
     );
-    println!("{wrong:?}");
-    wrong.map(|step| step["part"].as_str().unwrap().to_owned())
+    println!("{failed_step:?}");
+    failed_step.map(|step| step["part"].as_str().unwrap().to_owned())
 }
 
 /// Starts `arping` on an external host to send one ARP reply that maps `address` to `mac`. A reply
@@ -124,7 +129,7 @@ fn get_from_agent(rig: &Rig, path: &str) -> String {
 }
 
 /// Adds a veth pair for a simulated VM: vm0 is a port of br-ex, and vm1 is the VM's end.
-fn add_port(rig: &Rig) {
+fn add_vm_port(rig: &Rig) {
     for arguments in [
         "link add vm0 type veth peer name vm1",
         "link set vm0 up",
@@ -153,12 +158,12 @@ impl Drop for ChildGuard {
     }
 }
 
-/// Copies the source's row for `SHARED` to both followers, as if their pods had contacted that
+/// Copies the source's row for `HOST_IP` to both followers, as if their pods had contacted that
 /// host.
-fn give_followers_rows(rig: &Rig) {
-    let ip = SHARED.to_string();
+fn insert_follower_rows(rig: &Rig) {
+    let ip = HOST_IP.to_string();
     let mac = MAC_A.to_string();
-    rig.wait_for_bindings(SHARED.into(), &[0]);
+    rig.wait_for_bindings(HOST_IP.into(), &[0]);
     for network in rig.lab.udns() {
         rig.lab
             .insert_mac_binding(network, &ip, &mac, rig::now_ms())
@@ -168,7 +173,7 @@ fn give_followers_rows(rig: &Rig) {
 
 #[test]
 fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
-    let rig = Rig::start(2, &[0, 1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
     assert!(
         rig.lab
@@ -180,11 +185,11 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
 
     let expected = [
         format!("node-address-taken {NODE_IPV4}"),
-        format!("address-disputed {SHARED}"),
+        format!("address-disputed {HOST_IP}"),
         format!("no-answer {UNUSED_IP}"),
     ];
     wait_for_incidents(&rig, &expected, || {
-        for (mac, address) in [(MAC_A, SHARED), (MAC_B, SHARED), (MAC_B, NODE_IPV4)] {
+        for (mac, address) in [(MAC_A, HOST_IP), (MAC_B, HOST_IP), (MAC_B, NODE_IPV4)] {
             arping(&rig, mac, address).wait();
         }
         rig.lab
@@ -192,27 +197,27 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
             .unwrap();
     });
 
-    let (neighbours, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
+    let (neighbours, _) = rig.query_json(&["neighbors", &HOST_IP.to_string()]);
     assert_eq!(
         neighbours[0]["claims"].as_array().unwrap().len(),
         2,
         "{neighbours}"
     );
 
-    let gateway = ["tenant-2", &GATEWAY_IPV4.to_string()];
-    assert_eq!(failing_step(&rig, &gateway).as_deref(), Some("incident"));
+    let to_gateway = ["tenant-2", &GATEWAY_IPV4.to_string()];
+    assert_eq!(failing_step(&rig, &to_gateway).as_deref(), Some("incident"));
     assert!(
         get_from_agent(&rig, "/metrics")
             .contains("\nneighsteer_incidents{cause=\"address-disputed\"} 1")
     );
     // Apply the repairs that the incidents recommend.
-    rig.lab.add_external_host(SHARED.into()).unwrap();
+    rig.lab.add_external_host(HOST_IP.into()).unwrap();
     let announcement = [arp_announcement(BRIDGE_MAC, NODE_IPV4)];
     wait_for_incidents(&rig, &[], || {
         rig.lab
             .send(rig.lab.node_netns(), "br-ex", &announcement, Duration::ZERO)
             .unwrap();
-        rig.run(&["why", "default", &SHARED.to_string()]);
+        rig.run(&["why", "default", &HOST_IP.to_string()]);
     });
 
     // The metrics are well-formed and match the eBPF counters.
@@ -251,7 +256,7 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
         .display()
         .to_string();
     let directory = rig.lab.state_directory().display().to_string();
-    let events = [
+    let arguments = [
         "events",
         "--recent",
         "--write",
@@ -259,28 +264,28 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
         "--state-dir",
         &directory,
     ];
-    let events = rig.lab.neighsteer(&events).unwrap().output().unwrap();
-    let events = String::from_utf8(events.stdout).unwrap();
+    let output = rig.lab.neighsteer(&arguments).unwrap().output().unwrap();
+    let events = String::from_utf8(output.stdout).unwrap();
     let expected_event =
         format!("{NODE_IPV4} is at {MAC_B}, to all; flood (node-address-announced)");
     assert!(events.contains(&expected_event), "{events}");
 
-    let filter = format!("arp.src.proto_ipv4 == {SHARED} && arp.src.hw_mac == {MAC_A}");
-    let read = Command::new("tshark")
+    let filter = format!("arp.src.proto_ipv4 == {HOST_IP} && arp.src.hw_mac == {MAC_A}");
+    let tshark = Command::new("tshark")
         .args(["-n", "-r", &file, "-Y", &filter])
         .args(["-T", "fields", "-e", "frame.comment"])
         .output()
         .unwrap();
-    let comments = String::from_utf8(read.stdout).unwrap();
+    let comments = String::from_utf8(tshark.stdout).unwrap();
     assert!(
-        comments.contains(&format!("{SHARED} is at {MAC_A}; steer-arp")),
+        comments.contains(&format!("{HOST_IP} is at {MAC_A}; steer-arp")),
         "{comments}"
     );
 }
 
 #[test]
 fn prometheus_evaluates_all_dashboard_and_alert_queries() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
     let dir = rig.lab.directory().join("prometheus");
     fs::create_dir(&dir).unwrap();
@@ -323,7 +328,7 @@ fn prometheus_evaluates_all_dashboard_and_alert_queries() {
 
 #[test]
 fn why_reports_first_failing_step() {
-    let rig = Rig::start(2, &[0, 1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     let _agent = rig.steering_agent();
     assert_eq!(
         failing_step(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]),
@@ -337,7 +342,7 @@ fn why_reports_first_failing_step() {
 
 #[test]
 fn why_detects_stale_mac_without_agent() {
-    let rig = Rig::start(2, &[0, 1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     let gateway = GATEWAY_IPV4.to_string();
     rig.lab
         .insert_mac_binding(Network(1), &gateway, "02:aa:00:00:00:09", rig::now_ms())
@@ -355,7 +360,7 @@ fn why_detects_stale_mac_without_agent() {
 fn observer_detects_fan_out_over_resubmit_limit() {
     // Disable the meter. A single reply fanned out to this many routers would exceed it and raise a
     // second incident.
-    let rig = Rig::build(Lab::builder().meter(false), 100, &[]);
+    let rig = Rig::new(Lab::builder().meter(false).udns(100));
     // Install the legacy flows first. The no-flood flags remain set after switching to the base
     // flows.
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
@@ -381,6 +386,7 @@ fn observer_detects_fan_out_over_resubmit_limit() {
     wait_for_check(&["lookup-limit uplink"]);
     let (report, _) = rig.query_json(&["incidents"]);
     let what = report["open"][0]["what"].as_str().unwrap();
+    // There are 101 routers: those of 100 UDNs and of the default network.
     assert!(what.contains(" of 101") && what.contains("more"), "{what}");
 
     let gateway = GATEWAY_IPV4.to_string();
@@ -395,7 +401,7 @@ fn observer_detects_fan_out_over_resubmit_limit() {
 
 #[test]
 fn scans_and_floods_are_reported() {
-    let rig = Rig::start(2, &[0, 1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     let _agent = rig.steering_agent();
     let scan = || {
         thread::scope(|scope| {
@@ -416,7 +422,7 @@ fn scans_and_floods_are_reported() {
         thread::scope(|scope| {
             scope.spawn(scan);
             // Unlike arping, this sender catches up after a delay, so it keeps its rate.
-            let flood = vec![arp_reply(MAC_A, SHARED, BRIDGE_MAC, NODE_IPV4); 4_000];
+            let flood = vec![arp_reply(MAC_A, HOST_IP, BRIDGE_MAC, NODE_IPV4); 4_000];
             let pace = Duration::from_micros(250);
             rig.lab.send_from_outside(&flood, pace).unwrap();
         });
@@ -428,7 +434,7 @@ fn scans_and_floods_are_reported() {
 #[test]
 fn hostile_network_name_is_escaped_in_all_output() {
     const NAME: &str = "<b>\u{1b}[31m\n\u{202e}evil";
-    let rig = Rig::start(1, &[1]);
+    let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
     let key = "k8s.ovn.org/network";
     let external_ids = |name: &str| json!(["map", [[key, name]]]);
     let rename = ["Logical_Router", "Logical_Switch"].map(|table| {
@@ -454,11 +460,11 @@ fn hostile_network_name_is_escaped_in_all_output() {
     );
     let agent_outputs = ["incidents", "neighbors", "status"]
         .map(|command| rig.query(&[command]).output().unwrap().stdout);
-    let network = [&["why", NAME, "172.18.0.1"][..], &["topology"]];
-    let others = network.map(|arguments| rig.run(arguments).stdout);
+    let commands = [&["why", NAME, "172.18.0.1"][..], &["topology"]];
+    let command_outputs = commands.map(|arguments| rig.run(arguments).stdout);
     let outputs = agent_outputs
         .into_iter()
-        .chain(others)
+        .chain(command_outputs)
         .map(|bytes| String::from_utf8(bytes).unwrap());
     for text in outputs.chain([agent.log()]) {
         let is_harmless = |c: char| !c.is_control() && c != '\u{202e}' || c == '\n';
@@ -475,10 +481,10 @@ fn hostile_network_name_is_escaped_in_all_output() {
 
 #[test]
 fn stats_metrics_and_bpftool_counts_are_exact_across_restart() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let flags = [&STEER[..], &["--http", HTTP]].concat();
     let mut agent = rig.steering_agent_with(&flags);
-    let frames = vec![arp_reply(MAC_A, SHARED, BRIDGE_MAC, NODE_IPV4); 5_000];
+    let frames = vec![arp_reply(MAC_A, HOST_IP, BRIDGE_MAC, NODE_IPV4); 5_000];
     let send = |frames: &[Vec<u8>]| {
         let pace = Duration::from_micros(50);
         rig.lab.send_from_outside(frames, pace).unwrap();
@@ -504,7 +510,7 @@ fn stats_metrics_and_bpftool_counts_are_exact_across_restart() {
         .output()
         .unwrap();
     let dump: Value = serde_json::from_slice(&dump.stdout).unwrap();
-    let packet_count = dump
+    let per_cpu_counts = dump
         .as_array()
         .unwrap()
         .iter()
@@ -512,7 +518,7 @@ fn stats_metrics_and_bpftool_counts_are_exact_across_restart() {
         .filter(|entry| entry["key"]["decision"] == "SteerArp")
         .flat_map(|entry| entry["values"].as_array().unwrap())
         .map(|value| value["value"]["packets"].as_u64().unwrap());
-    assert_eq!(packet_count.sum::<u64>(), expected, "{dump}");
+    assert_eq!(per_cpu_counts.sum::<u64>(), expected, "{dump}");
 
     let line = format!(
         "interface=\"{uplink}\",direction=\"ingress\",kind=\"arp-reply\",decision=\"steer-arp\"}} {expected}.0\n"

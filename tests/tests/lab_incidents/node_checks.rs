@@ -16,12 +16,13 @@ use nix::sys::signal::Signal;
 
 use crate::{
     HTTP,
-    alerts::assert_fires,
+    alerts::assert_alert_fires,
     faults::{Mode, all_incidents, start_node},
     open_incidents,
     rig::{Rig, STEER, TIMEOUT, eventually},
 };
 
+/// Starts a node with the flows of OVN-Kubernetes v1.3.
 fn start_v1_3_node(mode: Mode) -> (Rig, AgentProcess) {
     start_node(Lab::builder().release(Release::V1_3), mode)
 }
@@ -32,7 +33,7 @@ enum Family {
     Ipv6,
 }
 
-fn new_host(rig: &Rig, family: Family) -> IpAddr {
+fn add_new_host(rig: &Rig, family: Family) -> IpAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0x4001);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     let [high, low] = number.to_be_bytes();
@@ -48,9 +49,11 @@ fn new_host(rig: &Rig, family: Family) -> IpAddr {
 /// Returns whether a UDN pod can reach a previously unseen neighbour over both IPv4 and IPv6.
 fn can_connect(rig: &Rig) -> bool {
     [Family::Ipv4, Family::Ipv6].into_iter().all(|family| {
-        let reply = rig
-            .lab
-            .ping(Network(1), new_host(rig, family), Duration::from_secs(1));
+        let reply = rig.lab.ping(
+            Network(1),
+            add_new_host(rig, family),
+            Duration::from_secs(1),
+        );
         matches!(reply, Ok(Some(_)))
     })
 }
@@ -64,6 +67,20 @@ fn status(rig: &Rig) -> (bool, String) {
     )
 }
 
+/// Waits until `status` fails and prints `expected`.
+fn wait_for_error(rig: &Rig, expected: &str) {
+    wait_until(TIMEOUT * 2, expected, || {
+        let (is_healthy, text) = status(rig);
+        if !is_healthy && text.contains(expected) {
+            Ok(())
+        } else {
+            Err(text)
+        }
+    })
+    .unwrap();
+}
+
+/// Like [`wait_for_error`], but new connections must fail too.
 #[track_caller]
 fn wait_for_outage(rig: &Rig, expected: &str) {
     let start = Instant::now();
@@ -125,9 +142,9 @@ fn assert_reported_everywhere(rig: &Rig, cause: &str, expected: &str) {
             Err(format!("{open:?}"))
         }
     });
-    assert_fires(rig, "NeighsteerNodeAtRisk", &format!("cause='{cause}'"));
+    assert_alert_fires(rig, "NeighsteerNodeAtRisk", &format!("cause='{cause}'"));
 
-    let host = new_host(rig, Family::Ipv6).to_string();
+    let host = add_new_host(rig, Family::Ipv6).to_string();
     for command in [
         &["audit"][..],
         &["doctor"],
@@ -201,17 +218,6 @@ fn pods_depend_on_southbound_but_not_northbound_or_northd() {
 #[test]
 fn stalled_or_dead_ovs_database_is_reported() {
     let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
-    let wait_for_error = |rig: &Rig, expected: &str| {
-        wait_until(TIMEOUT * 2, expected, || {
-            let (is_healthy, text) = status(rig);
-            if !is_healthy && text.contains(expected) {
-                Ok(())
-            } else {
-                Err(text)
-            }
-        })
-        .unwrap();
-    };
     rig.lab
         .signal_daemon(Daemon::OvsDatabase, Signal::SIGSTOP)
         .unwrap();
@@ -243,7 +249,7 @@ fn daemon_restarts_raise_no_incidents() {
 #[test]
 fn stopped_ovn_controller_makes_why_fail_or_report_unknown() {
     let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
-    let known_host = new_host(&rig, Family::Ipv4);
+    let known_host = add_new_host(&rig, Family::Ipv4);
     rig.ping(Network(1), known_host);
     // ovn-controller can send the first packet before it has installed the row's flow.
     rig.wait_for_bindings(known_host, &[0, 1]);
@@ -310,7 +316,7 @@ fn removed_or_renumbered_uplink_is_reported() {
     // The incident is not open yet.
     assert_why_reports("uplink");
     wait_for_outage(&rig, "is not a working port of br-ex");
-    assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='port-missing'");
+    assert_alert_fires(&rig, "NeighsteerNodeAtRisk", "cause='port-missing'");
     wait_for_outage(&rig, &format!("is not steering: the uplink {uplink} "));
     assert_why_reports(&format!("the uplink {uplink} is not a working port"));
     rig.lab.vsctl(["add-port", BRIDGE, &uplink]).unwrap();
@@ -351,15 +357,16 @@ fn renumbered_patch_port_is_reported() {
 #[test]
 fn follower_without_egress_flows_is_reported() {
     let (rig, _agent) = start_v1_3_node(Mode::Steering);
-    let first = rig.lab.ofport(&Network(1).patch_port()).unwrap();
-    let last = rig.lab.ofport(&Network(2).patch_port()).unwrap();
+    let udn1_port = rig.lab.ofport(&Network(1).patch_port()).unwrap();
+    let udn2_port = rig.lab.ofport(&Network(2).patch_port()).unwrap();
     let delete = |port| {
+        // 0xdeff105 is ovnkube-node's cookie, and the mask -1 matches it exactly.
         let flows = format!("cookie=0xdeff105/-1,in_port={port}");
         rig.lab.ofctl_on(BRIDGE, &["del-flows"], &[&flows]).unwrap();
     };
-    delete(last);
+    delete(udn2_port);
     assert_prints(&rig, &["doctor"], EXIT_FAULT, "of network tenant-2");
-    delete(first);
+    delete(udn1_port);
     assert_reported_everywhere(&rig, "stale-flows", "of networks tenant-1, tenant-2");
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_recovery(&rig);
@@ -398,7 +405,7 @@ fn flows_dropping_replies_or_requests_are_reported() {
     }
     wait_for_outage(&rig, "priority=998");
     wait_for_outage(&rig, "drops the neighbour solicitations");
-    assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='frames-dropped'");
+    assert_alert_fires(&rig, "NeighsteerNodeAtRisk", "cause='frames-dropped'");
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_recovery(&rig);
 }
@@ -470,15 +477,7 @@ fn missing_or_foreign_flow_on_last_follower_is_reported() {
         rig.lab
             .ofctl_on(BRIDGE, &[verb], &[&format!("in_port={port},{flow}")])
             .unwrap();
-        wait_until(TIMEOUT * 2, expected, || {
-            let (is_healthy, text) = status(&rig);
-            if !is_healthy && text.contains(expected) {
-                Ok(())
-            } else {
-                Err(text)
-            }
-        })
-        .unwrap();
+        wait_for_error(&rig, expected);
         assert_prints(&rig, &["doctor"], EXIT_FAULT, expected);
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
         wait_for_recovery(&rig);
@@ -496,12 +495,13 @@ fn observer_reports_harmful_no_flood_flags_without_clearing_them() {
     wait_for_recovery(&rig);
 }
 
+/// Lasting flows are those that survive ovnkube-node's flow sync.
 #[test]
 fn audit_does_not_advise_no_flood_without_lasting_flows() {
-    let rig = Rig::build(Lab::builder().release(Release::V1_3), 2, &[]);
+    let rig = Rig::new(Lab::builder().release(Release::V1_3).udns(2));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&[&STEER[..], &["--no-lasting-flows"]].concat());
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
     assert_prints(&rig, &["audit"], EXIT_OK, "do not set no-flood by hand");
 }
 
@@ -509,16 +509,17 @@ fn audit_does_not_advise_no_flood_without_lasting_flows() {
 fn dead_mirror_is_reported_without_repeated_requests() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
+    // The agent defers to these upstream steering flows, but nothing mirrors for them.
     rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
-    wait_for_outage(&rig, "no program mirrors");
-    assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='not-mirrored'");
+    wait_for_outage(&rig, "nothing mirrors its bindings");
+    assert_alert_fires(&rig, "NeighsteerNodeAtRisk", "cause='not-mirrored'");
 
-    let host = new_host(&rig, Family::Ipv4).to_string();
+    let host = add_new_host(&rig, Family::Ipv4).to_string();
     assert_prints(
         &rig,
         &["why", "tenant-1", &host],
         EXIT_FAULT,
-        "no program mirrors",
+        "nothing mirrors its bindings",
     );
     assert_prints(
         &rig,
@@ -553,7 +554,7 @@ fn crowded_localnet_is_reported_per_vlan() {
         .unwrap();
         let (_, text) = status(&rig);
         assert!(
-            text.contains(&expected) && text.contains("steering does not cure"),
+            text.contains(&expected) && text.contains("steering does not fix"),
             "{text}"
         );
         assert_prints(&rig, &["audit"], EXIT_FAULT, &expected);
@@ -561,15 +562,15 @@ fn crowded_localnet_is_reported_per_vlan() {
             &rig,
             &["audit"],
             EXIT_FAULT,
-            "4096 resubmits; steering does not cure",
+            "4096 resubmits; steering does not fix",
         );
     }
-    assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='lookup-limit'");
+    assert_alert_fires(&rig, "NeighsteerNodeAtRisk", "cause='lookup-limit'");
 }
 
 #[test]
 fn warning_precedes_resubmit_limit() {
-    let mut rig = Rig::build(Lab::builder().release(Release::V1_3), 5, &[]);
+    let mut rig = Rig::new(Lab::builder().release(Release::V1_3).udns(5));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&["--http", HTTP]);
     let room = rig.wait_for_status("the number of networks that still fit", |status| {
@@ -592,6 +593,6 @@ fn warning_precedes_resubmit_limit() {
         }
     })
     .unwrap();
-    assert_fires(&rig, "NeighsteerNearResubmitLimit", "bridge='br-ex'");
+    assert_alert_fires(&rig, "NeighsteerNearResubmitLimit", "bridge='br-ex'");
     assert_prints(&rig, &["doctor"], EXIT_OK, "turn steering on");
 }

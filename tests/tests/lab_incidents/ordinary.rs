@@ -23,7 +23,7 @@ use nix::{
 use serde_json::json;
 
 use crate::{
-    ChildGuard, MAC_A, SHARED, add_port, failing_step,
+    ChildGuard, HOST_IP, MAC_A, add_vm_port, failing_step,
     rig::{Rig, TIMEOUT, eventually, is_request},
 };
 
@@ -33,7 +33,7 @@ const VIRTUAL_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 1);
 const PACE: Duration = Duration::from_millis(2);
 
 /// Starts a program on a host.
-fn start(host: &PeerNode, program: &[&str]) -> ChildGuard {
+fn spawn_on_host(host: &PeerNode, program: &[&str]) -> ChildGuard {
     let mut command = host.namespace().command(program[0]);
     command.args(&program[1..]).stdout(Stdio::null());
     ChildGuard(command.stderr(Stdio::null()).spawn().unwrap())
@@ -42,7 +42,7 @@ fn start(host: &PeerNode, program: &[&str]) -> ChildGuard {
 /// Runs a program on a host and asserts that it succeeds.
 pub(crate) fn run_on_host(host: &PeerNode, program: &[&str]) {
     assert!(
-        start(host, program).0.wait().unwrap().success(),
+        spawn_on_host(host, program).0.wait().unwrap().success(),
         "{program:?}"
     );
 }
@@ -55,16 +55,16 @@ fn write_file(rig: &Rig, name: &str, content: &str) -> String {
 }
 
 /// Starts keepalived on a host to run VRRP (RFC 9568).
-fn keepalived(rig: &Rig, host: &PeerNode, priority: u8) -> ChildGuard {
+fn start_keepalived(rig: &Rig, host: &PeerNode, priority: u8) -> ChildGuard {
     let config = format!(
         "vrrp_instance one {{\n interface eth0\n virtual_router_id 7\n priority {priority}\n \
          virtual_ipaddress {{\n {VIRTUAL_IP}/16\n }}\n}}\n"
     );
     let config = write_file(rig, &format!("keepalived{priority}"), &config);
-    let pid = format!("{config}.pid");
-    let vrrp = format!("{config}.vrrp");
-    let files = ["-f", &config, "-p", &pid, "-r", &vrrp];
-    start(host, &[&["keepalived", "-n", "-P"][..], &files].concat())
+    let pid_file = format!("{config}.pid");
+    let vrrp_pid_file = format!("{config}.vrrp");
+    let files = ["-f", &config, "-p", &pid_file, "-r", &vrrp_pid_file];
+    spawn_on_host(host, &[&["keepalived", "-n", "-P"][..], &files].concat())
 }
 
 /// Waits until `mac` claims the address, then asserts that a pod can ping it.
@@ -93,8 +93,8 @@ fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
 fn busy_network_raises_no_incidents() {
     // Disable OVN-Kubernetes' meter, since a hundred new hosts at this rate would exceed it and
     // raise an incident.
-    let rig = Rig::build(Lab::builder().meter(false), 2, &[1]);
-    add_port(&rig);
+    let rig = Rig::new(Lab::builder().meter(false).udns(2).pods_on_networks([1]));
+    add_vm_port(&rig);
     let _agent = rig.steering_agent();
     let [vrrp_master, vrrp_backup, dhcp_server, client] =
         [1, 2, 3, 4].map(|number| rig.lab.add_peer_node(number).unwrap());
@@ -111,10 +111,10 @@ fn busy_network_raises_no_incidents() {
         scope.spawn(|| rig.lab.send_from_outside(&frames, PACE).unwrap());
 
         // The virtual IP fails over to the second host when the first one stops.
-        let first = keepalived(&rig, &vrrp_master, 200);
+        let master_daemon = start_keepalived(&rig, &vrrp_master, 200);
         wait_for_host(&rig, VIRTUAL_IP.into(), vrrp_master.mac());
-        let _second = keepalived(&rig, &vrrp_backup, 100);
-        let pid = i32::try_from(first.0.id()).unwrap();
+        let _backup_daemon = start_keepalived(&rig, &vrrp_backup, 100);
+        let pid = i32::try_from(master_daemon.0.id()).unwrap();
         kill(Pid::from_raw(pid), Signal::SIGTERM).unwrap();
         wait_for_host(&rig, VIRTUAL_IP.into(), vrrp_backup.mac());
 
@@ -123,7 +123,7 @@ fn busy_network_raises_no_incidents() {
         let config =
             format!("start 172.18.6.1\nend 172.18.6.9\ninterface eth0\nlease_file {leases}\n");
         let config = write_file(&rig, "udhcpd", &config);
-        let _server = start(&dhcp_server, &["busybox", "udhcpd", "-f", &config]);
+        let _server = spawn_on_host(&dhcp_server, &["busybox", "udhcpd", "-f", &config]);
         run_on_host(
             &client,
             &[
@@ -148,7 +148,7 @@ fn busy_network_raises_no_incidents() {
 
         // A VM migrates off this node and announces itself from outside. A bond failover looks the
         // same.
-        let announcements = vec![arp_announcement(MAC_A, SHARED); 5];
+        let announcements = vec![arp_announcement(MAC_A, HOST_IP); 5];
         let pace = Duration::from_millis(50);
         rig.lab
             .send(rig.lab.node_netns(), "vm1", &announcements, pace)
@@ -156,6 +156,7 @@ fn busy_network_raises_no_incidents() {
         rig.lab.send_from_outside(&announcements, pace).unwrap();
     });
 
+    // Once the agent lists this last sender, it has read all earlier frames.
     let marker_ip = Ipv4Addr::new(172, 18, 7, 200);
     let frame = arp_reply(MAC_A, marker_ip, BRIDGE_MAC, NODE_IPV4);
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
@@ -178,7 +179,12 @@ fn ovn_refresh_probes_raise_no_incidents() {
     // OVN probes an active row once the neighbour has been silent for the age threshold. Return
     // traffic would refresh the row without a probe, so the pods send UDP to a socket that never
     // replies.
-    let rig = Rig::build(Lab::builder().age_threshold(16), 2, &[0, 1]);
+    let rig = Rig::new(
+        Lab::builder()
+            .age_threshold(16)
+            .udns(2)
+            .pods_on_networks([0, 1]),
+    );
     let _agent = rig.steering_agent();
     let bind = || UdpSocket::bind("[::]:9").unwrap();
     let _sink = rig.lab.external_netns().enter(bind).unwrap();
@@ -188,7 +194,7 @@ fn ovn_refresh_probes_raise_no_incidents() {
         neighbours.push(host);
     }
 
-    let pods = [Network::DEFAULT, Network(1)].map(|network| {
+    let pod_sockets = [Network::DEFAULT, Network(1)].map(|network| {
         for neighbour in &neighbours {
             rig.ping(network, *neighbour);
         }
@@ -202,8 +208,8 @@ fn ovn_refresh_probes_raise_no_incidents() {
         let probes: Vec<_> = neighbours
             .iter()
             .map(|neighbour| {
-                for pod in &pods {
-                    pod.send_to(b"one way", (*neighbour, 9)).unwrap();
+                for socket in &pod_sockets {
+                    socket.send_to(b"one way", (*neighbour, 9)).unwrap();
                 }
                 capture.count(|frame| is_request(frame, *neighbour))
             })

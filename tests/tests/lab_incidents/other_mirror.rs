@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use neighsteer_tests::lab::{FlowSet, GATEWAY_MAC, Lab, Network};
 
 use crate::{
-    faults::{Mode, provoke, send_from_pod, start_node},
+    faults::{Mode, provoke_incidents, send_from_pod, start_node},
     rig::{eventually, now_ms},
     wait_for_incidents,
 };
@@ -24,7 +24,7 @@ fn check_missing_mirror(mode: Mode) {
     }
 
     let send = || send_from_pod(&rig, Network(1), &hosts);
-    provoke(
+    provoke_incidents(
         &rig,
         hosts.map(|host| (format!("answer-lost {host}"), "does not mirror")),
         send,

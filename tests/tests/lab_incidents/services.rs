@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use neighsteer_tests::lab::{Lab, Network};
 
 use crate::faults::{
-    Mode, incident_addresses, provoke, send_from_pod, start_node, wait_for_reading,
+    Mode, incident_addresses, provoke_incidents, send_from_pod, start_node, sync_with_marker,
 };
 
 fn check_unannounced_service(mode: Mode) {
@@ -16,16 +16,16 @@ fn check_unannounced_service(mode: Mode) {
     let unused = ["172.18.0.77", "fd00:18::77"].map(parse);
     rig.lab.set_flows_with_service(&service).unwrap();
     let expected = unused.map(|address| (format!("no-answer {address}"), "no host answers"));
-    provoke(&rig, expected, || {
+    provoke_incidents(&rig, expected, || {
         send_from_pod(&rig, Network(1), &[service, unused].concat());
     });
-    wait_for_reading(&rig, 3);
+    sync_with_marker(&rig, 3);
     assert_eq!(incident_addresses(&rig), unused.into());
 
     // Once the Service is deleted, traffic to its former addresses does raise incidents.
     rig.lab.set_flows_with_service(&[]).unwrap();
     let expected = service.map(|address| (format!("no-answer {address}"), "no host answers"));
-    provoke(&rig, expected, || send_from_pod(&rig, Network(1), &service));
+    provoke_incidents(&rig, expected, || send_from_pod(&rig, Network(1), &service));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use neighsteer::{
     datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
     ids::Mac,
 };
-use neighsteer_common::{Bytes, Recognised};
+use neighsteer_common::{Bytes, ParsedHeaders};
 use neighsteer_tests::{
     frames::{arp_reply, neighbor_advertisement},
     lab::{BRIDGE_MAC, EXTERNAL_INTERFACE, FlowSet, Lab, NODE_IPV4, NODE_IPV6, Network, PeerNode},
@@ -23,16 +23,18 @@ use neighsteer_tests::{
 use serde_json::{Value, json};
 
 use crate::{
-    SHARED, failing_step,
-    faults::{Mode, all_incidents, provoke, send, send_from_pod, start_node, wait_for_reading},
+    HOST_IP, failing_step,
+    faults::{
+        Mode, all_incidents, provoke_incidents, send, send_from_pod, start_node, sync_with_marker,
+    },
     ordinary::run_on_host,
     rig::{PING, Rig, eventually},
 };
 
 const ONE_REPLY: usize = 1;
 const TWO_REPLIES: usize = 2;
-const SHARED_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 9);
-const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(SHARED), IpAddr::V6(SHARED_IPV6)];
+const HOST_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 9);
+const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(HOST_IP), IpAddr::V6(HOST_IPV6)];
 
 /// Adds two hosts and assigns both shared addresses to `interface` on each. With `lo`, the hosts
 /// accept packets for those addresses but ignore ARP and NDP requests.
@@ -68,32 +70,32 @@ fn add_sharing_hosts(rig: &Rig, interface: &str) -> [PeerNode; 2] {
 /// between `macs`.
 fn with_alternating_replies(rig: &Rig, replies: usize, macs: [Mac; 2], test: impl FnOnce()) {
     let open = || {
-        let index = nix::net::if_::if_nametoindex(EXTERNAL_INTERFACE).unwrap();
+        let ifindex = nix::net::if_::if_nametoindex(EXTERNAL_INTERFACE).unwrap();
         let socket = PacketSocket::open(EXTERNAL_INTERFACE).unwrap();
-        (index as usize, socket, NeighborSocket::open().unwrap())
+        (ifindex as usize, socket, NeighborSocket::open().unwrap())
     };
-    let (index, socket, listener) = rig.lab.external_netns().enter(open).unwrap();
+    let (ifindex, socket, listener) = rig.lab.external_netns().enter(open).unwrap();
     let respond = |is_done: &AtomicBool| {
-        let mut ipv4 = macs.into_iter().cycle();
-        let mut ipv6 = macs.into_iter().cycle();
+        let mut ipv4_macs = macs.into_iter().cycle();
+        let mut ipv6_macs = macs.into_iter().cycle();
         while !is_done.load(Ordering::Relaxed) {
             let Some((_, frame)) = listener
                 .next_until(Instant::now() + Duration::from_millis(100))
                 .unwrap()
-                .filter(|(port, _)| *port == index)
+                .filter(|(received_on, _)| *received_on == ifindex)
             else {
                 continue;
             };
             let bytes = Bytes::from(&*frame);
-            let target = Recognised::in_frame(&bytes).target(&bytes);
+            let target = ParsedHeaders::parse(&bytes).target(&bytes);
             for _ in 0..replies {
                 let reply = match target {
-                    Some(IpAddr::V4(SHARED)) => {
-                        arp_reply(ipv4.next().unwrap(), SHARED, BRIDGE_MAC, NODE_IPV4)
+                    Some(IpAddr::V4(HOST_IP)) => {
+                        arp_reply(ipv4_macs.next().unwrap(), HOST_IP, BRIDGE_MAC, NODE_IPV4)
                     }
-                    Some(IpAddr::V6(SHARED_IPV6)) => {
-                        let mac = ipv6.next().unwrap();
-                        neighbor_advertisement(mac, SHARED_IPV6, BRIDGE_MAC, NODE_IPV6)
+                    Some(IpAddr::V6(HOST_IPV6)) => {
+                        let mac = ipv6_macs.next().unwrap();
+                        neighbor_advertisement(mac, HOST_IPV6, BRIDGE_MAC, NODE_IPV6)
                     }
                     _ => continue,
                 };
@@ -142,7 +144,7 @@ fn check_load_sharing(mode: Mode) {
         if mode == Mode::Observing {
             // Routers can legitimately disagree, since each keeps whichever MAC it learned last.
             for (network, mac) in [Network::DEFAULT, Network(2)].into_iter().zip(macs) {
-                let ip = SHARED.to_string();
+                let ip = HOST_IP.to_string();
                 rig.lab.delete_mac_binding(network, &ip).unwrap();
                 rig.lab
                     .insert_mac_binding(network, &ip, &mac.to_string(), now().unsigned_abs())
@@ -162,8 +164,8 @@ fn check_load_sharing(mode: Mode) {
             assert!(output.status.success(), "{report}");
         }
         // Wait long enough for a spurious `old-mac` incident to open.
-        for number in 3..8 {
-            wait_for_reading(&rig, number);
+        for marker in 3..8 {
+            sync_with_marker(&rig, marker);
         }
         ping_all(&rig);
     });
@@ -176,13 +178,16 @@ fn load_sharing_passes_why_when_only_host_has_entry() {
     let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
     // Seed the host with the second MAC, so that the first reply contradicts its entry.
     let entry = format!(
-        "neigh replace {SHARED} lladdr {} dev br-ex nud stale",
+        "neigh replace {HOST_IP} lladdr {} dev br-ex nud stale",
         macs[1]
     );
     let mut ip = rig.lab.node_netns().command("ip");
     assert!(ip.args(entry.split(' ')).status().unwrap().success());
     with_alternating_replies(&rig, ONE_REPLY, macs, || {
-        assert_eq!(failing_step(&rig, &["tenant-1", &SHARED.to_string()]), None);
+        assert_eq!(
+            failing_step(&rig, &["tenant-1", &HOST_IP.to_string()]),
+            None
+        );
     });
 }
 
@@ -190,7 +195,7 @@ fn load_sharing_passes_why_when_only_host_has_entry() {
 fn load_sharing_passes_why_when_most_rows_disagree() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
-    let address = SHARED.to_string();
+    let address = HOST_IP.to_string();
     // Seed the rows so that only tenant-1 matches the first reply.
     for network in rig.lab.networks() {
         let [first, second] = macs;
@@ -222,7 +227,7 @@ fn duplicate_replies_report_both_hosts() {
         ping_all(&rig);
         let message = format!("{one}, {other}: each replies to the same request");
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), &*message));
-        provoke(&rig, expected, || {});
+        provoke_incidents(&rig, expected, || {});
         for address in ADDRESSES.map(|address| address.to_string()) {
             let failed_step = failing_step(&rig, &["tenant-1", &address]);
             assert_eq!(failed_step.as_deref(), Some("wire"));
@@ -236,35 +241,39 @@ fn check_dual_interface_advice(macs: [[u8; 6]; 2], advice: &str) {
     with_alternating_replies(&rig, TWO_REPLIES, macs.map(Mac), || {
         send_from_pod(&rig, Network(1), &ADDRESSES);
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), advice));
-        provoke(&rig, expected, || {});
+        provoke_incidents(&rig, expected, || {});
     });
 }
 
 #[test]
 fn vrrp_master_replying_from_two_interfaces_is_identified() {
+    // The virtual MACs of VRRP routers 19 (IPv4) and 20 (IPv6).
     let macs = [[0, 0, 0x5e, 0, 1, 19], [0, 0, 0x5e, 0, 2, 20]];
     check_dual_interface_advice(macs, "VRRP router 19");
 }
 
 #[test]
 fn node_replying_from_both_nic_ports_is_identified() {
+    // The ports of one network card have consecutive MACs.
     let macs = [0xeb, 0xec].map(|last| [0, 0x23, 0x8b, 0, 0, last]);
     check_dual_interface_advice(macs, "one network card");
 }
 
 #[test]
 fn vrrp_load_balancing_is_healthy_even_if_requests_are_unseen() {
-    let rig = Rig::build(Lab::builder(), 1, &[]);
+    let rig = Rig::new(Lab::builder().udns(1));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    // XDP sees only incoming frames, so the agent cannot see the node's requests.
     let _agent = rig.agent(&["--datapath", "xdp"]);
-    wait_for_reading(&rig, 1);
-    wait_for_reading(&rig, 2);
+    sync_with_marker(&rig, 1);
+    sync_with_marker(&rig, 2);
+    // The virtual MACs of two routers in VRRP load-balancing mode.
     let replies = [0x11, 0x12]
         .map(|last| Mac([0, 0x0f, 0xe2, 0xff, 0, last]))
-        .map(|mac| arp_reply(mac, SHARED, BRIDGE_MAC, NODE_IPV4));
-    for number in 3..7 {
+        .map(|mac| arp_reply(mac, HOST_IP, BRIDGE_MAC, NODE_IPV4));
+    for marker in 3..7 {
         send(&rig, &replies);
-        wait_for_reading(&rig, number);
+        sync_with_marker(&rig, marker);
     }
     assert_eq!(all_incidents(&rig), Vec::<Value>::new());
 }

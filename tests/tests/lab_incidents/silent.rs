@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::{
     MAC_A, MAC_B, UNUSED_IP,
-    faults::{Mode, incident_addresses, provoke, start_node, wait_for_reading},
+    faults::{Mode, incident_addresses, provoke_incidents, start_node, sync_with_marker},
     open_incidents,
     rig::{PING, Rig, TIMEOUT, eventually},
 };
@@ -47,20 +47,20 @@ fn wait_for_ping_replies(rig: &Rig, addresses: &[IpAddr]) {
 }
 
 /// Returns whether a pod's SYN gets a reply within a second. A reset counts as a reply.
-fn is_answered(rig: &Rig, address: IpAddr, port: u16) -> bool {
+fn is_syn_answered(rig: &Rig, address: IpAddr, port: u16) -> bool {
     let connect = || TcpStream::connect_timeout(&(address, port).into(), Duration::from_secs(1));
     let result = rig.lab.pod_netns(Network(1)).enter(connect).unwrap();
     !result.is_err_and(|error| error.kind() == std::io::ErrorKind::TimedOut)
 }
 
-fn ip(namespace: &Namespace, arguments: &str) {
+fn run_ip(namespace: &Namespace, arguments: &str) {
     let status = namespace.command("ip").args(arguments.split(' ')).status();
     assert!(status.unwrap().success(), "{arguments}");
 }
 
 /// Sets the far end of the uplink `up` or `down`.
 fn set_cable(rig: &Rig, state: &str) {
-    ip(
+    run_ip(
         rig.lab.external_netns(),
         &format!("link set {EXTERNAL_INTERFACE} {state}"),
     );
@@ -69,7 +69,7 @@ fn set_cable(rig: &Rig, state: &str) {
 /// Makes a host drop its replies from a TCP port.
 fn block_tcp_port(namespace: &Namespace, port: u16) {
     for family in ["-4", "-6"] {
-        ip(
+        run_ip(
             namespace,
             &format!("{family} rule add ipproto 6 sport {port} blackhole"),
         );
@@ -78,9 +78,9 @@ fn block_tcp_port(namespace: &Namespace, port: u16) {
 
 /// Adds permanent neighbour entries for this node, so that the host sends no ARP request or NS,
 /// like a router whose entries last for hours.
-fn pin_node_entries(namespace: &Namespace, interface: &str) {
+fn add_permanent_node_entries(namespace: &Namespace, interface: &str) {
     for node in [IpAddr::from(NODE_IPV4), NODE_IPV6.into()] {
-        ip(
+        run_ip(
             namespace,
             &format!("neigh replace {node} lladdr {BRIDGE_MAC} dev {interface} nud permanent"),
         );
@@ -96,7 +96,7 @@ fn ignore_pings(namespace: &Namespace) {
     }
 }
 
-fn check_silent_hosts(mode: Mode) {
+fn check_changed_mac_incidents(mode: Mode) {
     // Use a high age threshold, or OVN's refresh probes would repair the stale bindings.
     let (rig, mut agent) = start_node(Lab::builder().age_threshold(3_600), mode);
     let _agent = if mode == Mode::Steering {
@@ -107,22 +107,22 @@ fn check_silent_hosts(mode: Mode) {
     };
     let mut peer = rig.lab.add_peer_node(1).unwrap();
     let firewall = rig.lab.add_peer_node(2).unwrap();
-    let ignore = "net/ipv4/icmp_echo_ignore_all";
-    firewall.namespace().sysctl(ignore, "1").unwrap();
+    let ignore_pings_key = "net/ipv4/icmp_echo_ignore_all";
+    firewall.namespace().sysctl(ignore_pings_key, "1").unwrap();
     let remote = "192.0.2.1".parse().unwrap();
     let blocked_ip = "198.51.100.1".parse().unwrap();
     rig.lab.add_external_host(remote).unwrap();
     let [ipv4, ipv6] = peer.addresses();
     wait_for_ping_replies(&rig, &[ipv4, ipv6, remote]);
-    wait_for_reading(&rig, 3);
+    sync_with_marker(&rig, 3);
 
-    let old = peer.mac();
+    let old_mac = peer.mac();
     peer.set_mac(MAC_B).unwrap();
     let expected = [ipv4, ipv6].map(|ip| (format!("silent-host {ip}"), "answers no packets"));
     let targets = [firewall.ipv4().into(), blocked_ip, ipv4, ipv6];
-    for incident in provoke(&rig, expected, || ping_each(&rig, &targets)) {
+    for incident in provoke_incidents(&rig, expected, || ping_each(&rig, &targets)) {
         let figures = &incident["figures"];
-        assert_eq!(figures["macs"], json!([old.to_string()]), "{incident}");
+        assert_eq!(figures["macs"], json!([old_mac.to_string()]), "{incident}");
         let networks = figures["networks"].as_array().unwrap();
         assert!(networks.contains(&json!("tenant-1")), "{incident}");
     }
@@ -139,18 +139,18 @@ fn check_silent_hosts(mode: Mode) {
     assert!(ip.status().unwrap().success());
 
     let expected = [(format!("silent-host {GATEWAY_IPV4}"), "the next hop")];
-    let [incident] = provoke(&rig, expected, || ping_each(&rig, &[remote]));
+    let [incident] = provoke_incidents(&rig, expected, || ping_each(&rig, &[remote]));
     assert_eq!(incident["figures"]["is_next_hop"], true, "{incident}");
 }
 
 #[test]
 fn observer_reports_changed_macs_but_not_filtered_traffic() {
-    check_silent_hosts(Mode::Observing);
+    check_changed_mac_incidents(Mode::Observing);
 }
 
 #[test]
 fn steering_agent_reports_changed_macs_when_healing_is_off() {
-    check_silent_hosts(Mode::Steering);
+    check_changed_mac_incidents(Mode::Steering);
 }
 
 #[test]
@@ -160,18 +160,18 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
     let stopped_host = rig.lab.add_peer_node(2).unwrap();
     let remote = "192.0.2.1".parse().unwrap();
     rig.lab.add_external_host(remote).unwrap();
-    pin_node_entries(firewall.namespace(), "eth0");
-    pin_node_entries(stopped_host.namespace(), "eth0");
+    add_permanent_node_entries(firewall.namespace(), "eth0");
+    add_permanent_node_entries(stopped_host.namespace(), "eth0");
     block_tcp_port(firewall.namespace(), FILTERED_PORT);
     block_tcp_port(rig.lab.external_netns(), FILTERED_PORT);
-    let others = [remote, GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
-    let firewalled_ips = [&firewall.addresses()[..], &others].concat();
+    let ips_on_gateway = [remote, GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
+    let firewalled_ips = [&firewall.addresses()[..], &ips_on_gateway].concat();
     let [ipv4, ipv6] = stopped_host.addresses();
     wait_for_ping_replies(&rig, &firewalled_ips);
     wait_for_ping_replies(&rig, &[ipv4]);
     for &address in firewalled_ips.iter().chain([&ipv6]) {
         eventually("a reset", || {
-            if is_answered(&rig, address, SERVICE_PORT) {
+            if is_syn_answered(&rig, address, SERVICE_PORT) {
                 Ok(())
             } else {
                 Err(address)
@@ -185,17 +185,20 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
         thread::scope(|scope| {
             for &address in &firewalled_ips {
                 let rig = &rig;
-                scope.spawn(move || assert!(!is_answered(rig, address, FILTERED_PORT)));
+                scope.spawn(move || assert!(!is_syn_answered(rig, address, FILTERED_PORT)));
             }
-            scope.spawn(|| is_answered(&rig, ipv6, SERVICE_PORT));
+            scope.spawn(|| is_syn_answered(&rig, ipv6, SERVICE_PORT));
             ping_each(&rig, &[ipv4]);
         });
     };
-    let expected =
-        |message| [ipv4, ipv6].map(|address| (format!("silent-host {address}"), message));
+    let keys = [ipv4, ipv6].map(|address| format!("silent-host {address}"));
+    let expected = || {
+        keys.clone()
+            .map(|key| (key, "is answered, packets are not"))
+    };
     // The hosts reply to the agent's healing probes.
-    provoke(&rig, expected("is answered, packets are not"), send);
-    assert_eq!(open_incidents(&rig), expected("").map(|(key, _)| key));
+    provoke_incidents(&rig, expected(), send);
+    assert_eq!(open_incidents(&rig), keys);
 
     for (address, protocol) in [(ipv4, "ARP"), (ipv6, "NDP")] {
         send();
@@ -207,8 +210,8 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
             "{text}"
         );
     }
-    provoke(&rig, expected("is answered, packets are not"), send);
-    assert_eq!(open_incidents(&rig), expected("").map(|(key, _)| key));
+    provoke_incidents(&rig, expected(), send);
+    assert_eq!(open_incidents(&rig), keys);
     assert_eq!(incident_addresses(&rig), [ipv4, ipv6].into());
 }
 
@@ -216,12 +219,12 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
 fn why_fails_for_stopped_host_despite_probe_reply() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let stopped_host = rig.lab.add_peer_node(1).unwrap();
-    pin_node_entries(stopped_host.namespace(), "eth0");
+    add_permanent_node_entries(stopped_host.namespace(), "eth0");
     let address = stopped_host.ipv4().into();
     wait_for_ping_replies(&rig, &[address]);
     ignore_pings(stopped_host.namespace());
     let key = format!("silent-host {address}");
-    provoke(&rig, [(key.clone(), "answers no packets")], || {
+    provoke_incidents(&rig, [(key.clone(), "answers no packets")], || {
         ping_each(&rig, &[address])
     });
 
@@ -237,7 +240,7 @@ fn why_fails_for_stopped_host_despite_probe_reply() {
 
     let why = rig.run(&["why", "tenant-1", &address.to_string()]);
     assert_eq!(why.status.code(), Some(EXIT_FAULT), "{why:?}");
-    provoke(&rig, [(key, "is answered, packets are not")], || {
+    provoke_incidents(&rig, [(key, "is answered, packets are not")], || {
         ping_each(&rig, &[address])
     });
 }
@@ -246,17 +249,18 @@ fn why_fails_for_stopped_host_despite_probe_reply() {
 fn dead_host_incident_stays_open_until_host_replies() {
     let (rig, _agent) = start_node(Lab::builder().age_threshold(3_600), Mode::Observing);
     let hosts = [1, 2].map(|number| rig.lab.add_peer_node(number).unwrap());
+    // Both hosts go down, but only `silent` still has a MAC binding by then.
     let [unresolved, silent] = hosts.each_ref().map(|host| IpAddr::from(host.ipv4()));
     wait_for_ping_replies(&rig, &[unresolved]);
-    ip(hosts[0].namespace(), "link set eth0 down");
+    run_ip(hosts[0].namespace(), "link set eth0 down");
     rig.lab.clear_mac_bindings().unwrap();
     wait_for_ping_replies(&rig, &[silent]);
-    ip(hosts[1].namespace(), "link set eth0 down");
+    run_ip(hosts[1].namespace(), "link set eth0 down");
     let keys = [
         format!("no-answer {unresolved}"),
         format!("silent-host {silent}"),
     ];
-    provoke(&rig, keys.clone().map(|key| (key, "")), || {
+    provoke_incidents(&rig, keys.clone().map(|key| (key, "")), || {
         ping_each(&rig, &[unresolved, silent])
     });
     wait_until(
@@ -282,11 +286,12 @@ fn dead_host_incident_stays_open_until_host_replies() {
     assert_eq!(open_incidents(&rig), keys);
 
     for host in &hosts {
-        let why = ["why", "tenant-1", &host.ipv4().to_string(), "--passive"];
-        assert_eq!(rig.run(&why).status.code(), Some(EXIT_FAULT));
-        ip(host.namespace(), "link set eth0 up");
+        let passive_why = ["why", "tenant-1", &host.ipv4().to_string(), "--passive"];
+        assert_eq!(rig.run(&passive_why).status.code(), Some(EXIT_FAULT));
+        run_ip(host.namespace(), "link set eth0 up");
         eventually("a probe that finds the repair", || {
-            let why = rig.run(&why[..3]);
+            let without_passive = &passive_why[..3];
+            let why = rig.run(without_passive);
             if why.status.success() {
                 Ok(())
             } else {
@@ -337,26 +342,26 @@ fn unplugging_and_replugging_cable_raises_single_incident() {
     assert_eq!(incident_addresses(&rig), [].into());
 
     let expected = [(format!("no-answer {UNUSED_IP}"), "no host answers")];
-    provoke(&rig, expected, || ping_each(&rig, &[UNUSED_IP.into()]));
+    provoke_incidents(&rig, expected, || ping_each(&rig, &[UNUSED_IP.into()]));
 }
 
 #[test]
 fn hardware_offload_suppresses_silent_host_incidents_with_note() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let peer = rig.lab.add_peer_node(1).unwrap();
-    pin_node_entries(peer.namespace(), "eth0");
+    add_permanent_node_entries(peer.namespace(), "eth0");
     wait_for_ping_replies(&rig, &peer.addresses());
     let offload = ["set", "open", ".", "other_config:hw-offload=true"];
     rig.lab
         .vsctl(["--no-wait"].into_iter().chain(offload))
         .unwrap();
-    wait_for_reading(&rig, 3);
+    sync_with_marker(&rig, 3);
 
     // Offloaded replies bypass the eBPF program. Simulate that by not replying at all.
     ignore_pings(peer.namespace());
-    for number in 4..11 {
+    for marker in 4..11 {
         ping_each(&rig, &peer.addresses());
-        wait_for_reading(&rig, number);
+        sync_with_marker(&rig, marker);
     }
     assert_eq!(incident_addresses(&rig), [].into());
     eventually("the note about hardware offload", || {
@@ -392,11 +397,11 @@ fn late_forwarding_and_link_flaps_are_attributed_to_uplink() {
     tc.args(format!("qdisc add dev {EXTERNAL_INTERFACE} root pfifo limit 0").split(' '));
     assert!(tc.status().unwrap().success());
     set_cable(&rig, "up");
-    provoke(&rig, expected("has a carrier again"), || {
+    provoke_incidents(&rig, expected("has a carrier again"), || {
         ping_each(&rig, &resolved_ips)
     });
 
-    provoke(&rig, expected("times in 10 s"), || {
+    provoke_incidents(&rig, expected("times in 10 s"), || {
         set_cable(&rig, "down");
         set_cable(&rig, "up");
         ping_each(&rig, &resolved_ips);
@@ -412,13 +417,14 @@ fn forwarding_gateway_may_drop_pings_without_incident() {
     let remote = "192.0.2.1".parse().unwrap();
     rig.lab.add_external_host(remote).unwrap();
     let gateways = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
-    pin_node_entries(rig.lab.external_netns(), EXTERNAL_INTERFACE);
+    add_permanent_node_entries(rig.lab.external_netns(), EXTERNAL_INTERFACE);
     wait_for_ping_replies(&rig, &gateways);
     ignore_pings(rig.lab.external_netns());
-    for number in 3..8 {
+    for marker in 3..8 {
         ping_each(&rig, &gateways);
-        is_answered(&rig, remote, SERVICE_PORT);
-        wait_for_reading(&rig, number);
+        // Only the traffic matters here: it shows that the gateway still forwards.
+        is_syn_answered(&rig, remote, SERVICE_PORT);
+        sync_with_marker(&rig, marker);
     }
     assert_eq!(incident_addresses(&rig), [].into());
 }

@@ -10,8 +10,8 @@ use neighsteer_tests::{
 use nix::sys::signal::{SigSet, Signal};
 
 use crate::{
-    SHARED, UNUSED_IP,
-    faults::{Mode, all_incidents, provoke, send_from_pod, start_node},
+    HOST_IP, UNUSED_IP,
+    faults::{Mode, all_incidents, provoke_incidents, send_from_pod, start_node},
     open_incidents,
     rig::{TIMEOUT, eventually},
     wait_for_incidents,
@@ -23,7 +23,8 @@ fn incident_stays_open_while_check_cannot_run() {
     let flow = "priority=998,arp,arp_op=2,actions=drop";
     rig.lab.ofctl_on(BRIDGE, &["add-flow"], &[flow]).unwrap();
     let key = "frames-dropped ARP replies".to_owned();
-    provoke(&rig, [(key.clone(), "priority=998")], || {});
+    provoke_incidents(&rig, [(key.clone(), "priority=998")], || {});
+    // Disable the OpenFlow version that the agent needs to read the flows.
     rig.lab
         .vsctl(["set", "bridge", BRIDGE, "protocols=OpenFlow13"])
         .unwrap();
@@ -60,8 +61,9 @@ fn southbound_write_failure_is_reported_with_io_error() {
     SigSet::from(Signal::SIGXFSZ).thread_block().unwrap();
     let (rig, agent) = start_node(Lab::builder(), Mode::Steering);
     rig.lab.add_external_host(UNUSED_IP.into()).unwrap();
+    // Stall the agent, so that it mirrors the new row only once the database cannot grow.
     agent.signal(Signal::SIGSTOP).unwrap();
-    rig.source_learns_next_hop(&SHARED.to_string());
+    rig.source_learns_next_hop(&HOST_IP.to_string());
     let pid = rig.lab.pid(Daemon::Southbound).unwrap().to_string();
     let set_limit = Command::new("prlimit")
         .args(["--fsize=1:", "--pid", &pid])
@@ -69,7 +71,7 @@ fn southbound_write_failure_is_reported_with_io_error() {
     assert!(set_limit.unwrap().success());
     agent.signal(Signal::SIGCONT).unwrap();
     let expected_error = "OVN_Southbound cannot write: I/O error";
-    provoke(
+    provoke_incidents(
         &rig,
         [("daemon-down OVN_Southbound".to_owned(), expected_error)],
         || {},
@@ -102,21 +104,24 @@ fn wrong_switch_port_vlan_raises_single_incident() {
     wait_until(TIMEOUT * 2, "one incident for all hosts", || {
         send_from_pod(&rig, Network(1), &addresses);
         let (report, _) = rig.query_json(&["incidents"]);
-        let others = report["open"][0]["figures"]["addresses"]
+        let folded_count = report["open"][0]["figures"]["addresses"]
             .as_array()
             .map(Vec::len);
         // The 12 hosts and the IPv6 gateway are folded into the IPv4 gateway's incident.
-        if others == Some(13) && open_incidents(&rig) == [format!("no-answer {GATEWAY_IPV4}")] {
+        if folded_count == Some(13) && open_incidents(&rig) == [format!("no-answer {GATEWAY_IPV4}")]
+        {
             Ok(())
         } else {
             Err(report)
         }
     })
     .unwrap();
-    let all = all_incidents(&rig);
+    let incidents = all_incidents(&rig);
     assert!(
-        all.iter().all(|incident| incident["cause"] == "no-answer"),
-        "{all:?}"
+        incidents
+            .iter()
+            .all(|incident| incident["cause"] == "no-answer"),
+        "{incidents:?}"
     );
 }
 
@@ -124,10 +129,11 @@ fn wrong_switch_port_vlan_raises_single_incident() {
 fn localnet_pod_unreachable_from_udn_is_not_reported_as_down() {
     let (mut rig, _agent) = start_node(Lab::builder().release(Release::V1_3), Mode::Steering);
     rig.lab.add_secondary_localnet("phys").unwrap();
+    // The lab numbers secondary localnets downwards from the highest network ID.
     let first_localnet = Network(u16::MAX);
     let pod = rig.lab.pod_netns(first_localnet);
     for arguments in [
-        &format!("addr add {SHARED}/16 dev eth0"),
+        &format!("addr add {HOST_IP}/16 dev eth0"),
         "link set eth0 up",
     ] {
         assert!(
@@ -140,13 +146,13 @@ fn localnet_pod_unreachable_from_udn_is_not_reported_as_down() {
     }
 
     let expected = (
-        format!("silent-host {SHARED}"),
+        format!("silent-host {HOST_IP}"),
         "is behind patch-cluster_udn_phys",
     );
-    provoke(&rig, [expected], || {
+    provoke_incidents(&rig, [expected], || {
         let reply = rig
             .lab
-            .ping(Network(1), SHARED.into(), Duration::from_millis(500));
+            .ping(Network(1), HOST_IP.into(), Duration::from_millis(500));
         assert_eq!(reply.unwrap(), None);
     });
 }

@@ -1,5 +1,7 @@
 //! Tests for incidents about the `MAC_Binding` table. Stale rows are harmless while a redirect
 //! covers them, but excessive growth must be reported.
+//!
+//! A redirect is a temporary flow that rewrites a neighbour's old MAC to its new one.
 
 use std::{net::Ipv4Addr, time::Duration};
 
@@ -10,33 +12,33 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    MAC_A, MAC_B, SHARED, arping,
-    faults::{provoke, send, wait_for_reading},
+    HOST_IP, MAC_A, MAC_B, arping,
+    faults::{provoke_incidents, send, sync_with_marker},
     rig::{LONG_GRACE, LockHolder, Rig, TIMEOUT},
 };
 
 #[test]
 fn stale_rows_covered_by_redirect_raise_no_incident() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::with_udns(2);
     let _agent = rig.steering_agent_with(&["--steer", LONG_GRACE]);
-    arping(&rig, MAC_A, SHARED).wait();
-    crate::give_followers_rows(&rig);
+    arping(&rig, MAC_A, HOST_IP).wait();
+    crate::insert_follower_rows(&rig);
     // Steal the mirror lock so that the followers keep the old MAC.
     let _holder = LockHolder::start(&rig, "steal");
     rig.wait_until_status("the agent to lose the mirror lock", |status| {
         status["mirror_lock"] != "held"
     });
-    send(&rig, &[arp_announcement(MAC_B, SHARED)]);
+    send(&rig, &[arp_announcement(MAC_B, HOST_IP)]);
     rig.wait_for_status("a redirect", |status| {
         status["redirects"]["br-ex"]["active"].get(0).map(drop)
     });
 
     // Wait out the 5 s grace period for routers to learn a MAC. Readings are 2 s apart.
-    for number in 1..=6 {
-        wait_for_reading(&rig, number);
+    for marker in 1..=6 {
+        sync_with_marker(&rig, marker);
     }
 
-    let (neighbours, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
+    let (neighbours, _) = rig.query_json(&["neighbors", &HOST_IP.to_string()]);
     assert_eq!(neighbours[0]["others"], 2, "{neighbours}");
 
     let (report, code) = rig.query_json(&["incidents"]);
@@ -46,7 +48,7 @@ fn stale_rows_covered_by_redirect_raise_no_incident() {
 #[test]
 fn table_growth_from_always_learn_option_is_reported() {
     // Disable OVN's meter, or learning all the rows would take minutes.
-    let rig = Rig::build(Lab::builder().meter(false), 5, &[]);
+    let rig = Rig::new(Lab::builder().meter(false).udns(5));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     for network in rig.lab.udns() {
         let option = "options:always_learn_from_arp_request=true";
@@ -65,7 +67,7 @@ fn table_growth_from_always_learn_option_is_reported() {
     let (incident, expected) = wait_until(TIMEOUT * 2, "the reported row count to match", || {
         let pace = Duration::from_millis(10);
         let announce = || rig.lab.send_from_outside(&announcements, pace).unwrap();
-        let [incident] = provoke(&rig, [(key.clone(), expected)], announce);
+        let [incident] = provoke_incidents(&rig, [(key.clone(), expected)], announce);
         let mut rows = rig.lab.all_mac_bindings().unwrap();
         rows.retain(|row| udn_ports.contains(&row.logical_port));
         let expected = format!("MAC_Binding has {} {expected}", rows.len());

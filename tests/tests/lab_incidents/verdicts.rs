@@ -16,7 +16,7 @@ use neighsteer_tests::{
 
 use crate::{
     MAC_A, UNUSED_IP, failing_step,
-    faults::{Mode, provoke, send, send_from_pod, start_node, wait_for_reading},
+    faults::{Mode, provoke_incidents, send, send_from_pod, start_node, sync_with_marker},
     get_from_agent, open_incidents,
     ordinary::run_on_host,
     rig::{PING, eventually},
@@ -45,9 +45,9 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
     });
 
     // The incident must outlast the alert's one-minute delay. Readings are 2 s apart.
-    for number in 3..36 {
+    for marker in 3..36 {
         ping();
-        wait_for_reading(&rig, number);
+        sync_with_marker(&rig, marker);
         assert!(
             get_from_agent(&rig, "/metrics")
                 .contains("neighsteer_next_hop_incidents{cause=\"address-disputed\"} 1")
@@ -60,7 +60,10 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
     );
     change_address("del");
     assert_eq!(open_incidents(&rig), expected);
-    wait_for_incidents(&rig, &[], || drop(rig.run(&["why", "tenant-1", &gateway])));
+    wait_for_incidents(&rig, &[], || {
+        // The probe sent by `why` shows the agent that only one host still answers.
+        rig.run(&["why", "tenant-1", &gateway]);
+    });
 }
 
 #[test]
@@ -133,10 +136,11 @@ fn suggested_fix_for_off_subnet_gateway_corrects_rows() {
     rig.lab.sync().unwrap();
     rig.source_learns("192.0.2.1");
     rig.wait_for_bindings(std::net::IpAddr::V4(hop), &[0, 1, 2]);
-    provoke(&rig, [(format!("old-mac {hop}"), "arping -A")], || {
+    provoke_incidents(&rig, [(format!("old-mac {hop}"), "arping -A")], || {
         send(&rig, &[arp_announcement(MAC_A, hop)])
     });
     eventually("the new MAC in all rows", || {
+        // This is the frame that `arping -A` sends.
         send(&rig, &[arp_reply(MAC_A, hop, Mac::BROADCAST, hop)]);
         let (neighbours, _) = rig.query_json(&["neighbors", "192.0.2.1"]);
         if neighbours[0]["routers"] == 3 {

@@ -30,7 +30,7 @@ fn member(bridge: u8, router: u8) -> Member {
 
 /// Builds one mirror per bridge, with a row for every router and neighbour. Also returns how much
 /// resident memory grew, in bytes.
-fn mirrors(bridges: u8) -> (MirrorSet, u64) {
+fn build_mirrors(bridges: u8) -> (MirrorSet, u64) {
     let resident = || memory_bytes(std::process::id(), "RssAnon").unwrap();
     let before = resident();
     let group = |bridge| GroupMembers {
@@ -67,11 +67,11 @@ fn mirrors(bridges: u8) -> (MirrorSet, u64) {
 
 #[test]
 fn memory_grows_linearly_with_bridge_count() {
-    if own_process::run("memory::memory_grows_linearly_with_bridge_count") {
+    if own_process::passed_in_child("memory::memory_grows_linearly_with_bridge_count") {
         return;
     }
-    let (_one, bytes_for_one) = mirrors(1);
-    let (ten, bytes_for_ten) = mirrors(10);
+    let (_one, bytes_for_one) = build_mirrors(1);
+    let (ten, bytes_for_ten) = build_mirrors(10);
     println!("one bridge: {bytes_for_one} bytes; ten bridges: {bytes_for_ten} bytes");
     let rows = ten.mirrors.values().map(|mirror| mirror.status(NOW).rows);
     assert_eq!(rows.collect::<Vec<_>>(), [5_000; 10]);

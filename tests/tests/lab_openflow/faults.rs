@@ -127,6 +127,7 @@ async fn endless_flow_dump_is_aborted() {
     let mut reply = vec![4, 19, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1, 0, 0, 0, 0];
     for _ in 0..1000 {
         let mut flow = [0; 56];
+        // Set the entry's length, then the match header (type OXM, length 4).
         flow[1] = 56;
         flow[48..52].copy_from_slice(&[0, 1, 0, 4]);
         reply.extend_from_slice(&flow);

@@ -11,7 +11,7 @@ const COOKIE: Cookie = Cookie(0x6e65_6967);
 
 /// Examples of each kind of flow in the design, covering steering, the overlay and the complete
 /// set.
-const DESIGN: &[&str] = &[
+const DESIGN_FLOWS: &[&str] = &[
     "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, arp, \
      actions=output:2,NORMAL",
     "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, icmp6, \
@@ -41,28 +41,34 @@ const DESIGN: &[&str] = &[
     "cookie=0x6e656967, priority=0, table=0, actions=NORMAL",
 ];
 
-fn design() -> Vec<Flow> {
-    DESIGN.iter().map(|text| text.parse().unwrap()).collect()
+fn design_flows() -> Vec<Flow> {
+    DESIGN_FLOWS
+        .iter()
+        .map(|text| text.parse().unwrap())
+        .collect()
 }
 
 #[tokio::test]
 async fn design_flows_install_identically_to_ovs_ofctl() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
-    for text in DESIGN {
+    for text in DESIGN_FLOWS {
         ovs.ofctl(&["add-flow"], &[text]);
     }
     let expected = ovs.dump();
-    assert_eq!(expected.len(), DESIGN.len(), "{expected:#?}");
+    assert_eq!(expected.len(), DESIGN_FLOWS.len(), "{expected:#?}");
     ovs.ofctl(&["del-flows"], &[]);
     assert!(ovs.dump().is_empty());
 
-    client(&ovs).add_flows(BRIDGE, &design()).await.unwrap();
+    client(&ovs)
+        .add_flows(BRIDGE, &design_flows())
+        .await
+        .unwrap();
     assert_eq!(ovs.dump(), expected);
 }
 
 /// Returns a flow for every combination of our match fields, each with its own priority.
-fn combinations() -> Vec<Flow> {
+fn field_combinations() -> Vec<Flow> {
     const PORTS: [&str; 3] = ["", "in_port=1, ", "in_port=LOCAL, "];
     const VLANS: [&str; 3] = ["", "dl_vlan=1, ", "dl_vlan=4095, "];
     const ADDRESSES: [&str; 3] = [
@@ -112,7 +118,7 @@ fn combinations() -> Vec<Flow> {
 async fn all_field_combinations_install_identically_to_ovs_ofctl() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
-    let flows = combinations();
+    let flows = field_combinations();
     let mut file = tempfile::NamedTempFile::new().unwrap();
     for flow in &flows {
         writeln!(file, "{flow}").unwrap();
@@ -138,14 +144,14 @@ async fn flow_dump_round_trips_and_matches_ovs_ofctl() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     let client = client(&ovs);
-    client.add_flows(BRIDGE, &design()).await.unwrap();
+    client.add_flows(BRIDGE, &design_flows()).await.unwrap();
     ovs.ofctl(
         &["add-flow"],
         &["cookie=0xdeff105,table=3,priority=7,actions=NORMAL"],
     );
 
     let mut listed: Vec<Flow> = flows(&client, Some(COOKIE)).await;
-    let mut wanted = design();
+    let mut wanted = design_flows();
     listed.sort_by_key(Flow::key);
     wanted.sort_by_key(Flow::key);
     assert_eq!(listed, wanted);
@@ -236,7 +242,7 @@ async fn bad_flow_aborts_bundle_and_is_reported() {
         "cookie=0x1, priority=60, table=255, arp, actions=NORMAL",
     ] {
         let bad: Flow = bad.parse().unwrap();
-        let mut add = design();
+        let mut add = design_flows();
         add.insert(add.len() / 2, bad.clone());
         let changes = FlowChanges {
             delete: vec![existing_flow.clone()],
@@ -269,12 +275,15 @@ async fn full_table_fails_commit_and_reports_flow() {
         BRIDGE,
         "flow_tables:0=@t",
     ]);
-    let error = client(&ovs).add_flows(BRIDGE, &design()).await.unwrap_err();
+    let error = client(&ovs)
+        .add_flows(BRIDGE, &design_flows())
+        .await
+        .unwrap_err();
     let SwitchError::Rejected { request, error, .. } = error else {
         panic!("{error:?}")
     };
     assert_eq!(error, "OFPFMFC_TABLE_FULL");
-    assert_eq!(request, format!("the flow `{}`", DESIGN[2]));
+    assert_eq!(request, format!("the flow `{}`", DESIGN_FLOWS[2]));
     assert!(ovs.dump().is_empty(), "{:#?}", ovs.dump());
 }
 
@@ -283,12 +292,12 @@ async fn deletion_requires_exact_match_and_cookie() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     let client = client(&ovs);
-    let ours: Flow = DESIGN[0].parse().unwrap();
+    let ours: Flow = DESIGN_FLOWS[0].parse().unwrap();
     ovs.ofctl(
         &["add-flow"],
-        &[&DESIGN[0].replace("0x6e656967", "0xdeff105")],
+        &[&DESIGN_FLOWS[0].replace("0x6e656967", "0xdeff105")],
     );
-    let flow_with_our_cookie = DESIGN[10];
+    let flow_with_our_cookie = DESIGN_FLOWS[10];
     ovs.ofctl(&["add-flow"], &[flow_with_our_cookie]);
     let before = ovs.dump();
 
@@ -363,7 +372,7 @@ async fn large_bundles_and_multipart_dumps_are_handled() {
     );
 
     let started = Instant::now();
-    let single_flow: Flow = DESIGN[0].parse().unwrap();
+    let single_flow: Flow = DESIGN_FLOWS[0].parse().unwrap();
     client
         .add_flows(BRIDGE, std::slice::from_ref(&single_flow))
         .await
@@ -399,6 +408,7 @@ async fn address_scan_creates_bounded_number_of_flows() {
             "ffffffffffff0242ac120003080600010800060400010242ac120003ac120003000000000000ac12{target:04x}"
         )
     }).collect();
+    // `packet-out` takes the ingress port, the actions, and then the packets.
     let mut arguments = vec!["1", "resubmit(,0)"];
     arguments.extend(requests.iter().map(String::as_str));
     ovs.ofctl(&["packet-out"], &arguments);

@@ -35,7 +35,8 @@ const PORTS: [(&str, u16); 5] = [
     ("patch-vlan7_ovn_localnet_port-to-br-int", 7),
 ];
 
-fn bridge() -> (DummySwitch, Switch) {
+/// Starts ovs-vswitchd with the test bridge. Returns the daemon and an OpenFlow client for it.
+fn start_bridge() -> (DummySwitch, Switch) {
     let vswitch = DummySwitch::start().unwrap();
     vswitch.add_bridge(BRIDGE, BRIDGE_MAC).unwrap();
     vswitch.add_ports(BRIDGE, &PORTS).unwrap();
@@ -43,8 +44,8 @@ fn bridge() -> (DummySwitch, Switch) {
     (vswitch, switch)
 }
 
-async fn control(vswitch: &DummySwitch) -> UnixCtlSession {
-    let control = UnixCtl::of_vswitchd(vswitch.run_directory()).unwrap();
+async fn connect_unixctl(vswitch: &DummySwitch) -> UnixCtlSession {
+    let control = UnixCtl::for_vswitchd(vswitch.run_directory()).unwrap();
     control.connect().await.unwrap()
 }
 
@@ -100,15 +101,17 @@ fn group(gateway_vlan: Option<u16>) -> BridgeGroup {
 }
 
 fn steering_plan(gateway_vlan: Option<u16>) -> BridgePlan {
+    let network_segmentation = true;
+    let steer = true;
     plan(
         &group(gateway_vlan),
-        Gates::new(true, true).unwrap(),
+        Gates::new(network_segmentation, steer).unwrap(),
         Install::Overlay,
     )
 }
 
 /// Applies a plan, and returns the number of changed flows, port flags and FDB entries.
-async fn converge(vswitch: &DummySwitch, switch: &Switch, plan: &BridgePlan) -> usize {
+async fn apply_plan(vswitch: &DummySwitch, switch: &Switch, plan: &BridgePlan) -> usize {
     let installed = switch.dump_flows(BRIDGE, None).await.unwrap();
     let changes = diff(&plan.flows, &installed);
     switch.change_flows(BRIDGE, &changes).await.unwrap();
@@ -118,7 +121,7 @@ async fn converge(vswitch: &DummySwitch, switch: &Switch, plan: &BridgePlan) -> 
     assert_eq!(flags.missing, []);
     switch.set_no_flood(BRIDGE, &flags.no_flood).await.unwrap();
 
-    let mut control = control(vswitch).await;
+    let mut control = connect_unixctl(vswitch).await;
     let entries = control.fdb_show(BRIDGE).await.unwrap();
     let mut changed = changes.add.len() + changes.delete.len() + flags.no_flood.len();
     if let Some(fdb) = plan.missing_fdb(&entries) {
@@ -148,11 +151,11 @@ fn outputs(trace: &str) -> Vec<String> {
 #[tokio::test]
 async fn applying_plan_is_idempotent() {
     for vlan in [None, Some(1024)] {
-        let (vswitch, switch) = bridge();
+        let (vswitch, switch) = start_bridge();
         let plan = steering_plan(vlan);
         assert_eq!(plan.flows.len(), PLANNED_FLOWS);
-        assert_eq!(converge(&vswitch, &switch, &plan).await, INITIAL_CHANGES);
-        assert_eq!(converge(&vswitch, &switch, &plan).await, 0);
+        assert_eq!(apply_plan(&vswitch, &switch, &plan).await, INITIAL_CHANGES);
+        assert_eq!(apply_plan(&vswitch, &switch, &plan).await, 0);
         let ours = switch.dump_flows(BRIDGE, Some(COOKIE)).await.unwrap();
         assert_eq!(ours.len(), PLANNED_FLOWS);
     }
@@ -160,7 +163,7 @@ async fn applying_plan_is_idempotent() {
 
 #[tokio::test]
 async fn foreign_flows_are_left_untouched() {
-    let (vswitch, switch) = bridge();
+    let (vswitch, switch) = start_bridge();
     let foreign = "cookie=0xdeff105, priority=50, table=0, ipv6, dl_dst=02:42:ac:12:00:03, \
                    actions=ct(zone=64000,nat,table=1)";
     vswitch
@@ -169,9 +172,12 @@ async fn foreign_flows_are_left_untouched() {
     let before = switch.dump_flows(BRIDGE, None).await.unwrap();
 
     let plan = steering_plan(None);
-    converge(&vswitch, &switch, &plan).await;
+    apply_plan(&vswitch, &switch, &plan).await;
     let gate_off = neighsteer::plan::plan(&group(None), Gates::default(), Install::Overlay);
-    assert_eq!(converge(&vswitch, &switch, &gate_off).await, PLANNED_FLOWS);
+    assert_eq!(
+        apply_plan(&vswitch, &switch, &gate_off).await,
+        PLANNED_FLOWS
+    );
     let after = switch.dump_flows(BRIDGE, None).await.unwrap();
     let flows = |dump: &[neighsteer::openflow::InstalledFlow]| {
         dump.iter()
@@ -183,7 +189,7 @@ async fn foreign_flows_are_left_untouched() {
 
 #[tokio::test]
 async fn deletion_only_removes_flows_with_our_cookie() {
-    let (vswitch, switch) = bridge();
+    let (vswitch, switch) = start_bridge();
     let ours = steering_plan(None).flows.remove(0);
     let theirs = Flow {
         cookie: neighsteer::openflow::Cookie(0xdef_f105),
@@ -213,10 +219,10 @@ async fn deletion_only_removes_flows_with_our_cookie() {
 
 #[tokio::test]
 async fn no_flood_blocks_broadcasts_and_can_be_cleared() {
-    let (vswitch, switch) = bridge();
-    let mut control = control(&vswitch).await;
+    let (vswitch, switch) = start_bridge();
+    let mut control = connect_unixctl(&vswitch).await;
     let frame = hex(&arp_announcement(NEIGHBOUR, [172, 18, 0, 1].into()));
-    let mut receivers = async || {
+    let mut receiver_count = async || {
         let trace = control
             .call("ofproto/trace", &[BRIDGE, "in_port=1", &frame])
             .await
@@ -225,13 +231,13 @@ async fn no_flood_blocks_broadcasts_and_can_be_cleared() {
     };
 
     // The host and all ports except the ingress port receive the frame.
-    assert_eq!(receivers().await, 5);
+    assert_eq!(receiver_count().await, 5);
 
     let flags = BTreeMap::from([(ofport(3), true), (ofport(4), true)]);
     switch.set_no_flood(BRIDGE, &flags).await.unwrap();
     // ovs-vswitchd only applies the flags on its next main loop iteration, so retry the trace until
     // they take effect.
-    let applied = async { while receivers().await != 3 {} };
+    let applied = async { while receiver_count().await != 3 {} };
     tokio::time::timeout(TIMEOUT, applied).await.unwrap();
     let no_flood = |ports: Vec<neighsteer::openflow::PortDescription>| {
         ports
@@ -257,9 +263,9 @@ async fn no_flood_blocks_broadcasts_and_can_be_cleared() {
 
 #[tokio::test]
 async fn replies_and_broadcasts_bypass_followers() {
-    let (vswitch, switch) = bridge();
-    converge(&vswitch, &switch, &steering_plan(None)).await;
-    let mut control = control(&vswitch).await;
+    let (vswitch, switch) = start_bridge();
+    apply_plan(&vswitch, &switch, &steering_plan(None)).await;
+    let mut control = connect_unixctl(&vswitch).await;
     let from = [172, 18, 0, 1].into();
     let to = [172, 18, 0, 3].into();
     let reply = hex(&arp_reply(NEIGHBOUR, from, mac(BRIDGE_MAC), to));
@@ -273,6 +279,7 @@ async fn replies_and_broadcasts_bypass_followers() {
             trace.contains("priority 52, cookie 0x6e65696768737472"),
             "{trace}"
         );
+        // Only the source and the host receive the reply.
         assert_eq!(outputs(&trace).len(), 2, "{trace}");
     }
 
@@ -297,8 +304,8 @@ async fn replies_and_broadcasts_bypass_followers() {
 
 #[tokio::test]
 async fn static_fdb_entry_survives_flush_until_deleted() {
-    let (vswitch, _switch) = bridge();
-    let mut control = control(&vswitch).await;
+    let (vswitch, _switch) = start_bridge();
+    let mut control = connect_unixctl(&vswitch).await;
     control
         .fdb_add(BRIDGE, BRIDGE, 5, mac(BRIDGE_MAC))
         .await
@@ -321,9 +328,9 @@ async fn static_fdb_entry_survives_flush_until_deleted() {
 
 #[tokio::test]
 async fn plan_is_reapplied_after_vswitchd_restart() {
-    let (mut vswitch, switch) = bridge();
+    let (mut vswitch, switch) = start_bridge();
     let plan = steering_plan(None);
-    converge(&vswitch, &switch, &plan).await;
+    apply_plan(&vswitch, &switch, &plan).await;
 
     vswitch.kill_vswitchd();
     let error = switch.dump_flows(BRIDGE, None).await.unwrap_err();
@@ -334,6 +341,6 @@ async fn plan_is_reapplied_after_vswitchd_restart() {
     vswitch
         .vsctl(&["set", "open", ".", "external_ids:started=again"])
         .unwrap();
-    assert_eq!(converge(&vswitch, &switch, &plan).await, INITIAL_CHANGES);
-    assert_eq!(converge(&vswitch, &switch, &plan).await, 0);
+    assert_eq!(apply_plan(&vswitch, &switch, &plan).await, INITIAL_CHANGES);
+    assert_eq!(apply_plan(&vswitch, &switch, &plan).await, 0);
 }

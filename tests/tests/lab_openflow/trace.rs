@@ -24,6 +24,7 @@ use proptest::{
     test_runner::TestRunner,
 };
 
+const STEERING_PRIORITY: u16 = 52;
 const GATEWAY_VLAN: u16 = 5;
 
 /// The name and gateway VLAN of each test bridge.
@@ -71,7 +72,14 @@ fn flows(bridge: &str, gateway_vlan: Option<u16>) -> Vec<String> {
         node_addresses: Vec::new(),
         on_link: Arc::default(),
     };
-    let steering = plan::plan(&group, Gates::new(true, true).unwrap(), Install::Overlay).flows;
+    let network_segmentation = true;
+    let steer = true;
+    let steering = plan::plan(
+        &group,
+        Gates::new(network_segmentation, steer).unwrap(),
+        Install::Overlay,
+    )
+    .flows;
 
     let vlan = gateway_vlan.map_or(String::new(), |id| format!("dl_vlan={id},"));
     // Stand-ins for OVN-Kubernetes' flows, which send IPv6 for the shared MAC to conntrack and
@@ -88,7 +96,7 @@ fn flows(bridge: &str, gateway_vlan: Option<u16>) -> Vec<String> {
 }
 
 /// Starts a switch with both bridges. Returns `None` if Open vSwitch is not installed.
-fn switch() -> Option<DummySwitch> {
+fn start_switch() -> Option<DummySwitch> {
     let switch = DummySwitch::start_or_skip().unwrap()?;
     for (bridge, gateway_vlan) in BRIDGES {
         switch.add_bridge(bridge, &BRIDGE_MAC.to_string()).unwrap();
@@ -104,8 +112,8 @@ fn switch() -> Option<DummySwitch> {
     Some(switch)
 }
 
-async fn session(switch: &DummySwitch) -> UnixCtlSession {
-    let control = UnixCtl::of_vswitchd(switch.run_directory()).unwrap();
+async fn connect_unixctl(switch: &DummySwitch) -> UnixCtlSession {
+    let control = UnixCtl::for_vswitchd(switch.run_directory()).unwrap();
     control.connect().await.unwrap()
 }
 
@@ -125,7 +133,7 @@ async fn traced_decision(session: &mut UnixCtlSession, case: &Case) -> Option<De
         .external
         .first()
         .unwrap_or_else(|| panic!("{}", trace.raw));
-    if first.priority != Some(52) {
+    if first.priority != Some(STEERING_PRIORITY) {
         return None;
     }
 
@@ -157,8 +165,8 @@ fn is_traceable(case: &Case) -> bool {
 
 #[tokio::test]
 async fn corpus_steering_matches_open_vswitch() {
-    let Some(switch) = switch() else { return };
-    let mut session = session(&switch).await;
+    let Some(switch) = start_switch() else { return };
+    let mut session = connect_unixctl(&switch).await;
     let mut traced_frames = 0;
     for entry in corpus::load().unwrap() {
         assert_eq!(entry.case.policy.bridge_mac, BRIDGE_MAC.0, "{}", entry.name);
@@ -185,8 +193,8 @@ async fn corpus_steering_matches_open_vswitch() {
 
 #[tokio::test]
 async fn generated_frame_steering_matches_open_vswitch() {
-    let Some(switch) = switch() else { return };
-    let mut session = session(&switch).await;
+    let Some(switch) = start_switch() else { return };
+    let mut session = connect_unixctl(&switch).await;
     let mut runner = TestRunner::default();
     let strategy = generate::case();
     let mut traced_frames = 0;
@@ -273,8 +281,8 @@ async fn parsed_fields(session: &mut UnixCtlSession, arguments: &[&str]) -> Stri
 
 #[tokio::test]
 async fn parsed_fields_match_open_vswitch() {
-    let Some(switch) = switch() else { return };
-    let mut session = session(&switch).await;
+    let Some(switch) = start_switch() else { return };
+    let mut session = connect_unixctl(&switch).await;
     let mut runner = TestRunner::default();
     let strategy = generate::case();
     let generated = std::iter::repeat_with(|| strategy.new_tree(&mut runner).unwrap().current());
@@ -287,7 +295,7 @@ async fn parsed_fields_match_open_vswitch() {
     for case in cases.filter(is_traceable) {
         let frame = case.on_the_wire();
         let packet = hex(&frame);
-        let fields = format!("in_port=1{}", Fields::of(&frame).text);
+        let fields = format!("in_port=1{}", Fields::from_frame(&frame).text);
         assert_eq!(
             parsed_fields(&mut session, &[bridge, &fields]).await,
             parsed_fields(&mut session, &[bridge, "in_port=1", &packet]).await,

@@ -13,6 +13,8 @@ use neighsteer::{
 
 use crate::{BRIDGE, Ovs, TIMEOUT, client, within_timeout};
 
+const OUR_CONTROLLER_ID: u16 = 7;
+const OTHER_CONTROLLER_ID: u16 = 8;
 const OUR_FLOW: &str =
     "cookie=0x6e656967, priority=52, table=0, in_port=1, arp, actions=output:2,NORMAL";
 
@@ -195,6 +197,7 @@ async fn lagging_flow_watch_does_not_miss_deletions() {
             FlowEvent::Added(flow) if flow.priority == 7 => added += 1,
             FlowEvent::Deleted(flow) => deleted |= flow == ours,
             FlowEvent::Paused => paused = true,
+            // A resume only counts if a pause came first.
             FlowEvent::Resumed => resumed = paused,
             other => panic!("{other:?}"),
         }
@@ -245,7 +248,7 @@ async fn port_watch_does_not_receive_packet_ins() {
     let client = client(&ovs);
     let (_, mut watch) = client.watch_ports(BRIDGE).await.unwrap();
     ovs.ofctl(&["add-flow"], &["priority=1,actions=CONTROLLER"]);
-    let control = UnixCtl::of_vswitchd(ovs.rundir()).unwrap();
+    let control = UnixCtl::for_vswitchd(ovs.rundir()).unwrap();
     let mut control = control.connect().await.unwrap();
     let frame = "eth(src=50:54:00:00:00:09,dst=ff:ff:ff:ff:ff:ff),eth_type(0x1234)";
     for _ in 0..100 {
@@ -265,18 +268,24 @@ async fn packet_in_is_routed_by_controller_id_and_frame_is_forwarded() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
     let client = client(&ovs);
-    let mut ours = client.watch_frames(BRIDGE, 7).await.unwrap();
-    let mut others = client.watch_frames(BRIDGE, 8).await.unwrap();
+    let mut ours = client
+        .watch_frames(BRIDGE, OUR_CONTROLLER_ID)
+        .await
+        .unwrap();
+    let mut others = client
+        .watch_frames(BRIDGE, OTHER_CONTROLLER_ID)
+        .await
+        .unwrap();
 
-    // Send packets from port 1 to controller ID 7, and packets from port 2 to controller ID 8.
-    let flow = |id| {
+    // Send packets from port 1 to our controller, and packets from port 2 to the other one.
+    let flow = |in_port: u16, id: u16| {
         let text = format!(
-            "priority={id}, in_port={}, actions=controller(max_len=64,id={id}),NORMAL",
-            id - 6
+            "priority={id}, in_port={in_port}, actions=controller(max_len=64,id={id}),NORMAL"
         );
         text.parse::<Flow>().unwrap()
     };
-    client.add_flows(BRIDGE, &[flow(7), flow(8)]).await.unwrap();
+    let flows = [flow(1, OUR_CONTROLLER_ID), flow(2, OTHER_CONTROLLER_ID)];
+    client.add_flows(BRIDGE, &flows).await.unwrap();
     let listed: Vec<Flow> = client
         .dump_flows(BRIDGE, None)
         .await
@@ -285,11 +294,8 @@ async fn packet_in_is_routed_by_controller_id_and_frame_is_forwarded() {
         .map(|installed| installed.flow)
         .collect();
     assert_eq!(ovs.flows(), listed, "flow dump differs from ovs-ofctl");
-    assert!(
-        listed.contains(&flow(7)) && listed.contains(&flow(8)),
-        "{listed:?}"
-    );
-    let control = UnixCtl::of_vswitchd(ovs.rundir()).unwrap();
+    assert!(flows.iter().all(|flow| listed.contains(flow)), "{listed:?}");
+    let control = UnixCtl::for_vswitchd(ovs.rundir()).unwrap();
     let mut control = control.connect().await.unwrap();
     let frame = "eth(src=50:54:00:00:00:09,dst=ff:ff:ff:ff:ff:ff),eth_type(0x1234)";
 
@@ -298,14 +304,15 @@ async fn packet_in_is_routed_by_controller_id_and_frame_is_forwarded() {
             .call("netdev-dummy/receive", &[port, frame])
             .await
             .unwrap();
-        let copy = within_timeout(watch.next()).await;
-        assert_eq!(copy.in_port.to_string(), port[1..]);
-        assert_eq!(copy.bytes[6..12], [0x50, 0x54, 0, 0, 0, 9]);
+        let packet_in = within_timeout(watch.next()).await;
+        assert_eq!(packet_in.in_port.to_string(), port[1..]);
+        assert_eq!(packet_in.bytes[6..12], [0x50, 0x54, 0, 0, 0, 9]);
     }
 
+    // Inject a broadcast. Its sender appears in the FDB once `NORMAL` has forwarded it.
     let frame = [[0xff; 6], [0x50, 0x54, 0, 0, 0, 8]].concat();
     let port = OfPort::from_column(Some(2)).unwrap();
-    ours.switch(port, &[&frame[..], &[0x12, 0x34, 5, 6, 7]].concat())
+    ours.output_normal(port, &[&frame[..], &[0x12, 0x34, 5, 6, 7]].concat())
         .unwrap();
     let wait_for_fdb_entry = async {
         loop {
@@ -331,7 +338,10 @@ async fn packet_out_is_sent_only_on_requested_port() {
         ovs.vsctl(&["set", "interface", port, &option]);
         move || std::fs::read(&file).unwrap()
     });
-    let mut watch = client(&ovs).watch_frames(BRIDGE, 7).await.unwrap();
+    let mut watch = client(&ovs)
+        .watch_frames(BRIDGE, OUR_CONTROLLER_ID)
+        .await
+        .unwrap();
     let frame = [
         &[0x50, 0x54, 0, 0, 0, 8][..],
         &[2; 6],

@@ -4,12 +4,12 @@
 use neighsteer::ovsdb::Operation;
 use neighsteer_tests::database::DatabaseServer;
 
-use crate::peer::{Peer, southbound};
+use crate::peer::{Peer, southbound_options};
 
 #[tokio::test]
 async fn member_restart_does_not_lose_or_repeat_updates() {
     let mut server = DatabaseServer::start_clustered(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(southbound(&server)).await;
+    let mut peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
     let uuids = peer.insert_bindings(datapath, &["a", "b", "c"]).await;
     peer.wait_until(|peer| peer.rows.len() == 3).await;

@@ -3,9 +3,9 @@
 use neighsteer::ovsdb::{Clause, MonitorCondition, MonitorRequest, Options};
 use neighsteer_tests::database::DatabaseServer;
 
-use crate::peer::{Peer, bindings, southbound};
+use crate::peer::{Peer, mac_binding_request, southbound_options};
 
-fn ports<'a>(ports: impl IntoIterator<Item = &'a str>) -> MonitorCondition {
+fn port_condition<'a>(ports: impl IntoIterator<Item = &'a str>) -> MonitorCondition {
     MonitorCondition::AnyOf(
         ports
             .into_iter()
@@ -17,9 +17,9 @@ fn ports<'a>(ports: impl IntoIterator<Item = &'a str>) -> MonitorCondition {
 #[tokio::test]
 async fn changed_condition_adds_and_removes_rows() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(Options {
-        monitor: MonitorRequest::new().table(bindings().filter(ports([]))),
-        ..southbound(&server)
+    let mut peer = Peer::connect_and_sync(Options {
+        monitor: MonitorRequest::new().table(mac_binding_request().filter(port_condition([]))),
+        ..southbound_options(&server)
     })
     .await;
     let datapath = peer.insert_datapath().await;
@@ -31,37 +31,42 @@ async fn changed_condition_adds_and_removes_rows() {
         (&[], ""),
         (&["nobody"], ""),
     ] {
-        let wanted = ports(wanted.iter().copied());
-        let number = peer.client.set_condition("MAC_Binding", wanted).unwrap();
-        peer.wait_until(|peer| peer.acked_condition >= number).await;
+        let wanted = port_condition(wanted.iter().copied());
+        let sequence = peer.client.set_condition("MAC_Binding", wanted).unwrap();
+        peer.wait_until(|peer| peer.acked_condition >= sequence)
+            .await;
         assert_eq!(peer.joined_values("logical_port"), expected);
     }
-    assert!(peer.client.set_condition("Chassis", ports([])).is_err());
+    assert!(
+        peer.client
+            .set_condition("Chassis", port_condition([]))
+            .is_err()
+    );
 }
 
 #[tokio::test]
 async fn condition_set_while_disconnected_applies_on_reconnect() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(southbound(&server)).await;
+    let mut peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
     peer.insert_bindings(datapath, &["a", "b"]).await;
     peer.wait_until(|peer| peer.rows.len() == 2).await;
     server.kill().unwrap();
     peer.wait_until(|peer| !peer.errors.is_empty()).await;
-    let number = peer
+    let sequence = peer
         .client
-        .set_condition("MAC_Binding", ports(["b"]))
+        .set_condition("MAC_Binding", port_condition(["b"]))
         .unwrap();
     server.start_again().unwrap();
     peer.wait_until(|peer| peer.sync_count == 2).await;
-    assert_eq!(peer.acked_condition, number);
+    assert_eq!(peer.acked_condition, sequence);
     assert_eq!(peer.joined_values("logical_port"), "b");
 }
 
 #[tokio::test]
 async fn last_condition_wins_after_rapid_changes() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(southbound(&server)).await;
+    let mut peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
     peer.insert_bindings(datapath, &["a", "b", "c"]).await;
     let mut last = 0;
@@ -69,7 +74,7 @@ async fn last_condition_wins_after_rapid_changes() {
         let port = ["a", "b", "c"][round % 3];
         last = peer
             .client
-            .set_condition("MAC_Binding", ports([port]))
+            .set_condition("MAC_Binding", port_condition([port]))
             .unwrap();
         if round % 7 == 0 {
             tokio::task::yield_now().await;
@@ -82,15 +87,16 @@ async fn last_condition_wins_after_rapid_changes() {
 #[tokio::test]
 async fn condition_supports_hundreds_of_clauses() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(southbound(&server)).await;
+    let mut peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
     let names: Vec<String> = (0..1000).map(|number| format!("port-{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     peer.insert_bindings(datapath, &names).await;
-    let number = peer
+    let sequence = peer
         .client
-        .set_condition("MAC_Binding", ports(names[..501].iter().copied()))
+        .set_condition("MAC_Binding", port_condition(names[..501].iter().copied()))
         .unwrap();
-    peer.wait_until(|peer| peer.acked_condition >= number).await;
+    peer.wait_until(|peer| peer.acked_condition >= sequence)
+        .await;
     assert_eq!(peer.rows.len(), 501);
 }

@@ -7,17 +7,24 @@ use neighsteer_tests::{cluster::Cluster, database::DatabaseServer};
 use tempfile::TempDir;
 
 use crate::{
-    peer::{Peer, bindings, southbound},
+    peer::{Peer, mac_binding_request, southbound_options},
     writer::{self, Writer},
 };
 
-/// Writes the southbound schema with a new version. `with_column` adds a column to `MAC_Binding`.
-fn schema(directory: &TempDir, version: &str, with_column: bool) -> PathBuf {
+/// Whether `MAC_Binding` has the extra column `neighsteer_added`.
+#[derive(Clone, Copy, PartialEq)]
+enum AddedColumn {
+    Present,
+    Absent,
+}
+
+/// Writes a copy of the southbound schema with a new version, and returns its path.
+fn write_schema(directory: &TempDir, version: &str, column: AddedColumn) -> PathBuf {
     let text = fs::read_to_string(DatabaseServer::SOUTHBOUND).unwrap();
     let mut schema: serde_json::Value = serde_json::from_str(&text).unwrap();
     schema["version"] = version.into();
     schema.as_object_mut().unwrap().remove("cksum");
-    if with_column {
+    if column == AddedColumn::Present {
         schema["tables"]["MAC_Binding"]["columns"]["neighsteer_added"] =
             serde_json::json!({ "type": "integer" });
     }
@@ -37,9 +44,10 @@ fn convert(server: &DatabaseServer, schema: &std::path::Path) {
 }
 
 /// Returns options that also monitor the added column, if the schema has it.
-fn options(options: Options) -> Options {
+fn monitor_added_column(options: Options) -> Options {
     Options {
-        monitor: MonitorRequest::new().table(bindings().optional_column("neighsteer_added")),
+        monitor: MonitorRequest::new()
+            .table(mac_binding_request().optional_column("neighsteer_added")),
         dedicated_writer: true,
         ..options
     }
@@ -47,13 +55,17 @@ fn options(options: Options) -> Options {
 
 async fn assert_survives_conversions(server: &DatabaseServer, base_options: Options) {
     let directory = tempfile::tempdir().unwrap();
-    let mut peer = Peer::synced(options(base_options.clone())).await;
+    let mut peer = Peer::connect_and_sync(monitor_added_column(base_options.clone())).await;
     let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
-    for (version, with_column) in [("90.1.0", true), ("90.2.0", false), ("90.3.0", true)] {
+    for (version, column) in [
+        ("90.1.0", AddedColumn::Present),
+        ("90.2.0", AddedColumn::Absent),
+        ("90.3.0", AddedColumn::Present),
+    ] {
         writer.wait_for_commits().await;
         peer.errors.clear();
         let syncs_before = peer.sync_count;
-        convert(server, &schema(&directory, version, with_column));
+        convert(server, &write_schema(&directory, version, column));
         peer.wait_until(|peer| peer.sync_count > syncs_before).await;
         assert!(
             peer.errors
@@ -66,17 +78,17 @@ async fn assert_survives_conversions(server: &DatabaseServer, base_options: Opti
             let row = peer.rows.values().next().unwrap();
             row.integer("neighsteer_added").is_ok()
         };
-        assert_eq!(has_column(&peer), with_column);
+        assert_eq!(has_column(&peer), column == AddedColumn::Present);
     }
     writer.wait_for_commits().await;
-    let written = writer.stop().await;
-    writer::assert_consistent(&mut peer, &written, options(base_options)).await;
+    let outcomes = writer.stop().await;
+    writer::assert_consistent(&mut peer, &outcomes, monitor_added_column(base_options)).await;
 }
 
 #[tokio::test]
 async fn client_resyncs_after_schema_conversion() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    assert_survives_conversions(&server, southbound(&server)).await;
+    assert_survives_conversions(&server, southbound_options(&server)).await;
 }
 
 #[tokio::test]
@@ -85,7 +97,7 @@ async fn client_resyncs_after_cluster_schema_conversion() {
     let leader = &cluster.members[cluster.leader().unwrap()];
     let base_options = Options {
         remotes: cluster.remotes(),
-        ..southbound(leader)
+        ..southbound_options(leader)
     };
     assert_survives_conversions(leader, base_options).await;
 }
@@ -93,14 +105,18 @@ async fn client_resyncs_after_cluster_schema_conversion() {
 #[tokio::test]
 async fn missing_column_is_reported_until_restored() {
     let directory = tempfile::tempdir().unwrap();
-    let server = DatabaseServer::start(schema(&directory, "90.1.0", true)).unwrap();
+    let server =
+        DatabaseServer::start(write_schema(&directory, "90.1.0", AddedColumn::Present)).unwrap();
     let table = TableRequest::new("MAC_Binding", ["neighsteer_added", "ip"]);
-    let mut peer = Peer::synced(Options {
+    let mut peer = Peer::connect_and_sync(Options {
         monitor: MonitorRequest::new().table(table),
-        ..southbound(&server)
+        ..southbound_options(&server)
     })
     .await;
-    convert(&server, &schema(&directory, "90.2.0", false));
+    convert(
+        &server,
+        &write_schema(&directory, "90.2.0", AddedColumn::Absent),
+    );
     peer.wait_until(|peer| {
         peer.errors
             .iter()
@@ -109,6 +125,9 @@ async fn missing_column_is_reported_until_restored() {
     .await;
     let text = neighsteer::agent::chain(&**peer.errors.last().unwrap());
     assert!(text.contains("neighsteer_added"), "{text}");
-    convert(&server, &schema(&directory, "90.3.0", true));
+    convert(
+        &server,
+        &write_schema(&directory, "90.3.0", AddedColumn::Present),
+    );
     peer.wait_until(|peer| peer.sync_count == 2).await;
 }

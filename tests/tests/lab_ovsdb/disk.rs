@@ -12,7 +12,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use tempfile::TempDir;
 
 use crate::{
-    peer::{Peer, southbound, tunnel_key},
+    peer::{Peer, next_tunnel_key, southbound_options},
     writer::{self, Writer},
 };
 
@@ -67,7 +67,7 @@ async fn full_disk_rejects_writes_without_losing_commits() {
         .data(disk.path())
         .start()
         .unwrap();
-    let mut peer = Peer::synced(southbound(&server)).await;
+    let mut peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
     writer.wait_for_commits().await;
     disk.fill();
@@ -75,7 +75,7 @@ async fn full_disk_rejects_writes_without_losing_commits() {
     // The database file may still have room in its last page, so keep inserting until a commit
     // fails.
     let error = loop {
-        let insert = Operation::insert("Datapath_Binding").set("tunnel_key", tunnel_key());
+        let insert = Operation::insert("Datapath_Binding").set("tunnel_key", next_tunnel_key());
         if let Err(error) = peer.client.transact(&[insert.into()]).await {
             break error;
         }
@@ -90,11 +90,11 @@ async fn full_disk_rejects_writes_without_losing_commits() {
 
     disk.empty();
     writer.wait_for_commits().await;
-    let written = writer.stop().await;
-    writer::assert_consistent(&mut peer, &written, southbound(&server)).await;
+    let outcomes = writer.stop().await;
+    writer::assert_consistent(&mut peer, &outcomes, southbound_options(&server)).await;
 
     // The committed rows also survive a restart.
     server.kill().unwrap();
     server.start_again().unwrap();
-    writer::assert_consistent(&mut peer, &written, southbound(&server)).await;
+    writer::assert_consistent(&mut peer, &outcomes, southbound_options(&server)).await;
 }

@@ -6,17 +6,25 @@ use neighsteer::ovsdb::{MonitorRequest, Options, Remote, SessionError, Snapshot,
 use neighsteer_tests::{cluster::Cluster, database::DatabaseServer};
 
 use crate::{
-    peer::{Peer, bindings},
+    peer::{Peer, mac_binding_request},
     writer::{self, Writer},
 };
 
-const MEMBERS: usize = 3;
+const CLUSTER_SIZE: usize = 3;
 
-fn start() -> Cluster {
-    Cluster::start(DatabaseServer::SOUTHBOUND, "OVN_Southbound", MEMBERS).unwrap()
+fn start_cluster() -> Cluster {
+    Cluster::start(DatabaseServer::SOUTHBOUND, "OVN_Southbound", CLUSTER_SIZE).unwrap()
 }
 
-fn options(remotes: Vec<Remote>, leader_only: bool) -> Options {
+/// The cluster members that the client may use.
+#[derive(Clone, Copy, PartialEq)]
+enum Members {
+    LeaderOnly,
+    Any,
+}
+
+fn options(remotes: Vec<Remote>, members: Members) -> Options {
+    let leader_only = members == Members::LeaderOnly;
     Options {
         leader_only,
         dedicated_writer: leader_only,
@@ -24,7 +32,7 @@ fn options(remotes: Vec<Remote>, leader_only: bool) -> Options {
         ..Options::new(
             remotes,
             "OVN_Southbound",
-            MonitorRequest::new().table(bindings()),
+            MonitorRequest::new().table(mac_binding_request()),
         )
     }
 }
@@ -35,9 +43,9 @@ fn is_not_leader(error: &SessionError) -> bool {
 
 #[tokio::test]
 async fn client_fails_over_when_leader_is_killed() {
-    for leader_only in [true, false] {
-        let mut cluster = start();
-        let mut peer = Peer::synced(options(cluster.remotes(), leader_only)).await;
+    for members in [Members::LeaderOnly, Members::Any] {
+        let mut cluster = start_cluster();
+        let mut peer = Peer::connect_and_sync(options(cluster.remotes(), members)).await;
         let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
         writer.wait_for_commits().await;
         let old_leader = cluster.leader().unwrap();
@@ -49,9 +57,14 @@ async fn client_fails_over_when_leader_is_killed() {
             .wait_for_status(old_leader, |status| status.contains("Role: follower"))
             .unwrap();
         writer.wait_for_commits().await;
-        let written = writer.stop().await;
-        writer::assert_consistent(&mut peer, &written, options(cluster.remotes(), true)).await;
-        if leader_only {
+        let outcomes = writer.stop().await;
+        writer::assert_consistent(
+            &mut peer,
+            &outcomes,
+            options(cluster.remotes(), Members::LeaderOnly),
+        )
+        .await;
+        if members == Members::LeaderOnly {
             assert!(peer.sync_count > 1);
         }
     }
@@ -59,13 +72,13 @@ async fn client_fails_over_when_leader_is_killed() {
 
 #[tokio::test]
 async fn client_follows_leadership_transfer() {
-    let cluster = start();
-    let mut peer = Peer::synced(options(cluster.remotes(), true)).await;
+    let cluster = start_cluster();
+    let mut peer = Peer::connect_and_sync(options(cluster.remotes(), Members::LeaderOnly)).await;
     let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
     for _ in 0..3 {
         writer.wait_for_commits().await;
         peer.errors.clear();
-        let (old_leader, new_leader) = cluster.transfer().unwrap();
+        let (old_leader, new_leader) = cluster.transfer_leadership().unwrap();
         assert_ne!(old_leader, new_leader);
         let syncs_before = peer.sync_count;
         peer.wait_until(|peer| peer.sync_count > syncs_before).await;
@@ -77,31 +90,36 @@ async fn client_follows_leadership_transfer() {
         );
     }
     writer.wait_for_commits().await;
-    let written = writer.stop().await;
-    writer::assert_consistent(&mut peer, &written, options(cluster.remotes(), true)).await;
+    let outcomes = writer.stop().await;
+    writer::assert_consistent(
+        &mut peer,
+        &outcomes,
+        options(cluster.remotes(), Members::LeaderOnly),
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn client_ignores_leader_change_unless_leader_only() {
-    let cluster = start();
+    let cluster = start_cluster();
     let follower = cluster.follower().unwrap();
     let remotes = vec![cluster.members[follower].remote()];
-    let mut peer = Peer::synced(options(remotes.clone(), false)).await;
+    let mut peer = Peer::connect_and_sync(options(remotes.clone(), Members::Any)).await;
     let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
     writer.wait_for_commits().await;
-    cluster.transfer().unwrap();
+    cluster.transfer_leadership().unwrap();
     writer.wait_for_commits().await;
-    let written = writer.stop().await;
-    writer::assert_consistent(&mut peer, &written, options(remotes, false)).await;
+    let outcomes = writer.stop().await;
+    writer::assert_consistent(&mut peer, &outcomes, options(remotes, Members::Any)).await;
     assert_eq!(peer.sync_count, 1, "{:?}", peer.errors);
 }
 
 #[tokio::test]
 async fn client_waits_for_sole_remote_to_become_leader() {
-    let mut cluster = start();
+    let mut cluster = start_cluster();
     let follower = cluster.follower().unwrap();
     let remote = cluster.members[follower].remote();
-    let mut peer = Peer::connect(options(vec![remote.clone()], true));
+    let mut peer = Peer::connect(options(vec![remote.clone()], Members::LeaderOnly));
     peer.wait_until(|peer| peer.errors.len() >= 3).await;
 
     for error in &peer.errors {
@@ -113,7 +131,7 @@ async fn client_waits_for_sole_remote_to_become_leader() {
     }
 
     // A one-off snapshot does not need the leader.
-    let request = MonitorRequest::new().table(bindings());
+    let request = MonitorRequest::new().table(mac_binding_request());
     Snapshot::fetch(
         &[remote],
         "OVN_Southbound",
@@ -129,10 +147,10 @@ async fn client_waits_for_sole_remote_to_become_leader() {
 
 #[tokio::test]
 async fn member_is_not_used_until_quorum_is_restored() {
-    let mut cluster = start();
+    let mut cluster = start_cluster();
     let follower = cluster.follower().unwrap();
     let remotes = vec![cluster.members[follower].remote()];
-    let mut peer = Peer::synced(options(remotes.clone(), false)).await;
+    let mut peer = Peer::connect_and_sync(options(remotes.clone(), Members::Any)).await;
     let datapath = peer.insert_datapath().await;
 
     // Without a majority, the member can neither commit nor receive updates.
@@ -161,14 +179,14 @@ async fn member_is_not_used_until_quorum_is_restored() {
     peer.wait_until(|peer| peer.sync_count == 2).await;
     let mut writer = Writer::start(peer.client.clone(), datapath);
     writer.wait_for_commits().await;
-    let written = writer.stop().await;
-    writer::assert_consistent(&mut peer, &written, options(remotes, false)).await;
+    let outcomes = writer.stop().await;
+    writer::assert_consistent(&mut peer, &outcomes, options(remotes, Members::Any)).await;
 }
 
 #[tokio::test]
 async fn client_fails_over_when_leader_hangs() {
-    let cluster = start();
-    let mut peer = Peer::synced(options(cluster.remotes(), true)).await;
+    let cluster = start_cluster();
+    let mut peer = Peer::connect_and_sync(options(cluster.remotes(), Members::LeaderOnly)).await;
     let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
     writer.wait_for_commits().await;
     let leader = cluster.leader().unwrap();
@@ -182,6 +200,11 @@ async fn client_fails_over_when_leader_hangs() {
     writer.wait_for_commits().await;
     cluster.members[leader].resume().unwrap();
     writer.wait_for_commits().await;
-    let written = writer.stop().await;
-    writer::assert_consistent(&mut peer, &written, options(cluster.remotes(), true)).await;
+    let outcomes = writer.stop().await;
+    writer::assert_consistent(
+        &mut peer,
+        &outcomes,
+        options(cluster.remotes(), Members::LeaderOnly),
+    )
+    .await;
 }

@@ -62,19 +62,19 @@ impl FakeServer {
 
     /// Accepts a client and responds to its monitor request with `reply`. Returns the connection
     /// and the request's params. `params[3]` is the last transaction ID that the client has seen.
-    async fn serve(&self, reply: String) -> (Connection, serde_json::Value) {
+    async fn accept_monitor(&self, reply: String) -> (Connection, serde_json::Value) {
         let mut connection = self.accept().await;
         // Act like an old server that has no `_Server` database.
-        let request = connection.request("get_schema").await;
+        let request = connection.expect_request("get_schema").await;
         connection.refuse(&request, "unknown database").await;
-        let request = connection.request("get_schema").await;
+        let request = connection.expect_request("get_schema").await;
         connection
             .answer(
                 &request,
                 r#"{"name":"D","version":"1","tables":{"T":{"columns":{"a":{"type":"integer"}}}}}"#,
             )
             .await;
-        let request = connection.request("monitor_cond_since").await;
+        let request = connection.expect_request("monitor_cond_since").await;
         connection.answer(&request, &reply).await;
         (connection, request["params"].clone())
     }
@@ -86,7 +86,7 @@ impl Connection {
     }
 
     /// Reads the next request, and asserts that it calls `method`.
-    async fn request(&mut self, method: &str) -> serde_json::Value {
+    async fn expect_request(&mut self, method: &str) -> serde_json::Value {
         let request = self
             .next()
             .await
@@ -96,7 +96,7 @@ impl Connection {
     }
 
     /// Replies to echo requests until the client disconnects, and returns how many were answered.
-    async fn echo(&mut self) -> usize {
+    async fn answer_echoes(&mut self) -> usize {
         let mut echoes = 0;
         while let Some(request) = self.next().await {
             assert_eq!(request["method"], "echo");
@@ -152,7 +152,7 @@ impl Connection {
     }
 }
 
-/// Returns a monitor reply with one row.
+/// Returns a monitor reply with one row. The leading `false` marks a full snapshot, not a delta.
 fn snapshot() -> String {
     format!(r#"[false,"{TRANSACTION}",{{"T":{{"{ROW}":{{"initial":{{"a":1}}}}}}}}]"#)
 }
@@ -162,6 +162,7 @@ async fn bad_messages_disconnect_with_specific_errors() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let oversized = format!("{{\"x\":\"{}", "y".repeat(200_000));
+    // `TRANSACTION` serves here as a UUID that no row has.
     let unknown_row = format!(
         r#"{{"id":null,"method":"update3","params":["monitor","{NIL}",{{"T":{{"{TRANSACTION}":{{"modify":{{"a":1}}}}}}}}]}}"#
     );
@@ -194,9 +195,9 @@ async fn bad_messages_disconnect_with_specific_errors() {
         }),
     ];
 
-    for (round, (message, expected)) in cases.into_iter().enumerate() {
+    for (round, (message, is_expected_error)) in cases.into_iter().enumerate() {
         let ((mut connection, params), ()) = tokio::join!(
-            server.serve(snapshot()),
+            server.accept_monitor(snapshot()),
             peer.wait_until(|peer| peer.sync_count > round)
         );
         // After a bad update or a cancelled monitor (rounds 3 to 5), the cache may be wrong, so the
@@ -211,7 +212,11 @@ async fn bad_messages_disconnect_with_specific_errors() {
         connection.send(message).await;
         connection.stream.shutdown().await.unwrap();
         peer.wait_until(|peer| peer.errors.len() > round).await;
-        assert!(expected(&peer.errors[round]), "{:?}", peer.errors[round]);
+        assert!(
+            is_expected_error(&peer.errors[round]),
+            "{:?}",
+            peer.errors[round]
+        );
         assert_eq!(peer.rows.len(), 1);
     }
 }
@@ -221,13 +226,13 @@ async fn connection_reset_leaves_transaction_outcome_unknown() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let ((mut connection, _), ()) = tokio::join!(
-        server.serve(snapshot()),
+        server.accept_monitor(snapshot()),
         peer.wait_until(|peer| peer.sync_count > 0)
     );
     let client = peer.client.clone();
     let transaction =
         tokio::spawn(async move { client.transact(&[Operation::comment("?")]).await });
-    connection.request("transact").await;
+    connection.expect_request("transact").await;
     connection.reset();
     let error = transaction.await.unwrap().unwrap_err();
     assert!(
@@ -247,14 +252,15 @@ async fn reconnect_applies_incremental_update_to_cache() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let ((connection, params), ()) = tokio::join!(
-        server.serve(snapshot()),
+        server.accept_monitor(snapshot()),
         peer.wait_until(|peer| peer.sync_count == 1)
     );
     assert_eq!(params[LAST_TRANSACTION_PARAM], NIL);
     drop(connection);
+    // The leading `true` marks a delta. `ROW` doubles as the new transaction ID.
     let delta = format!(r#"[true,"{ROW}",{{"T":{{"{ROW}":{{"modify":{{"a":2}}}}}}}}]"#);
     let ((_connection, params), ()) = tokio::join!(
-        server.serve(delta),
+        server.accept_monitor(delta),
         peer.wait_until(|peer| peer.sync_count == 2)
     );
     assert_eq!(params[LAST_TRANSACTION_PARAM], TRANSACTION);
@@ -267,7 +273,7 @@ async fn malformed_reply_is_not_treated_as_commit() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let ((mut connection, _), ()) = tokio::join!(
-        server.serve(snapshot()),
+        server.accept_monitor(snapshot()),
         peer.wait_until(|peer| peer.sync_count > 0)
     );
     for (result, may_have_committed) in [("5", true), ("[{\"count\":\"x\"}]", true), ("[]", false)]
@@ -277,7 +283,7 @@ async fn malformed_reply_is_not_treated_as_commit() {
             let delete = Operation::delete("T");
             client.transact(&[delete.into()]).await
         });
-        let request = connection.request("transact").await;
+        let request = connection.expect_request("transact").await;
         connection.answer(&request, result).await;
         let error = answer.await.unwrap().unwrap_err();
         assert_eq!(
@@ -303,8 +309,8 @@ async fn client_fails_over_from_silent_server() {
     options.probe_interval = Some(Duration::from_secs(2));
     let mut peer = Peer::connect(options);
     // The client picks a remote at random, and must end up at the working one.
-    let (_served, ()) = tokio::join!(
-        server.serve(snapshot()),
+    let (_open_connection, ()) = tokio::join!(
+        server.accept_monitor(snapshot()),
         peer.wait_until(|peer| peer.sync_count > 0)
     );
 }
@@ -343,8 +349,8 @@ async fn client_disconnects_when_snapshot_never_arrives() {
         peer.errors
     );
     peer.client.set_remotes(working_remotes);
-    let (_served, ()) = tokio::join!(
-        server.serve(snapshot()),
+    let (_open_connection, ()) = tokio::join!(
+        server.accept_monitor(snapshot()),
         peer.wait_until(|peer| peer.sync_count > 0)
     );
 }
@@ -372,13 +378,13 @@ async fn unanswered_transaction_disconnects_despite_echoes() {
     options.probe_interval = Some(Duration::from_millis(500));
     let mut peer = Peer::connect(options);
     let ((mut connection, _), ()) = tokio::join!(
-        server.serve(snapshot()),
+        server.accept_monitor(snapshot()),
         peer.wait_until(|peer| peer.sync_count > 0)
     );
     let client = peer.client.clone();
     let answer_echoes = async {
-        connection.request("transact").await;
-        connection.echo().await
+        connection.expect_request("transact").await;
+        connection.answer_echoes().await
     };
     let delete = [Operation::delete("T").into()];
     let (outcome, echoes, ()) = tokio::join!(
@@ -404,7 +410,7 @@ async fn unanswered_lock_or_condition_disconnects_despite_echoes() {
         options.snapshot_timeout = Duration::from_secs(2);
         let mut peer = Peer::connect(options);
         let ((mut connection, _), ()) = tokio::join!(
-            server.serve(snapshot()),
+            server.accept_monitor(snapshot()),
             peer.wait_until(|peer| peer.sync_count > 0)
         );
         let _lock = if method == "lock" {
@@ -415,9 +421,9 @@ async fn unanswered_lock_or_condition_disconnects_despite_echoes() {
                 .unwrap();
             None
         };
-        connection.request(method).await;
+        connection.expect_request(method).await;
         tokio::join!(
-            connection.echo(),
+            connection.answer_echoes(),
             peer.wait_until(|peer| !peer.errors.is_empty())
         );
         let error = &*peer.errors[0];

@@ -6,7 +6,7 @@ use neighsteer::ovsdb::{Lock, LockState, Operation, Options, TransactError};
 use neighsteer_tests::database::DatabaseServer;
 use tokio::time::timeout;
 
-use crate::peer::{DEADLINE, Peer, southbound};
+use crate::peer::{DEADLINE, Peer, southbound_options};
 
 async fn wait_for_state(lock: &mut Lock, wanted: LockState) {
     let waited = timeout(DEADLINE, async {
@@ -19,7 +19,7 @@ async fn wait_for_state(lock: &mut Lock, wanted: LockState) {
     }
 }
 
-async fn write(peer: &Peer, name: &str) -> Result<(), TransactError> {
+async fn write_under_lock(peer: &Peer, name: &str) -> Result<(), TransactError> {
     let write = Operation::comment("under the lock");
     let results = peer.client.transact_locked(name, &[write]).await?;
     assert_eq!(results.len(), 1);
@@ -32,16 +32,16 @@ async fn second_client_waits_until_first_disconnects() {
         let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
         let options = || Options {
             dedicated_writer,
-            ..southbound(&server)
+            ..southbound_options(&server)
         };
-        let first = Peer::synced(options()).await;
+        let first = Peer::connect_and_sync(options()).await;
         let mut first_lock = first.client.lock("one").unwrap();
         wait_for_state(&mut first_lock, LockState::Held).await;
-        let second = Peer::synced(options()).await;
+        let second = Peer::connect_and_sync(options()).await;
         let mut second_lock = second.client.lock("one").unwrap();
         wait_for_state(&mut second_lock, LockState::Waiting).await;
-        write(&first, "one").await.unwrap();
-        let error = write(&second, "one").await.unwrap_err();
+        write_under_lock(&first, "one").await.unwrap();
+        let error = write_under_lock(&second, "one").await.unwrap_err();
         assert!(
             matches!(error, TransactError::NotLocked { .. }),
             "{error:?}"
@@ -51,7 +51,7 @@ async fn second_client_waits_until_first_disconnects() {
         // Simulate a crash of the first client.
         first.driver.abort();
         wait_for_state(&mut second_lock, LockState::Held).await;
-        write(&second, "one").await.unwrap();
+        write_under_lock(&second, "one").await.unwrap();
         wait_for_state(&mut first_lock, LockState::Unknown).await;
     }
 }
@@ -59,8 +59,8 @@ async fn second_client_waits_until_first_disconnects() {
 #[tokio::test]
 async fn dropped_lock_is_released_and_can_be_reacquired() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let first = Peer::synced(southbound(&server)).await;
-    let second = Peer::synced(southbound(&server)).await;
+    let first = Peer::connect_and_sync(southbound_options(&server)).await;
+    let second = Peer::connect_and_sync(southbound_options(&server)).await;
     let mut first_lock = first.client.lock("one").unwrap();
     wait_for_state(&mut first_lock, LockState::Held).await;
     let mut second_lock = second.client.lock("one").unwrap();
@@ -70,7 +70,7 @@ async fn dropped_lock_is_released_and_can_be_reacquired() {
     let second_handle = first.client.lock("one").unwrap();
     assert_eq!(second_handle.state(), LockState::Held);
     drop(second_handle);
-    write(&first, "one").await.unwrap();
+    write_under_lock(&first, "one").await.unwrap();
 
     drop(first_lock);
     wait_for_state(&mut second_lock, LockState::Held).await;
@@ -83,7 +83,7 @@ async fn dropped_lock_is_released_and_can_be_reacquired() {
 #[tokio::test]
 async fn lock_is_reacquired_after_reconnect() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(southbound(&server)).await;
+    let mut peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let mut lock = peer.client.lock("one").unwrap();
     wait_for_state(&mut lock, LockState::Held).await;
     server.kill().unwrap();
@@ -91,13 +91,13 @@ async fn lock_is_reacquired_after_reconnect() {
     server.start_again().unwrap();
     peer.wait_until(|peer| peer.sync_count == 2).await;
     wait_for_state(&mut lock, LockState::Held).await;
-    write(&peer, "one").await.unwrap();
+    write_under_lock(&peer, "one").await.unwrap();
 }
 
 #[tokio::test]
 async fn writes_fail_while_lock_is_stolen() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let peer = Peer::synced(southbound(&server)).await;
+    let peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let mut lock = peer.client.lock("one").unwrap();
     wait_for_state(&mut lock, LockState::Held).await;
 
@@ -110,7 +110,7 @@ async fn writes_fail_while_lock_is_stolen() {
         .spawn()
         .unwrap();
     wait_for_state(&mut lock, LockState::Stolen).await;
-    let error = write(&peer, "one").await.unwrap_err();
+    let error = write_under_lock(&peer, "one").await.unwrap_err();
     assert!(
         matches!(error, TransactError::NotLocked { .. }),
         "{error:?}"
@@ -119,13 +119,13 @@ async fn writes_fail_while_lock_is_stolen() {
     thief.kill().unwrap();
     thief.wait().unwrap();
     wait_for_state(&mut lock, LockState::Held).await;
-    write(&peer, "one").await.unwrap();
+    write_under_lock(&peer, "one").await.unwrap();
 }
 
 #[tokio::test]
 async fn locked_transaction_error_lists_only_caller_operations() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let peer = Peer::synced(southbound(&server)).await;
+    let peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let mut lock = peer.client.lock("one").unwrap();
     wait_for_state(&mut lock, LockState::Held).await;
     let operations = [Operation::comment("first"), Operation::Abort];
@@ -145,7 +145,7 @@ async fn locked_transaction_error_lists_only_caller_operations() {
 #[tokio::test]
 async fn invalid_lock_name_is_rejected_immediately() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let peer = Peer::connect(southbound(&server));
+    let peer = Peer::connect(southbound_options(&server));
     let name: Arc<str> = "a-b".into();
     assert!(peer.client.lock(name).is_err());
 }

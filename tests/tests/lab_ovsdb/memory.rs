@@ -44,7 +44,7 @@ fn snapshot() -> String {
 
 #[test]
 fn caching_50k_bindings_uses_under_20_mb() {
-    if own_process::run("memory::caching_50k_bindings_uses_under_20_mb") {
+    if own_process::passed_in_child("memory::caching_50k_bindings_uses_under_20_mb") {
         return;
     }
     let request = MonitorRequest::new().table(TableRequest::new(

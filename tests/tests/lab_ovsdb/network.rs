@@ -7,7 +7,7 @@ use neighsteer::ovsdb::{Options, SessionError};
 use neighsteer_tests::{cable::Cable, database::DatabaseServer};
 
 use crate::{
-    peer::{Peer, southbound},
+    peer::{Peer, southbound_options},
     writer::{self, Writer},
 };
 
@@ -38,7 +38,7 @@ fn options(server: &DatabaseServer) -> Options {
         probe_interval: Some(Duration::from_millis(300)),
         dedicated_writer: true,
         connect_timeout: Duration::from_millis(500),
-        ..southbound(server)
+        ..southbound_options(server)
     }
 }
 
@@ -47,7 +47,7 @@ fn probe_detects_silent_network_outage() {
     let cable = Cable::new().unwrap();
     let server = server(&cable);
     in_client_namespace(&cable, async || {
-        let mut peer = Peer::synced(options(&server)).await;
+        let mut peer = Peer::connect_and_sync(options(&server)).await;
         let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
         writer.wait_for_commits().await;
         cable.cut().unwrap();
@@ -59,8 +59,8 @@ fn probe_detects_silent_network_outage() {
         );
         cable.reconnect().unwrap();
         writer.wait_for_commits().await;
-        let written = writer.stop().await;
-        writer::assert_consistent(&mut peer, &written, options(&server)).await;
+        let outcomes = writer.stop().await;
+        writer::assert_consistent(&mut peer, &outcomes, options(&server)).await;
         assert!(peer.sync_count >= 2);
     });
 }
@@ -70,7 +70,7 @@ fn client_reconnects_after_reset_without_losing_rows() {
     let cable = Cable::new().unwrap();
     let server = server(&cable);
     in_client_namespace(&cable, async || {
-        let mut peer = Peer::synced(options(&server)).await;
+        let mut peer = Peer::connect_and_sync(options(&server)).await;
         let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
         for round in 1..=3 {
             writer.wait_for_commits().await;
@@ -86,7 +86,7 @@ fn client_reconnects_after_reset_without_losing_rows() {
             peer.errors
         );
         writer.wait_for_commits().await;
-        let written = writer.stop().await;
-        writer::assert_consistent(&mut peer, &written, options(&server)).await;
+        let outcomes = writer.stop().await;
+        writer::assert_consistent(&mut peer, &outcomes, options(&server)).await;
     });
 }

@@ -21,7 +21,7 @@ use tokio::{task::JoinHandle, time::timeout};
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Returns an unused tunnel key. The schema requires unique keys.
-pub(crate) fn tunnel_key() -> i64 {
+pub(crate) fn next_tunnel_key() -> i64 {
     static NEXT: AtomicI64 = AtomicI64::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
@@ -56,7 +56,7 @@ impl Peer {
     }
 
     /// Connects and waits for the first snapshot.
-    pub(crate) async fn synced(options: Options) -> Self {
+    pub(crate) async fn connect_and_sync(options: Options) -> Self {
         let mut peer = Self::connect(options);
         peer.wait_until(|peer| peer.sync_count > 0).await;
         peer
@@ -122,7 +122,7 @@ impl Peer {
 
     /// Inserts a datapath for bindings to refer to.
     pub(crate) async fn insert_datapath(&self) -> Uuid {
-        let insert = Operation::insert("Datapath_Binding").set("tunnel_key", tunnel_key());
+        let insert = Operation::insert("Datapath_Binding").set("tunnel_key", next_tunnel_key());
         let commit = timeout(DEADLINE, async {
             loop {
                 match self.client.transact(&[insert.clone().into()]).await {
@@ -144,7 +144,7 @@ impl Peer {
     pub(crate) async fn insert_bindings(&self, datapath: Uuid, ports: &[&str]) -> Vec<Uuid> {
         let (uuids, inserts): (Vec<_>, Vec<_>) = ports
             .iter()
-            .map(|port| binding(datapath, port, "10.0.0.1"))
+            .map(|port| new_binding_insert(datapath, port, "10.0.0.1"))
             .unzip();
         self.client.transact(&inserts).await.unwrap();
         uuids
@@ -152,7 +152,7 @@ impl Peer {
 }
 
 /// Returns a request for all columns of `MAC_Binding`.
-pub(crate) fn bindings() -> TableRequest {
+pub(crate) fn mac_binding_request() -> TableRequest {
     TableRequest::new(
         "MAC_Binding",
         ["logical_port", "ip", "mac", "datapath", "timestamp"],
@@ -160,16 +160,16 @@ pub(crate) fn bindings() -> TableRequest {
 }
 
 /// Returns options that monitor the server's `MAC_Binding` table.
-pub(crate) fn southbound(server: &DatabaseServer) -> Options {
+pub(crate) fn southbound_options(server: &DatabaseServer) -> Options {
     Options::new(
         vec![server.remote()],
         "OVN_Southbound",
-        MonitorRequest::new().table(bindings()),
+        MonitorRequest::new().table(mac_binding_request()),
     )
 }
 
 /// Returns a new binding's UUID and the operation that inserts it.
-pub(crate) fn binding(datapath: Uuid, port: &str, ip: &str) -> (Uuid, Operation) {
+pub(crate) fn new_binding_insert(datapath: Uuid, port: &str, ip: &str) -> (Uuid, Operation) {
     let uuid = Uuid::random();
     let insert = Operation::insert("MAC_Binding")
         .uuid(uuid)

@@ -7,12 +7,12 @@ use neighsteer::ovsdb::{Operation, Options, SessionError, TransactError};
 use neighsteer_tests::database::DatabaseServer;
 use tokio::time::timeout;
 
-use crate::peer::{DEADLINE, Peer, southbound};
+use crate::peer::{DEADLINE, Peer, southbound_options};
 
 #[tokio::test]
 async fn server_restart_does_not_replay_cached_rows() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(southbound(&server)).await;
+    let mut peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
     let uuids = peer.insert_bindings(datapath, &["a", "b"]).await;
     peer.wait_until(|peer| peer.rows.len() == 2).await;
@@ -42,14 +42,14 @@ async fn server_restart_does_not_replay_cached_rows() {
 #[tokio::test]
 async fn reconnect_reports_only_changed_rows() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut reader = Peer::synced(southbound(&server)).await;
+    let mut reader = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = reader.insert_datapath().await;
     let uuids = reader.insert_bindings(datapath, &["a", "b", "c"]).await;
     reader.wait_until(|peer| peer.rows.len() == 3).await;
     server.kill().unwrap();
     reader.wait_until(|peer| !peer.errors.is_empty()).await;
     server.start_again().unwrap();
-    let writer = Peer::synced(southbound(&server)).await;
+    let writer = Peer::connect_and_sync(southbound_options(&server)).await;
     writer
         .client
         .transact(&[
@@ -79,10 +79,10 @@ async fn silent_server_times_out_after_two_probe_intervals() {
         } else {
             server.tcp_remote()
         };
-        let mut peer = Peer::synced(Options {
+        let mut peer = Peer::connect_and_sync(Options {
             remotes: vec![remote],
             probe_interval: Some(Duration::from_millis(200)),
-            ..southbound(&server)
+            ..southbound_options(&server)
         })
         .await;
         server.pause().unwrap();
@@ -113,9 +113,9 @@ async fn silent_server_times_out_after_two_probe_intervals() {
 #[tokio::test]
 async fn idle_connection_stays_open_while_echoes_are_answered() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(Options {
+    let mut peer = Peer::connect_and_sync(Options {
         probe_interval: Some(Duration::from_millis(200)),
-        ..southbound(&server)
+        ..southbound_options(&server)
     })
     .await;
     // Fifty probe intervals pass without an event.
@@ -128,7 +128,7 @@ async fn unknown_database_is_reported() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::connect(Options {
         database: "OVN_Northbound".into(),
-        ..southbound(&server)
+        ..southbound_options(&server)
     });
     peer.wait_until(|peer| peer.errors.len() >= 2).await;
     let SessionError::Refused { database, .. } = &*peer.errors[0] else {
@@ -141,9 +141,9 @@ async fn unknown_database_is_reported() {
 #[tokio::test]
 async fn unanswered_transaction_times_out() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let peer = Peer::synced(Options {
+    let peer = Peer::connect_and_sync(Options {
         transact_timeout: Duration::from_millis(100),
-        ..southbound(&server)
+        ..southbound_options(&server)
     })
     .await;
     server.pause().unwrap();
@@ -159,7 +159,7 @@ async fn unanswered_transaction_times_out() {
 #[tokio::test]
 async fn driver_exits_when_last_handle_is_dropped() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let peer = Peer::synced(southbound(&server)).await;
+    let peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let clone = peer.client.clone();
     drop((peer.client, peer.monitor));
     clone
@@ -173,7 +173,7 @@ async fn driver_exits_when_last_handle_is_dropped() {
 #[tokio::test]
 async fn aborting_driver_closes_monitor_and_fails_transactions() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(southbound(&server)).await;
+    let mut peer = Peer::connect_and_sync(southbound_options(&server)).await;
     peer.driver.abort();
     assert!(
         timeout(DEADLINE, peer.monitor.next())
@@ -192,21 +192,21 @@ async fn aborting_driver_closes_monitor_and_fails_transactions() {
 #[tokio::test]
 async fn set_remotes_switches_to_new_server() {
     let old_server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let next = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(southbound(&old_server)).await;
-    let next_peer = Peer::synced(southbound(&next)).await;
+    let new_server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
+    let mut peer = Peer::connect_and_sync(southbound_options(&old_server)).await;
+    let new_peer = Peer::connect_and_sync(southbound_options(&new_server)).await;
     peer.insert_bindings(peer.insert_datapath().await, &["a", "b"])
         .await;
-    next_peer
-        .insert_bindings(next_peer.insert_datapath().await, &["c"])
+    new_peer
+        .insert_bindings(new_peer.insert_datapath().await, &["c"])
         .await;
     peer.wait_until(|peer| peer.rows.len() == 2).await;
-    peer.client.set_remotes(vec![next.remote()]);
+    peer.client.set_remotes(vec![new_server.remote()]);
     peer.wait_until(|peer| peer.rows.len() == 1).await;
     assert_eq!(peer.joined_values("logical_port"), "c");
     assert!(matches!(*peer.errors[0], SessionError::RemotesChanged));
     // Setting the same remotes again does not trigger a reconnect.
-    peer.client.set_remotes(vec![next.remote()]);
+    peer.client.set_remotes(vec![new_server.remote()]);
     peer.insert_bindings(peer.insert_datapath().await, &["d"])
         .await;
     peer.wait_until(|peer| peer.rows.len() == 2).await;
@@ -215,7 +215,7 @@ async fn set_remotes_switches_to_new_server() {
 
 #[tokio::test]
 async fn set_remotes_interrupts_stalled_connection_attempt() {
-    let next = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
+    let new_server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     // This server accepts connections but never replies.
     let silent = tokio::net::TcpListener::bind(("127.0.0.1", 0))
         .await
@@ -224,10 +224,10 @@ async fn set_remotes_interrupts_stalled_connection_attempt() {
     let mut peer = Peer::connect(Options {
         remotes: vec![format!("tcp:127.0.0.1:{port}").parse().unwrap()],
         probe_interval: Some(Duration::ZERO),
-        ..southbound(&next)
+        ..southbound_options(&new_server)
     });
     let _connection = timeout(DEADLINE, silent.accept()).await.unwrap().unwrap();
-    peer.client.set_remotes(vec![next.remote()]);
+    peer.client.set_remotes(vec![new_server.remote()]);
     peer.wait_until(|peer| peer.sync_count == 1).await;
     assert!(peer.errors.is_empty(), "{:?}", peer.errors);
 }

@@ -7,7 +7,7 @@ use neighsteer::ovsdb::{
 };
 use neighsteer_tests::database::DatabaseServer;
 
-use crate::peer::{DEADLINE, Peer, bindings, southbound};
+use crate::peer::{DEADLINE, Peer, mac_binding_request, southbound_options};
 
 async fn fetch(remote: Remote, table: TableRequest) -> Result<Snapshot, SnapshotError> {
     let request = MonitorRequest::new().table(table);
@@ -26,11 +26,11 @@ fn cause(error: &SnapshotError) -> &SessionError {
 #[tokio::test]
 async fn snapshot_reads_every_requested_table() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let peer = Peer::synced(southbound(&server)).await;
+    let peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
     let uuids = peer.insert_bindings(datapath, &["a"]).await;
     let request = MonitorRequest::new()
-        .table(bindings())
+        .table(mac_binding_request())
         .table(TableRequest::new("Chassis", ["name"]).optional_column("no_such_column"));
     let remotes = [
         "unix:/nonexistent/db.sock".parse().unwrap(),
@@ -47,21 +47,25 @@ async fn snapshot_reads_every_requested_table() {
 #[tokio::test]
 async fn connection_errors_are_actionable() {
     let missing: Remote = "unix:/nonexistent/db.sock".parse().unwrap();
-    let error = fetch(missing, bindings()).await.unwrap_err();
+    let error = fetch(missing, mac_binding_request()).await.unwrap_err();
     assert_eq!(
         cause(&error).to_string(),
         "socket missing: /nonexistent/db.sock: is ovsdb-server running?"
     );
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     server.kill().unwrap();
-    let error = fetch(server.remote(), bindings()).await.unwrap_err();
+    let error = fetch(server.remote(), mac_binding_request())
+        .await
+        .unwrap_err();
     let message = cause(&error).to_string();
     assert!(
         message.starts_with("socket /")
             && message.contains(" refuses connections: is ovsdb-server"),
         "{message}"
     );
-    let error = fetch(server.tcp_remote(), bindings()).await.unwrap_err();
+    let error = fetch(server.tcp_remote(), mac_binding_request())
+        .await
+        .unwrap_err();
     let message = cause(&error).to_string();
     assert!(
         message.starts_with("cannot connect to tcp:127.0.0.1:"),
@@ -86,7 +90,7 @@ async fn missing_table_or_column_is_reported() {
 async fn snapshot_times_out_on_silent_server() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     server.pause().unwrap();
-    let request = MonitorRequest::new().table(bindings());
+    let request = MonitorRequest::new().table(mac_binding_request());
     let error = Snapshot::fetch(
         &[server.remote()],
         "OVN_Southbound",

@@ -12,7 +12,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    peer::{Peer, southbound},
+    peer::{Peer, southbound_options},
     writer::{self, Writer},
 };
 
@@ -30,7 +30,7 @@ fn issue_valid(authority: &Authority, file: &str) -> TlsFiles {
         .unwrap()
 }
 
-fn serve(files: &TlsFiles) -> DatabaseServer {
+fn start_tls_server(files: &TlsFiles) -> DatabaseServer {
     DatabaseServer::builder(DatabaseServer::SOUTHBOUND)
         .tls(files.clone())
         .start()
@@ -41,12 +41,12 @@ fn options(server: &DatabaseServer, files: &TlsFiles) -> Options {
     Options {
         remotes: vec![server.tcp_remote()],
         tls: Some(files.clone()),
-        ..southbound(server)
+        ..southbound_options(server)
     }
 }
 
 /// Returns the server's remote with a host name instead of an IP address.
-fn by_name(server: &DatabaseServer) -> Remote {
+fn remote_by_host_name(server: &DatabaseServer) -> Remote {
     server
         .tcp_remote()
         .to_string()
@@ -55,6 +55,7 @@ fn by_name(server: &DatabaseServer) -> Remote {
         .unwrap()
 }
 
+/// Connects, expecting a TLS failure. Returns the error and its full message.
 async fn first_error(options: Options) -> (TlsError, String) {
     let mut peer = Peer::connect(options);
     peer.wait_until(|peer| !peer.errors.is_empty()).await;
@@ -77,8 +78,15 @@ async fn first_error(options: Options) -> (TlsError, String) {
 struct NameCase {
     common_name: &'static str,
     alt_names: Option<&'static str>,
-    by_address: bool,
-    by_name: bool,
+    accepted_by: AcceptedBy,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum AcceptedBy {
+    Address,
+    HostName,
+    Both,
+    Neither,
 }
 
 #[tokio::test]
@@ -92,16 +100,16 @@ async fn all_key_formats_are_supported() {
         };
         let client_files = issue("client");
         let server_files = issue("server");
-        let server = serve(&server_files);
-        let mut peer = Peer::synced(Options {
+        let server = start_tls_server(&server_files);
+        let mut peer = Peer::connect_and_sync(Options {
             dedicated_writer: true,
             ..options(&server, &client_files)
         })
         .await;
         let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
         writer.wait_for_commits().await;
-        let written = writer.stop().await;
-        writer::assert_consistent(&mut peer, &written, options(&server, &client_files)).await;
+        let outcomes = writer.stop().await;
+        writer::assert_consistent(&mut peer, &outcomes, options(&server, &client_files)).await;
         assert_eq!(peer.errors.len(), 0, "{key:?}: {:?}", peer.errors);
     }
 }
@@ -111,28 +119,30 @@ async fn server_name_is_verified_against_names_of_same_kind() {
     let authority = Authority::new("authority").unwrap();
     let client_files = issue_valid(&authority, "client");
 
-    // The two booleans say whether the certificate is accepted by address and by host name.
-    let case = |common_name, alt_names, by_address, by_name| NameCase {
+    let case = |common_name, alt_names, accepted_by| NameCase {
         common_name,
         alt_names,
-        by_address,
-        by_name,
+        accepted_by,
     };
 
     for case in [
-        case("ovnsb", Some(LOCALHOST_SANS), true, true),
+        case("ovnsb", Some(LOCALHOST_SANS), AcceptedBy::Both),
         // Without a usable name, the CA's signature is enough, as in Open vSwitch.
-        case("ovnsb", None, true, true),
-        case("ovnsb id:1234", None, true, true),
-        case("ovnsb id:1234", Some("DNS:ovnsb id:1234"), true, true),
-        case("ovnsb", Some("DNS:ovnsb"), true, false),
-        case("x", Some("DNS:central.example,DNS:localhost"), true, true),
-        case("x", Some("DNS:central.example"), true, false),
-        case("x", Some("IP:10.9.9.9"), false, true),
-        case("127.0.0.1", Some("IP:10.9.9.9"), false, true),
-        case("127.0.0.1", None, true, false),
-        case("10.9.9.9", None, false, false),
-        case("central.example", None, false, false),
+        case("ovnsb", None, AcceptedBy::Both),
+        case("ovnsb id:1234", None, AcceptedBy::Both),
+        case("ovnsb id:1234", Some("DNS:ovnsb id:1234"), AcceptedBy::Both),
+        case("ovnsb", Some("DNS:ovnsb"), AcceptedBy::Address),
+        case(
+            "x",
+            Some("DNS:central.example,DNS:localhost"),
+            AcceptedBy::Both,
+        ),
+        case("x", Some("DNS:central.example"), AcceptedBy::Address),
+        case("x", Some("IP:10.9.9.9"), AcceptedBy::HostName),
+        case("127.0.0.1", Some("IP:10.9.9.9"), AcceptedBy::HostName),
+        case("127.0.0.1", None, AcceptedBy::Address),
+        case("10.9.9.9", None, AcceptedBy::Neither),
+        case("central.example", None, AcceptedBy::Neither),
     ] {
         let server_files = authority
             .issue(
@@ -143,18 +153,18 @@ async fn server_name_is_verified_against_names_of_same_kind() {
                 Validity::Valid,
             )
             .unwrap();
-        let server = serve(&server_files);
-        for (remote, is_trusted) in [
-            (server.tcp_remote(), case.by_address),
-            (by_name(&server), case.by_name),
+        let server = start_tls_server(&server_files);
+        for (remote, remote_kind) in [
+            (server.tcp_remote(), AcceptedBy::Address),
+            (remote_by_host_name(&server), AcceptedBy::HostName),
         ] {
             let context = format!("{} {:?} at {remote}", case.common_name, case.alt_names);
             let options = Options {
                 remotes: vec![remote],
                 ..options(&server, &client_files)
             };
-            if is_trusted {
-                let peer = Peer::synced(options).await;
+            if case.accepted_by == remote_kind || case.accepted_by == AcceptedBy::Both {
+                let peer = Peer::connect_and_sync(options).await;
                 assert_eq!(peer.errors.len(), 0, "{context}: {:?}", peer.errors);
             } else {
                 let (error, message) = first_error(options).await;
@@ -174,7 +184,7 @@ async fn untrusted_peer_error_includes_reason() {
     let same_name = Authority::new("authority").unwrap();
     let client_files = issue_valid(&authority, "client");
     let server_files = issue_valid(&authority, "server");
-    let server = serve(&server_files);
+    let server = start_tls_server(&server_files);
 
     for other in [&other_name, &same_name] {
         // The server's certificate is signed by a CA that the client does not trust.
@@ -210,7 +220,7 @@ async fn untrusted_peer_error_includes_reason() {
         let bad = authority
             .issue("bad", "bad", Some(LOCALHOST_SANS), Key::EcPkcs8, validity)
             .unwrap();
-        let (error, message) = first_error(options(&serve(&bad), &client_files)).await;
+        let (error, message) = first_error(options(&start_tls_server(&bad), &client_files)).await;
         assert!(
             matches!(error, TlsError::Expired(_) | TlsError::NotYetValid(_)),
             "{message}"
@@ -267,7 +277,7 @@ async fn bad_file_errors_do_not_leak_file_contents() {
     let authority = Authority::new("authority").unwrap();
     let client_files = issue_valid(&authority, "client");
     let server_files = issue_valid(&authority, "server");
-    let server = serve(&server_files);
+    let server = start_tls_server(&server_files);
     type Change = fn(&mut TlsFiles, &TlsFiles);
     let cases: [(Change, &str); 6] = [
         (
@@ -296,6 +306,7 @@ async fn bad_file_errors_do_not_leak_file_contents() {
         ),
     ];
     let secret = fs::read_to_string(&client_files.private_key).unwrap();
+    // The first base64 line of the key, after the PEM header.
     let secret = secret.lines().nth(1).unwrap();
 
     for (change, expected) in cases {
@@ -324,7 +335,7 @@ async fn client_connects_once_expired_certificates_are_renewed() {
     };
     let client_files = issue("client", Validity::Expired);
     let server_files = issue("server", Validity::Expired);
-    let mut server = serve(&server_files);
+    let mut server = start_tls_server(&server_files);
     let mut peer = Peer::connect(options(&server, &client_files));
     let has_error = |peer: &Peer, wanted: fn(&TlsError) -> bool| {
         peer.errors.iter().any(|error| match &**error {
@@ -377,8 +388,8 @@ async fn ovs_pki_certificates_are_accepted() {
     };
     let client_files = files("chassis", "switch");
     let server_files = files("ovnsb", "switch");
-    let server = serve(&server_files);
-    let mut peer = Peer::synced(options(&server, &client_files)).await;
+    let server = start_tls_server(&server_files);
+    let mut peer = Peer::connect_and_sync(options(&server, &client_files)).await;
     assert_eq!(peer.errors.len(), 0, "{:?}", peer.errors);
     let datapath = peer.insert_datapath().await;
     peer.insert_bindings(datapath, &["a"]).await;

@@ -7,14 +7,14 @@ use neighsteer::ovsdb::{
 use neighsteer_tests::database::DatabaseServer;
 use tokio::time::timeout;
 
-use crate::peer::{DEADLINE, Peer, binding, southbound};
+use crate::peer::{DEADLINE, Peer, new_binding_insert, southbound_options};
 
 #[tokio::test]
 async fn updates_are_queued_before_transaction_reply() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(southbound(&server)).await;
+    let mut peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
-    let (uuid, insert) = binding(datapath, "rtoe-GR_a", "10.0.0.1");
+    let (uuid, insert) = new_binding_insert(datapath, "rtoe-GR_a", "10.0.0.1");
     let results = peer.client.transact(&[insert]).await.unwrap();
     assert_eq!(results, [OperationResult::Inserted(uuid)]);
     // Use a zero timeout, because the event must already be queued.
@@ -32,10 +32,10 @@ async fn updates_are_queued_before_transaction_reply() {
 #[tokio::test]
 async fn tcp_client_receives_updates_mutations_and_deletions() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let writer = Peer::synced(southbound(&server)).await;
-    let mut reader = Peer::synced(Options {
+    let writer = Peer::connect_and_sync(southbound_options(&server)).await;
+    let mut reader = Peer::connect_and_sync(Options {
         remotes: vec![server.tcp_remote()],
-        ..southbound(&server)
+        ..southbound_options(&server)
     })
     .await;
     let datapath = writer.insert_datapath().await;
@@ -75,7 +75,7 @@ async fn tcp_client_receives_updates_mutations_and_deletions() {
 #[tokio::test]
 async fn select_and_wait_operate_on_matching_rows() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let peer = Peer::synced(southbound(&server)).await;
+    let peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
     let uuids = peer.insert_bindings(datapath, &["a", "b"]).await;
     let newer = Clause::new("timestamp", Function::GreaterOrEqual, 1);
@@ -121,11 +121,11 @@ async fn select_and_wait_operate_on_matching_rows() {
 #[tokio::test]
 async fn index_violation_rolls_back_and_reports_both_rows() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(southbound(&server)).await;
+    let mut peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
     let existing = peer.insert_bindings(datapath, &["rtoe-GR_a"]).await[0];
-    let (good, insert) = binding(datapath, "rtoe-GR_b", "10.0.0.1");
-    let (bad, duplicate) = binding(datapath, "rtoe-GR_a", "10.0.0.1");
+    let (good, insert) = new_binding_insert(datapath, "rtoe-GR_b", "10.0.0.1");
+    let (bad, duplicate) = new_binding_insert(datapath, "rtoe-GR_a", "10.0.0.1");
     let error = peer
         .client
         .transact(&[insert, duplicate])
@@ -155,8 +155,8 @@ async fn index_violation_rolls_back_and_reports_both_rows() {
 #[tokio::test]
 async fn dangling_reference_error_identifies_row() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let peer = Peer::synced(southbound(&server)).await;
-    let (bad, insert) = binding(Uuid::random(), "rtoe-GR_a", "10.0.0.1");
+    let peer = Peer::connect_and_sync(southbound_options(&server)).await;
+    let (bad, insert) = new_binding_insert(Uuid::random(), "rtoe-GR_a", "10.0.0.1");
     let Err(TransactError::Aborted(aborted)) = peer.client.transact(&[insert]).await else {
         panic!("the insert was committed");
     };
@@ -168,9 +168,9 @@ async fn dangling_reference_error_identifies_row() {
 #[tokio::test]
 async fn duplicate_uuid_is_reported() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let peer = Peer::synced(southbound(&server)).await;
+    let peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
-    let (_, insert) = binding(datapath, "rtoe-GR_a", "10.0.0.1");
+    let (_, insert) = new_binding_insert(datapath, "rtoe-GR_a", "10.0.0.1");
     peer.client
         .transact(std::slice::from_ref(&insert))
         .await
@@ -185,7 +185,7 @@ async fn duplicate_uuid_is_reported() {
 #[tokio::test]
 async fn pipelined_transactions_execute_in_order() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let peer = Peer::synced(southbound(&server)).await;
+    let peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
     let uuid = peer.insert_bindings(datapath, &["a"]).await[0];
 
@@ -195,6 +195,7 @@ async fn pipelined_transactions_execute_in_order() {
         .map(|number| {
             let client = peer.client.clone();
             tokio::spawn(async move {
+                // This fails unless exactly `number` earlier transactions have run.
                 let wait = Operation::wait("MAC_Binding", ["timestamp"])
                     .by_uuid(uuid)
                     .row([("timestamp", (1_700_000_000_000 + number).into())]);
@@ -215,7 +216,7 @@ async fn pipelined_transactions_execute_in_order() {
 #[tokio::test]
 async fn malformed_operation_does_not_close_connection() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let peer = Peer::synced(southbound(&server)).await;
+    let peer = Peer::connect_and_sync(southbound_options(&server)).await;
     for operation in [
         Operation::insert("No_Such_Table").into(),
         Operation::insert("MAC_Binding")
@@ -239,18 +240,18 @@ async fn malformed_operation_does_not_close_connection() {
 #[tokio::test]
 async fn dedicated_writer_uses_separate_connection() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(Options {
+    let mut peer = Peer::connect_and_sync(Options {
         dedicated_writer: true,
-        ..southbound(&server)
+        ..southbound_options(&server)
     })
     .await;
 
     for round in 1..=2_usize {
         let datapath = peer.insert_datapath().await;
-        let (good, insert) = binding(datapath, &round.to_string(), "10.0.0.1");
+        let (good, insert) = new_binding_insert(datapath, &round.to_string(), "10.0.0.1");
         // Send a request on the monitor connection whose ID collides with a transaction's.
         let condition = Clause::new("logical_port", Function::NotEqual, format!("-{round}"));
-        let number = peer
+        let condition_sequence = peer
             .client
             .set_condition("MAC_Binding", MonitorCondition::AnyOf(vec![condition]))
             .unwrap();
@@ -258,8 +259,10 @@ async fn dedicated_writer_uses_separate_connection() {
         assert_eq!(results.unwrap(), [OperationResult::Inserted(good)]);
         let error = peer.client.transact(&[insert]).await.unwrap_err();
         assert!(matches!(error, TransactError::Aborted(_)), "{error:?}");
-        peer.wait_until(|peer| peer.rows.len() == round && peer.acked_condition >= number)
-            .await;
+        peer.wait_until(|peer| {
+            peer.rows.len() == round && peer.acked_condition >= condition_sequence
+        })
+        .await;
         server.kill().unwrap();
         peer.wait_until(|peer| peer.errors.len() >= round).await;
         server.start_again().unwrap();

@@ -68,11 +68,12 @@ fn uuid(number: u128) -> uuid::Uuid {
     uuid::Uuid::from_u128(number)
 }
 
+/// Picks a value for a column. Its name gives its type: `<key>_<shape>` or `<key>_<value>_<shape>`.
 fn random_datum(column: &str, random: &mut fastrand::Rng) -> Datum {
     let mut parts = column.split('_');
     let key = parts.next().unwrap();
-    let second = parts.next().unwrap();
-    match (second, parts.next()) {
+    let shape_or_value = parts.next().unwrap();
+    match (shape_or_value, parts.next()) {
         ("one", None) => Datum::Scalar(random_atom(key, random)),
         ("optional", None) => Datum::set((0..random.usize(..2)).map(|_| random_atom(key, random))),
         ("set", None) => Datum::set((0..random.usize(..4)).map(|_| random_atom(key, random))),
@@ -99,7 +100,7 @@ async fn cache_matches_database_after_random_changes() {
     let table = TableRequest::new("Thing", columns.iter().map(String::as_str));
     let request = MonitorRequest::new().table(table);
     let options = Options::new(vec![server.remote()], "Types", request.clone());
-    let mut peer = Peer::synced(options).await;
+    let mut peer = Peer::connect_and_sync(options).await;
     let seed = neighsteer_tests::seed::seed();
     let mut random = fastrand::Rng::with_seed(seed);
     let mut things: Vec<Uuid> = Vec::new();
@@ -119,6 +120,8 @@ async fn cache_matches_database_after_random_changes() {
                     (column, value)
                 })
                 .collect();
+
+            // 40 % inserts, 50 % updates and 10 % deletions.
             match random.usize(..10) {
                 0..4 => {
                     let thing = Uuid::random();

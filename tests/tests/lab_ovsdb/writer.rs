@@ -9,17 +9,17 @@ use std::{
 use neighsteer::ovsdb::{Client, Options, Snapshot, Uuid};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 
-use crate::peer::{DEADLINE, Peer, binding};
+use crate::peer::{DEADLINE, Peer, new_binding_insert};
 
 /// A task that inserts bindings in a loop.
 pub(crate) struct Writer {
     stop: watch::Sender<bool>,
-    task: JoinHandle<Written>,
+    task: JoinHandle<WriteOutcomes>,
     pub(crate) committed: watch::Receiver<usize>,
 }
 
 /// Records which inserts were committed and which are known to have failed.
-pub(crate) struct Written {
+pub(crate) struct WriteOutcomes {
     datapath: Uuid,
     committed: BTreeSet<Uuid>,
     changed_nothing: BTreeSet<Uuid>,
@@ -30,7 +30,7 @@ impl Writer {
         let (stop, stopped) = watch::channel(false);
         let (count, committed) = watch::channel(0);
         let task = tokio::spawn(async move {
-            let mut written = Written {
+            let mut outcomes = WriteOutcomes {
                 datapath,
                 committed: BTreeSet::new(),
                 changed_nothing: BTreeSet::new(),
@@ -38,21 +38,22 @@ impl Writer {
             let mut number = 0_u32;
             while !*stopped.borrow() {
                 number += 1;
-                let (uuid, insert) = binding(datapath, &format!("w{number}"), "10.0.0.1");
+                let (uuid, insert) =
+                    new_binding_insert(datapath, &format!("w{number}"), "10.0.0.1");
                 match client.transact(&[insert]).await {
                     Ok(_) => {
-                        written.committed.insert(uuid);
-                        count.send_replace(written.committed.len());
+                        outcomes.committed.insert(uuid);
+                        count.send_replace(outcomes.committed.len());
                     }
                     Err(error) => {
                         if error.changed_nothing() {
-                            written.changed_nothing.insert(uuid);
+                            outcomes.changed_nothing.insert(uuid);
                         }
                         tokio::time::sleep(Duration::from_millis(5)).await;
                     }
                 }
             }
-            written
+            outcomes
         });
         Self {
             stop,
@@ -68,7 +69,7 @@ impl Writer {
         wait.await.expect("timed out waiting for commits").unwrap();
     }
 
-    pub(crate) async fn stop(self) -> Written {
+    pub(crate) async fn stop(self) -> WriteOutcomes {
         self.stop.send_replace(true);
         self.task.await.unwrap()
     }
@@ -76,7 +77,7 @@ impl Writer {
 
 /// Asserts that the database contains every committed row and none of the rejected ones, and that
 /// `peer` converges on the same rows.
-pub(crate) async fn assert_consistent(peer: &mut Peer, written: &Written, options: Options) {
+pub(crate) async fn assert_consistent(peer: &mut Peer, outcomes: &WriteOutcomes, options: Options) {
     let fetch_rows = timeout(DEADLINE, async {
         // Commit a final marker row. Any snapshot that contains it also contains all earlier
         // commits.
@@ -84,7 +85,7 @@ pub(crate) async fn assert_consistent(peer: &mut Peer, written: &Written, option
             // Use a fresh name, because an earlier attempt may have committed even though its reply
             // was lost.
             let name = format!("marker{}", fastrand::u64(..));
-            let (uuid, insert) = binding(written.datapath, &name, "10.0.0.2");
+            let (uuid, insert) = new_binding_insert(outcomes.datapath, &name, "10.0.0.2");
             match peer.client.transact(&[insert]).await {
                 Ok(_) => break uuid,
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
@@ -109,10 +110,10 @@ pub(crate) async fn assert_consistent(peer: &mut Peer, written: &Written, option
         .await
         .expect("timed out waiting for the marker row");
     peer.wait_until(|peer| peer.rows == rows).await;
-    for uuid in &written.committed {
+    for uuid in &outcomes.committed {
         assert!(rows.contains_key(uuid), "committed row is missing");
     }
-    for uuid in &written.changed_nothing {
+    for uuid in &outcomes.changed_nothing {
         assert!(!rows.contains_key(uuid), "rejected row was committed");
     }
 }

@@ -1,5 +1,8 @@
 //! Tests that followers pick up a neighbour's new MAC in every case where OVN would have updated
 //! their `MAC_Binding` rows without steering.
+//!
+//! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
+//! routers on its bridge are followers.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -51,7 +54,7 @@ fn wait_for_mac(rig: &Rig, ip: IpAddr, mac: Mac, deadline: Duration) {
 }
 
 pub fn failover_reaches_followers_when_source_has_no_row(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 3, &[]);
+    let rig = Rig::new(Lab::builder().version(version).udns(3));
     insert_bindings(&rig, &[Network(1), Network(3)], IP.into());
     let _agent = rig.steering_agent_with(&STEER);
     send(&rig, arp_announcement(SECOND_MAC, IP));
@@ -64,7 +67,7 @@ pub fn failover_reaches_followers_when_source_has_no_row(version: OvnVersion) {
 
 pub fn multicast_mac_reaches_followers(version: OvnVersion) {
     const CLUSTER: Mac = Mac([3, 0xbf, 172, 18, 7, 7]);
-    let rig = Rig::build(Lab::builder().version(version), 2, &[]);
+    let rig = Rig::new(Lab::builder().version(version).udns(2));
     insert_bindings(&rig, &[Network::DEFAULT, Network(1)], IP.into());
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     // Only the ARP payload carries the multicast MAC. The Ethernet source is an ordinary host MAC.
@@ -75,7 +78,7 @@ pub fn multicast_mac_reaches_followers(version: OvnVersion) {
 }
 
 pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 2, &[]);
+    let rig = Rig::new(Lab::builder().version(version).udns(2));
     insert_bindings(&rig, &[Network::DEFAULT, Network(1)], IP.into());
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     let mut macs = [SECOND_MAC, ORIGINAL_MAC].into_iter().cycle();
@@ -101,7 +104,7 @@ pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion
 
 /// Also covers the case where the announcement's packet-in is lost in a broadcast storm.
 pub fn missed_failover_reaches_followers_after_restart(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 2, &[]);
+    let rig = Rig::new(Lab::builder().version(version).udns(2));
     insert_bindings(&rig, &[Network(1)], IP.into());
     let mut agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     agent.kill().unwrap();

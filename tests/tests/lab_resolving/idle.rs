@@ -20,18 +20,23 @@ use neighsteer_tests::{
 use serde_json::json;
 
 use crate::{
-    known_neighbours::{add_host, used_hosts, wait_for_source},
+    known_neighbours::{add_and_ping_hosts, add_host, wait_for_source_bindings},
     rig::{Rig, STEER, is_request},
 };
 
-/// Agent flags for each configuration under test. `None` runs the node without an agent.
-const MODES: [Option<&[&str]>; 3] = [None, Some(&[]), Some(&["--mirror=all"])];
+/// The agent's extra flags, or `None` to run the node without an agent.
+type Mode = Option<&'static [&'static str]>;
+
+const NO_AGENT: Mode = None;
+const DEFAULT_AGENT: Mode = Some(&[]);
+const MIRROR_ALL: Mode = Some(&["--mirror=all"]);
+const MODES: [Mode; 3] = [NO_AGENT, DEFAULT_AGENT, MIRROR_ALL];
 
 /// Number of idle hosts per address family.
 const HOSTS_PER_FAMILY: u8 = 10;
 
 /// Returns the MAC binding age threshold for the lab's routers. Production nodes use 300 s.
-fn threshold() -> Duration {
+fn age_threshold() -> Duration {
     let seconds = env::var("NEIGHSTEER_LAB_AGE").map_or(32, |text| text.parse().unwrap());
     Duration::from_secs(seconds)
 }
@@ -51,7 +56,7 @@ pub fn in_parallel<I: Send, T: Send, const N: usize>(
 /// Starts a lab for every combination of OVN version and mode, then runs `work` on all of them in
 /// parallel. The second argument to `work` is whether the lab runs an agent.
 fn measure<T: Send, const N: usize>(
-    modes: [Option<&[&str]>; N],
+    modes: [Mode; N],
     udns: u16,
     work: impl Fn(&Rig, bool) -> T + Sync,
 ) -> [(OvnVersion, [T; N]); 2] {
@@ -59,7 +64,7 @@ fn measure<T: Send, const N: usize>(
     let nodes = versions.map(|version| {
         (
             version,
-            in_parallel(modes, |mode| start(version, udns, mode)),
+            in_parallel(modes, |mode| start_node(version, udns, mode)),
         )
     });
     in_parallel(nodes.each_ref(), |(version, nodes)| {
@@ -68,10 +73,13 @@ fn measure<T: Send, const N: usize>(
     })
 }
 
-fn start(version: OvnVersion, udns: u16, mode: Option<&[&str]>) -> (Option<AgentProcess>, Rig) {
-    let builder = Lab::builder().version(version).udns(udns).pods([1]);
-    let age = threshold().as_secs().try_into().unwrap();
-    let rig = Rig::on(builder.age_threshold(age).start().unwrap());
+fn start_node(version: OvnVersion, udns: u16, mode: Mode) -> (Option<AgentProcess>, Rig) {
+    let builder = Lab::builder()
+        .version(version)
+        .udns(udns)
+        .pods_on_networks([1]);
+    let age = age_threshold().as_secs().try_into().unwrap();
+    let rig = Rig::from_lab(builder.age_threshold(age).start().unwrap());
     let agent = mode.map(|mode| rig.steering_agent_with(&[&STEER, mode].concat()));
     (agent, rig)
 }
@@ -99,11 +107,11 @@ fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
         .send_from_outside(&frames, Duration::from_millis(50))
         .unwrap();
     if has_agent {
-        wait_for_source(rig, &hosts);
+        wait_for_source_bindings(rig, &hosts);
     }
 
     // Sleep for the rest of the measurement window.
-    thread::sleep((3 * threshold()).saturating_sub(start.elapsed()));
+    thread::sleep((3 * age_threshold()).saturating_sub(start.elapsed()));
     if has_agent {
         let (incidents, _) = rig.query_json(&["incidents", "--all"]);
         assert_eq!([&incidents["open"], &incidents["over"]], [&json!([]); 2]);
@@ -114,7 +122,7 @@ fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
 #[test]
 fn idle_neighbours_cause_no_extra_requests() {
     // Skip `--mirror all`, since OVN probes the unused rows that it creates.
-    let modes = [None, Some(&[][..])];
+    let modes = [NO_AGENT, DEFAULT_AGENT];
     let udns = 20;
     let counts = measure(modes, udns, idle_requests);
     println!("ARP requests and NS with {modes:?}: {counts:?}");
@@ -137,7 +145,7 @@ fn idle_neighbours_cause_no_extra_requests() {
 /// OVN 26.03 only refreshes a row if its flow's `idle_age` and `duration` differ, and both have
 /// one-second resolution. If the only reply arrived within the row's first second, the row would
 /// randomly live for either one threshold or two.
-fn use_rows(rig: &Rig, hosts: &[IpAddr]) {
+fn keep_rows_in_use(rig: &Rig, hosts: &[IpAddr]) {
     for _ in 0..5 {
         // Space the pings out so that they span two ticks of OVN's one-second clock.
         thread::sleep(Duration::from_millis(400));
@@ -152,28 +160,33 @@ fn use_rows(rig: &Rig, hosts: &[IpAddr]) {
 /// Returns `[dead IPv4, dead IPv6, moved IPv4, moved IPv6]`. Recovery is complete when no router
 /// has a row for a dead host, or when a pod that keeps sending can reach a moved host again.
 fn recovery_times(rig: &Rig, _has_agent: bool) -> [Duration; 4] {
-    let dead = used_hosts(rig, 1);
-    let moved = used_hosts(rig, 2);
+    let dead = add_and_ping_hosts(rig, 1);
+    let moved = add_and_ping_hosts(rig, 2);
     let hosts = [dead[0], dead[1], moved[0], moved[1]];
-    wait_for_source(rig, &hosts);
+    wait_for_source_bindings(rig, &hosts);
     rig.lab.sync().unwrap();
-    use_rows(rig, &hosts);
+    keep_rows_in_use(rig, &hosts);
 
     for host in dead {
         rig.lab.remove_external_host(host).unwrap();
     }
-    let new_mac = [
+    let set_mac_arguments = [
         "link",
         "set",
         EXTERNAL_INTERFACE,
         "address",
         "02:aa:00:00:00:02",
     ];
-    stdout(rig.lab.external_netns().command("ip").args(new_mac));
+    stdout(
+        rig.lab
+            .external_netns()
+            .command("ip")
+            .args(set_mac_arguments),
+    );
     let start = Instant::now();
     in_parallel(hosts, |host| {
         wait_until(
-            6 * threshold(),
+            6 * age_threshold(),
             format_args!("the old MAC of {host} to be removed"),
             || {
                 let has_recovered = if dead.contains(&host) {
@@ -201,14 +214,14 @@ fn agent_does_not_delay_recovery_from_dead_or_moved_hosts() {
     let times = measure(MODES, udns, recovery_times);
     println!("dead and moved hosts with {MODES:?}: {times:.1?}");
     // ovn-controller checks rows every 3/16 of the threshold, and the labs' timers are not in sync.
-    let tolerance = threshold() / 2;
+    let tolerance = age_threshold() / 2;
 
     // For one threshold after the last reply, a millisecond-level race decides whether each check
     // refreshes the row or probes it. A probe is only guaranteed two checks after that. A row that
     // was never probed would live for about two thresholds.
-    let latest_probe = threshold() * 13 / 8;
+    let latest_probe = age_threshold() * 13 / 8;
     // `--mirror all` refreshes its copies up to half a threshold after the source's row.
-    let dead_lag = threshold() / 2;
+    let dead_lag = age_threshold() / 2;
     let moved_lag = Duration::ZERO;
 
     for (version, [baseline, auto, all]) in times {
@@ -228,9 +241,10 @@ fn agent_does_not_delay_recovery_from_dead_or_moved_hosts() {
 
 #[test]
 fn default_mode_does_not_warn_about_probes() {
-    let rig = Rig::build(Lab::builder().version(OvnVersion::newest()), 3, &[]);
+    let rig = Rig::new(Lab::builder().version(OvnVersion::newest()).udns(3));
     let _agent = rig.steering_agent();
     let mode = &rig.status()["mirror"]["br-ex"]["mode"];
+    // "asked" means that bindings are mirrored on demand.
     assert_eq!([&mode["setting"], &mode["in_use"]], ["auto", "asked"]);
     let status = rig.query(&["status", "--details"]).output().unwrap().stdout;
     let doctor = rig.run(&[&["doctor"], &STEER[..]].concat()).stdout;

@@ -1,5 +1,8 @@
 //! Tests that once the node has resolved a neighbour, every network can reach it straight away, and
 //! that stray ARP/NDP frames do not overwrite a working binding.
+//!
+//! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
+//! routers on its bridge are followers.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -38,13 +41,19 @@ pub struct NodeSize {
     pub pods: u16,
 }
 
-fn rig(version: OvnVersion, release: Release, size: NodeSize) -> Rig {
-    rig_of(Lab::builder().version(version).release(release), size)
+fn start_node(version: OvnVersion, release: Release, size: NodeSize) -> Rig {
+    start_node_with(Lab::builder().version(version).release(release), size)
 }
 
 /// Starts a node with the fan-out flows installed and a pod in each of the first `pods` UDNs.
-pub fn rig_of(builder: Builder, NodeSize { udns, pods }: NodeSize) -> Rig {
-    let rig = Rig::on(builder.udns(udns).pods(1..=pods).start().unwrap());
+pub fn start_node_with(builder: Builder, NodeSize { udns, pods }: NodeSize) -> Rig {
+    let rig = Rig::from_lab(
+        builder
+            .udns(udns)
+            .pods_on_networks(1..=pods)
+            .start()
+            .unwrap(),
+    );
     // Add static neighbour entries on the external host. Its requests would otherwise repair bad
     // rows.
     for node in [IpAddr::from(NODE_IPV4), NODE_IPV6.into()] {
@@ -60,24 +69,24 @@ pub fn rig_of(builder: Builder, NodeSize { udns, pods }: NodeSize) -> Rig {
 }
 
 /// Returns an address on the external network.
-pub fn host(family: Family, number: u8) -> IpAddr {
+pub fn host_address(family: Family, host_number: u8) -> IpAddr {
     match family {
-        Family::Ipv4 => Ipv4Addr::new(172, 18, 60, number).into(),
-        Family::Ipv6 => Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0x60, number.into()).into(),
+        Family::Ipv4 => Ipv4Addr::new(172, 18, 60, host_number).into(),
+        Family::Ipv6 => Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0x60, host_number.into()).into(),
     }
 }
 
 /// Adds an address to the external host and returns it.
-pub fn add_host(rig: &Rig, family: Family, number: u8) -> IpAddr {
-    let host = host(family, number);
+pub fn add_host(rig: &Rig, family: Family, host_number: u8) -> IpAddr {
+    let host = host_address(family, host_number);
     rig.lab.add_external_host(host).unwrap();
     host
 }
 
 /// Adds a host of each family, and pings it from the first UDN.
-pub fn used_hosts(rig: &Rig, number: u8) -> [IpAddr; 2] {
+pub fn add_and_ping_hosts(rig: &Rig, host_number: u8) -> [IpAddr; 2] {
     Family::ALL.map(|family| {
-        let host = add_host(rig, family, number);
+        let host = add_host(rig, family, host_number);
         // On OVN 25.03, new routers send gratuitous ARP requests that can exhaust OVN's meter even
         // without the agent, so retry.
         eventually(format_args!("a reply from {host}"), || {
@@ -90,15 +99,16 @@ pub fn used_hosts(rig: &Rig, number: u8) -> [IpAddr; 2] {
     })
 }
 
-/// Waits until every router can reach `hosts` through the shared lookup.
+/// Waits until every router can reach `hosts` through the shared lookup, which lets the other
+/// routers use the MAC bindings of the source (the default network's router).
 fn wait_until_shared(rig: &Rig, hosts: &[IpAddr]) {
-    wait_for_source(rig, hosts);
+    wait_for_source_bindings(rig, hosts);
     rig.wait_for_lookup(BRIDGE, "active");
     rig.lab.sync_datapath().unwrap();
 }
 
 /// Waits until the source has a binding for each of `hosts`.
-pub fn wait_for_source(rig: &Rig, hosts: &[IpAddr]) {
+pub fn wait_for_source_bindings(rig: &Rig, hosts: &[IpAddr]) {
     eventually("the source's rows", || {
         match hosts
             .iter()
@@ -111,7 +121,7 @@ pub fn wait_for_source(rig: &Rig, hosts: &[IpAddr]) {
 }
 
 /// Makes the pods resolve their own routers, so that this step does not affect the test.
-pub fn warm_up(rig: &Rig, networks: &[Network]) {
+pub fn warm_up_pods(rig: &Rig, networks: &[Network]) {
     for gateway in GATEWAYS {
         rig.lab
             .connect_together(networks, 1, gateway, PING)
@@ -120,7 +130,7 @@ pub fn warm_up(rig: &Rig, networks: &[Network]) {
 }
 
 #[track_caller]
-pub fn assert_no_retry(rig: &Rig, pairs: &[(Network, IpAddr)]) {
+pub fn assert_connects_without_retry(rig: &Rig, pairs: &[(Network, IpAddr)]) {
     let times = rig.lab.connect_pairs(pairs, PING).unwrap();
     let retried = times
         .iter()
@@ -155,28 +165,30 @@ fn assert_no_loss(rig: &Rig, networks: &[Network], hosts: &[IpAddr], case: &str)
 }
 
 pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
-    let rig = rig(version, Release::LATEST, NodeSize { udns: 5, pods: 3 });
+    let rig = start_node(version, Release::LATEST, NodeSize { udns: 5, pods: 3 });
     let _agent = rig.steering_agent();
-    let hosts = used_hosts(&rig, 200);
+    let hosts = add_and_ping_hosts(&rig, 200);
     wait_until_shared(&rig, &hosts);
-    warm_up(&rig, &[Network(2), Network(3)]);
+    warm_up_pods(&rig, &[Network(2), Network(3)]);
 
     for host in hosts {
-        assert_no_retry(&rig, &[(Network(2), host); 20]);
+        assert_connects_without_retry(&rig, &[(Network(2), host); 20]);
     }
 
+    // A known neighbour is reachable without any help from ovn-controller.
     let signal = |signal| rig.lab.signal_daemon(Daemon::Controller, signal).unwrap();
     signal(Signal::SIGSTOP);
     let answers = hosts.map(|host| rig.lab.ping(Network(3), host, PING));
     signal(Signal::SIGCONT);
     assert!(matches!(answers, [Ok(Some(_)), Ok(Some(_))]), "{answers:?}");
 
+    // One network can connect to 100 known neighbours at once.
     for (family, pace) in Family::ALL
         .into_iter()
         .zip([METERED_PACE, METERED_PACE / 10])
     {
         let hosts: Vec<_> = (1..=100)
-            .map(|number| add_host(&rig, family, number))
+            .map(|host_number| add_host(&rig, family, host_number))
             .collect();
         eventually("the source's rows", || {
             let replies: Vec<_> = hosts
@@ -193,41 +205,42 @@ pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
         });
         wait_until_shared(&rig, &hosts);
         let pairs: Vec<_> = hosts.iter().map(|host| (Network(2), *host)).collect();
-        assert_no_retry(&rig, &pairs);
+        assert_connects_without_retry(&rig, &pairs);
     }
 }
 
 pub fn known_neighbours_are_reachable_from_24_networks_at_once(version: OvnVersion) {
-    let rig = rig(version, Release::LATEST, NodeSize { udns: 24, pods: 24 });
+    let rig = start_node(version, Release::LATEST, NodeSize { udns: 24, pods: 24 });
     let _agent = rig.steering_agent();
     let networks: Vec<_> = rig.lab.udns().collect();
-    let hosts = used_hosts(&rig, 1);
-    warm_up(&rig, &networks);
+    let hosts = add_and_ping_hosts(&rig, 1);
+    warm_up_pods(&rig, &networks);
     wait_until_shared(&rig, &hosts);
     for host in hosts {
         let pairs: Vec<_> = networks.iter().map(|network| (*network, host)).collect();
-        assert_no_retry(&rig, &pairs.repeat(3));
+        assert_connects_without_retry(&rig, &pairs.repeat(3));
     }
 }
 
 pub fn known_neighbours_stay_reachable_despite_proxy_replies(version: OvnVersion) {
-    let rig = rig(version, Release::LATEST, NodeSize { udns: 5, pods: 2 });
+    let rig = start_node(version, Release::LATEST, NodeSize { udns: 5, pods: 2 });
     let first = Network(1);
     let second = Network(2);
     // With `--mirror=asked`, the second network sends its own request and may learn the firewall's
     // MAC.
-    for (number, flags, unaffected_networks) in [
+    for (host_number, flags, unaffected_networks) in [
         (1, &[][..], &[first, second][..]),
         (2, &["--mirror=asked"], &[first]),
     ] {
         let _agent = rig.steering_agent_with(&[&STEER, flags].concat());
-        rig.wait_for_lease(true);
-        let hosts = used_hosts(&rig, number);
+        rig.wait_for_lease();
+        let hosts = add_and_ping_hosts(&rig, host_number);
         if flags.is_empty() {
             wait_until_shared(&rig, &hosts);
         } else {
             thread::sleep(REPLY_REUSE);
         }
+        // A firewall acts as an ARP/NDP proxy: it also replies for the hosts, with its own MAC.
         let firewall = hosts.map(|host| (OTHER_MAC, host));
         with_responders(&rig.lab, &firewall, Duration::from_millis(60), || {
             for host in hosts {
@@ -269,11 +282,11 @@ fn send_request(rig: &Rig, sender: IpAddr, delivery: Delivery) {
 pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: OvnVersion) {
     // With the flows from OVN-Kubernetes master, a request for the node's address only reaches the
     // default network's router.
-    let rig = rig(version, Release::Master, NodeSize { udns: 3, pods: 2 });
+    let rig = start_node(version, Release::Master, NodeSize { udns: 3, pods: 2 });
     let followers = [1, 2].map(Network);
-    let check_stray_requests = |number, case| {
-        let hosts = used_hosts(&rig, number);
-        warm_up(&rig, &followers);
+    let check_stray_requests = |host_number, case| {
+        let hosts = add_and_ping_hosts(&rig, host_number);
+        warm_up_pods(&rig, &followers);
         for host in hosts {
             rig.ping(Network(2), host);
         }
@@ -287,9 +300,10 @@ pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: Ov
     rig.lab.clear_mac_bindings().unwrap();
 
     let _agent = rig.steering_agent();
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
 
-    let moved = used_hosts(&rig, 2);
+    // If the old MAC no longer replies, a request from a new MAC does update the binding.
+    let moved = add_and_ping_hosts(&rig, 2);
     with_responders(
         &rig.lab,
         &moved.map(|host| (OTHER_MAC, host)),
@@ -318,11 +332,11 @@ pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: Ov
 pub fn known_neighbours_keep_mac_while_vswitchd_stalls(version: OvnVersion) {
     /// How long ovs-vswitchd is stopped: several times the probe timeout.
     const STALL: Duration = Duration::from_secs(1);
-    let rig = rig(version, Release::Master, NodeSize { udns: 2, pods: 1 });
+    let rig = start_node(version, Release::Master, NodeSize { udns: 2, pods: 1 });
 
     let _agent = rig.steering_agent();
-    rig.wait_for_lease(true);
-    let hosts = used_hosts(&rig, 1);
+    rig.wait_for_lease();
+    let hosts = add_and_ping_hosts(&rig, 1);
     wait_until_shared(&rig, &hosts);
 
     let signal = |signal| rig.lab.signal_daemon(Daemon::Vswitchd, signal).unwrap();

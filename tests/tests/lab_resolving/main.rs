@@ -1,4 +1,7 @@
 //! Tests how gateway routers resolve neighbours, on OVN 25.03 and on the newest version.
+//!
+//! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
+//! routers on its bridge are followers.
 
 mod corrections;
 mod idle;

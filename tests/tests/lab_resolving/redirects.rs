@@ -1,5 +1,9 @@
 //! Tests redirects: temporary flows that send traffic to a neighbour's new MAC after a failover,
 //! before the routers have learnt it.
+//!
+//! The tests stop ovn-controller so that the routers keep the old MAC, and only a redirect can
+//! change where a frame goes. Each check on [`Failovers`] takes the moves to announce, the network
+//! whose pod sends, and the destination MAC expected for each address.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -22,7 +26,7 @@ use crate::{
 };
 
 const FLAGS: [&str; 3] = [STEER[0], STEER[1], LONG_GRACE];
-const POD: Network = Network(2);
+const POD_NETWORK: Network = Network(2);
 const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
 const OTHER_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 8));
 const MAC_A: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
@@ -40,8 +44,13 @@ fn with_mac(ips: &[IpAddr], mac: Mac) -> Vec<(IpAddr, Mac)> {
 
 /// Starts a lab and removes the external host's addresses, so that its ARP and NDP traffic cannot
 /// re-announce the gateway's original MAC.
-fn rig(version: OvnVersion) -> Rig {
-    let rig = Rig::build(Lab::builder().version(version), 2, &[0, POD.0]);
+fn start_rig(version: OvnVersion) -> Rig {
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(2)
+            .pods_on_networks([0, POD_NETWORK.0]),
+    );
     for gateway in GATEWAYS {
         rig.lab.remove_external_host(gateway).unwrap();
     }
@@ -58,7 +67,7 @@ fn query(rig: &Rig, arguments: &[&str]) -> String {
 
 /// Retries a subcommand until it succeeds. The agent disconnects stalled clients, so an attempt can
 /// fail.
-fn run(rig: &Rig, subcommand: &str) {
+fn run_until_success(rig: &Rig, subcommand: &str) {
     let mut command = rig.lab.neighsteer(&[subcommand]).unwrap();
     command.envs(rig.lab.shell_environment());
     eventually(subcommand, || {
@@ -71,6 +80,7 @@ fn run(rig: &Rig, subcommand: &str) {
     });
 }
 
+/// Repeats a query until its output contains `text`, calling `before_attempt` each time.
 fn wait_for_output(rig: &Rig, arguments: &[&str], text: &str, before_attempt: impl Fn()) {
     eventually(format_args!("{text:?} from {arguments:?}"), || {
         before_attempt();
@@ -84,17 +94,18 @@ fn wait_for_output(rig: &Rig, arguments: &[&str], text: &str, before_attempt: im
 }
 
 pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
-    let rig = rig(version);
+    let rig = start_rig(version);
     let before = with_mac(&[GATEWAYS, HOSTS].concat(), GATEWAY_MAC);
-    let wire = Failovers::start(&rig.lab, None, &before).unwrap();
+    let failovers = Failovers::start(&rig.lab, None, &before).unwrap();
 
     let _agent = rig.steering_agent_with(&FLAGS);
-    for network in [Network::DEFAULT, POD] {
-        wire.expect(&[], network, &with_mac(&REMOTE, GATEWAY_MAC))
+    for network in [Network::DEFAULT, POD_NETWORK] {
+        failovers
+            .expect(&[], network, &with_mac(&REMOTE, GATEWAY_MAC))
             .unwrap();
     }
 
-    wire.stop_controller().unwrap();
+    failovers.stop_controller().unwrap();
 
     let moved = with_mac(&GATEWAYS, MAC_A);
     let expected = [
@@ -103,9 +114,11 @@ pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
     ]
     .concat();
 
-    for network in [Network::DEFAULT, POD] {
-        wire.expect(&moved, network, &expected).unwrap();
+    for network in [Network::DEFAULT, POD_NETWORK] {
+        failovers.expect(&moved, network, &expected).unwrap();
     }
+
+    // Pin the old MAC on the host, whose own traffic must not be redirected.
     let node = rig.lab.node_netns();
     let neighbour =
         format!("neigh replace {GATEWAY_IPV4} lladdr {GATEWAY_MAC} dev br-ex nud permanent");
@@ -113,9 +126,9 @@ pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
     assert!(status.unwrap().success());
 
     let [pod, host] = eventually("a redirected pod frame and a host frame", || {
-        wire.announce(&moved)?;
-        let host = wire.frame(node, GATEWAYS[0])?;
-        let pod = wire.frame(&rig.lab.pod_netns(POD), REMOTE[0])?;
+        failovers.announce(&moved)?;
+        let host = failovers.frame(node, IpAddr::V4(GATEWAY_IPV4))?;
+        let pod = failovers.frame(&rig.lab.pod_netns(POD_NETWORK), REMOTE[0])?;
         anyhow::ensure!(pod[DESTINATION_MAC] == MAC_A.0);
         Ok([pod, host])
     });
@@ -131,24 +144,25 @@ pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
         (&BRIDGE_MAC.0[..], &NODE_IPV4.octets()[..])
     );
 
-    wire.resume_controller().unwrap();
+    failovers.resume_controller().unwrap();
     let end_event =
         format!("the redirect of {GATEWAY_IPV4} to {MAC_A} has ended: no router uses an old MAC");
     wait_for_output(&rig, &["events", "--recent"], &end_event, || {
-        wire.announce(&moved).unwrap()
+        failovers.announce(&moved).unwrap()
     });
-    wire.expect(&moved, POD, &expected).unwrap();
-    wire.expect_no_flows().unwrap();
-    wire.expect(&[], POD, &expected).unwrap();
+    failovers.expect(&moved, POD_NETWORK, &expected).unwrap();
+    failovers.expect_no_flows().unwrap();
+    failovers.expect(&[], POD_NETWORK, &expected).unwrap();
 }
 
 pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
-    let rig = rig(version);
-    let wire = Failovers::start(&rig.lab, None, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
+    let rig = start_rig(version);
+    let failovers = Failovers::start(&rig.lab, None, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
     let _agent = rig.steering_agent_with(&FLAGS);
-    wire.expect(&[], POD, &with_mac(&REMOTE, GATEWAY_MAC))
+    failovers
+        .expect(&[], POD_NETWORK, &with_mac(&REMOTE, GATEWAY_MAC))
         .unwrap();
-    wire.stop_controller().unwrap();
+    failovers.stop_controller().unwrap();
 
     // Add ovnkube's flows for Geneve traffic from the host. They take priority over the flows that
     // match on the node's subnet.
@@ -180,15 +194,17 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
             |line: &String| line.starts_with("Megaflow:") || line.starts_with("Datapath ");
         lines.filter(is_result).collect::<Vec<_>>()
     };
-    let before: Vec<_> = geneve
+    let baselines: Vec<_> = geneve
         .map(|frame| (datapath_flow(&trace(&frame)), frame))
         .collect();
 
     let moved = with_mac(&GATEWAYS, MAC_A);
-    wire.expect(&moved, POD, &with_mac(&REMOTE, MAC_A)).unwrap();
-    for (before, packet) in before {
+    failovers
+        .expect(&moved, POD_NETWORK, &with_mac(&REMOTE, MAC_A))
+        .unwrap();
+    for (before, packet) in baselines {
         let during = eventually("a trace through a redirect's flow", || {
-            wire.announce(&moved)?;
+            failovers.announce(&moved)?;
             let trace = trace(&packet);
             anyhow::ensure!(trace.contains(&COOKIE.to_string()), "{trace}");
             Ok(trace)
@@ -206,10 +222,10 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
 }
 
 pub fn redirect_skips_routed_traffic_while_a_next_hop_uses_old_mac(version: OvnVersion) {
-    let rig = rig(version);
-    let before = with_mac(&[GATEWAYS[0], OTHER_HOST], GATEWAY_MAC);
-    let wire = Failovers::start(&rig.lab, None, &before).unwrap();
-    let router = POD.gateway_router();
+    let rig = start_rig(version);
+    let before = with_mac(&[IpAddr::V4(GATEWAY_IPV4), OTHER_HOST], GATEWAY_MAC);
+    let failovers = Failovers::start(&rig.lab, None, &before).unwrap();
+    let router = POD_NETWORK.gateway_router();
     let nbctl = |arguments: String| rig.nbctl(&arguments.split(' ').collect::<Vec<_>>());
     nbctl(format!(
         "--wait=hv lr-route-add {router} {} {OTHER_HOST}",
@@ -217,48 +233,66 @@ pub fn redirect_skips_routed_traffic_while_a_next_hop_uses_old_mac(version: OvnV
     ));
 
     let _agent = rig.steering_agent_with(&FLAGS);
-    wire.expect(&[], POD, &[(REMOTE[0], GATEWAY_MAC)]).unwrap();
-    wire.stop_controller().unwrap();
+    failovers
+        .expect(&[], POD_NETWORK, &[(REMOTE[0], GATEWAY_MAC)])
+        .unwrap();
+    failovers.stop_controller().unwrap();
 
     // ovn-controller is stopped and keeps the old route, so the changes below are only visible to
     // the agent.
-    let moved = [(GATEWAYS[0], MAC_A)];
-    let expect = |remote| {
-        wire.expect(&moved, POD, &[moved[0], (REMOTE[0], remote), moved[0]])
+    let moved = [(IpAddr::V4(GATEWAY_IPV4), MAC_A)];
+    let expect_routed_via = |next_hop_mac| {
+        failovers
+            .expect(
+                &moved,
+                POD_NETWORK,
+                &[moved[0], (REMOTE[0], next_hop_mac), moved[0]],
+            )
             .unwrap()
     };
-    expect(GATEWAY_MAC);
+    expect_routed_via(GATEWAY_MAC);
     nbctl(format!("lr-route-del {router} {}", REMOTE[0]));
-    expect(MAC_A);
+    expect_routed_via(MAC_A);
     nbctl(format!(
         "lr-policy-add {router} 10 ip4.dst=={} reroute {OTHER_HOST}",
         REMOTE[0]
     ));
-    expect(GATEWAY_MAC);
+    expect_routed_via(GATEWAY_MAC);
     nbctl(format!("lr-policy-del {router} 10"));
-    expect(MAC_A);
+    expect_routed_via(MAC_A);
 }
 
 pub fn redirect_survives_bond_member_failure(version: OvnVersion) {
-    let rig = rig(version);
+    let rig = start_rig(version);
     rig.lab
         .bond_uplink(BondOn::PhysicalBridge(Some(100)), FlowSet::Legacy)
         .unwrap();
-    let wire = Failovers::start(&rig.lab, None, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
+    let failovers = Failovers::start(&rig.lab, None, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
     let _agent = rig.steering_agent_with(&FLAGS);
-    wire.expect(&[], POD, &with_mac(&REMOTE, GATEWAY_MAC))
+    failovers
+        .expect(&[], POD_NETWORK, &with_mac(&REMOTE, GATEWAY_MAC))
         .unwrap();
-    wire.stop_controller().unwrap();
-    wire.expect(&with_mac(&GATEWAYS, MAC_A), POD, &with_mac(&REMOTE, MAC_A))
+    failovers.stop_controller().unwrap();
+    failovers
+        .expect(
+            &with_mac(&GATEWAYS, MAC_A),
+            POD_NETWORK,
+            &with_mac(&REMOTE, MAC_A),
+        )
         .unwrap();
     rig.lab.set_carrier(MEMBERS[0], false).unwrap();
-    wire.expect(&with_mac(&GATEWAYS, MAC_B), POD, &with_mac(&REMOTE, MAC_B))
+    failovers
+        .expect(
+            &with_mac(&GATEWAYS, MAC_B),
+            POD_NETWORK,
+            &with_mac(&REMOTE, MAC_B),
+        )
         .unwrap();
 }
 
 pub fn redirect_tracks_repeated_moves_on_gateway_vlan(version: OvnVersion) {
     const VLAN: u8 = 117;
-    let rig = rig(version);
+    let rig = start_rig(version);
     let updates = rig
         .lab
         .networks()
@@ -281,30 +315,31 @@ pub fn redirect_tracks_repeated_moves_on_gateway_vlan(version: OvnVersion) {
     let second = OTHER_HOST;
     let third = HOSTS[1];
     let before = [(first, MAC_A), (second, MAC_B), (third, MAC_A)];
-    let wire = Failovers::start(&rig.lab, Some(VLAN), &before).unwrap();
+    let failovers = Failovers::start(&rig.lab, Some(VLAN), &before).unwrap();
 
     let _agent = rig.steering_agent_with(&FLAGS);
-    wire.expect(&[], POD, &before).unwrap();
-    wire.stop_controller().unwrap();
+    failovers.expect(&[], POD_NETWORK, &before).unwrap();
+    failovers.stop_controller().unwrap();
     for owners in [
         [(first, MAC_B), (second, MAC_A), (third, MAC_C)],
         [(first, MAC_C), (second, MAC_B), (third, MAC_B)],
     ] {
-        wire.expect(&owners, POD, &owners).unwrap();
+        failovers.expect(&owners, POD_NETWORK, &owners).unwrap();
     }
 }
 
 pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVersion) {
-    let rig = rig(version);
-    let before = with_mac(&[HOSTS[0], OTHER_HOST, GATEWAYS[1]], MAC_A);
-    let wire = Failovers::start(&rig.lab, None, &before).unwrap();
+    let rig = start_rig(version);
+    let before = with_mac(&[HOSTS[0], OTHER_HOST, IpAddr::V6(GATEWAY_IPV6)], MAC_A);
+    let failovers = Failovers::start(&rig.lab, None, &before).unwrap();
     let mut agent = rig.steering_agent_with(&FLAGS);
-    wire.expect(&[], POD, &before).unwrap();
-    wire.stop_controller().unwrap();
-    let moved = [(HOSTS[0], MAC_B), (GATEWAYS[1], MAC_B)];
-    let announce = || wire.announce(&moved).unwrap();
-    wire.expect(&moved, POD, &moved).unwrap();
+    failovers.expect(&[], POD_NETWORK, &before).unwrap();
+    failovers.stop_controller().unwrap();
+    let moved = [(HOSTS[0], MAC_B), (IpAddr::V6(GATEWAY_IPV6), MAC_B)];
+    let announce = || failovers.announce(&moved).unwrap();
+    failovers.expect(&moved, POD_NETWORK, &moved).unwrap();
 
+    // Every diagnostic command reports the redirect.
     let text = format!("packets to {} go to {MAC_B} instead of {MAC_A}", HOSTS[0]);
     wait_for_output(
         &rig,
@@ -314,11 +349,11 @@ pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVe
     );
     let event = format!("on br-ex redirect-start: {text}");
     wait_for_output(&rig, &["events", "--recent"], &event, announce);
-    let router = POD.gateway_router();
+    let router = POD_NETWORK.gateway_router();
     let address = HOSTS[0].to_string();
     let why = ["why", &router, &address, "--passive"];
     wait_for_output(&rig, &why, &text, announce);
-    let stale = format!("still has {MAC_A} for {address} (MAC_Binding), and a redirect takes");
+    let stale = format!("still has {MAC_A} for {address} (MAC_Binding), and a redirect sends");
     wait_for_output(&rig, &why, &stale, announce);
     eventually("two redirects in the metrics", || {
         announce();
@@ -335,9 +370,9 @@ pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVe
             announce();
             let audit = rig.run(&["audit"]);
             let finding = "\n\nbridge br-ex: 1 finding\n  ovn-controller does not answer";
-            let is_clean = String::from_utf8_lossy(&audit.stdout).contains(finding)
+            let is_only_finding = String::from_utf8_lossy(&audit.stdout).contains(finding)
                 && !flows(&rig.lab).unwrap().is_empty();
-            if is_clean {
+            if is_only_finding {
                 Ok(())
             } else {
                 Err(format!("{audit:?}"))
@@ -345,33 +380,35 @@ pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVe
         },
     );
 
+    // The redirect still works after ovnkube-node replaces the flows.
     rig.lab.set_flows(FlowSet::Base).unwrap();
-    wire.expect(&moved, POD, &moved).unwrap();
+    failovers.expect(&moved, POD_NETWORK, &moved).unwrap();
 
-    run(&rig, "pause");
-    wire.expect_no_flows().unwrap();
+    run_until_success(&rig, "pause");
+    failovers.expect_no_flows().unwrap();
     let end_event = "has ended: the agent does not steer the bridge";
     wait_for_output(&rig, &["events", "--recent"], end_event, || ());
-    wire.expect(&moved, POD, &before).unwrap();
-    run(&rig, "resume");
+    failovers.expect(&moved, POD_NETWORK, &before).unwrap();
+    run_until_success(&rig, "resume");
 
     // Pause the manager, so that it does not delete the dead agent's flows.
     rig.lab.pause_manager().unwrap();
-    wire.expect(&[(OTHER_HOST, MAC_C)], POD, &[(OTHER_HOST, MAC_C)])
+    failovers
+        .expect(&[(OTHER_HOST, MAC_C)], POD_NETWORK, &[(OTHER_HOST, MAC_C)])
         .unwrap();
     agent.kill().unwrap();
-    wire.expect_no_flows().unwrap();
-    wire.expect(&[], POD, &before).unwrap();
+    failovers.expect_no_flows().unwrap();
+    failovers.expect(&[], POD_NETWORK, &before).unwrap();
 }
 
 pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
-    let rig = rig(version);
+    let rig = start_rig(version);
     let before = with_mac(&[HOSTS[0], OTHER_HOST], MAC_A);
-    let wire = Failovers::start(&rig.lab, None, &before).unwrap();
-    let port = POD.external_port();
+    let failovers = Failovers::start(&rig.lab, None, &before).unwrap();
+    let port = POD_NETWORK.external_port();
     let ip = OTHER_HOST.to_string();
     let mac = MAC_A.to_string();
-    let masquerade = rig.lab.masquerade_bindings().unwrap().len();
+    let masquerade_row_count = rig.lab.masquerade_bindings().unwrap().len();
     rig.lab.insert_static_binding(&port, &ip, &mac).unwrap();
 
     let mut agent = rig.steering_agent_with(&FLAGS);
@@ -379,12 +416,17 @@ pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
         let Some(rows) = status["nodes"]["static_rows"]["rows"].as_u64() else {
             return false;
         };
-        rows > masquerade as u64
+        rows > masquerade_row_count as u64
     });
-    wire.expect(&[], POD, &before).unwrap();
-    wire.stop_controller().unwrap();
+    failovers.expect(&[], POD_NETWORK, &before).unwrap();
+    failovers.stop_controller().unwrap();
     let moved = with_mac(&[OTHER_HOST, HOSTS[0]], MAC_B);
-    wire.expect(&moved, POD, &[(HOSTS[0], MAC_B), (OTHER_HOST, MAC_A)])
+    failovers
+        .expect(
+            &moved,
+            POD_NETWORK,
+            &[(HOSTS[0], MAC_B), (OTHER_HOST, MAC_A)],
+        )
         .unwrap();
 
     agent.kill().unwrap();
@@ -393,9 +435,11 @@ pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
     assert_eq!(flows(&rig.lab).unwrap(), Vec::<String>::new());
 
     let _agent = rig.steering_agent_with(&[&FLAGS[..], &["--no-redirect"]].concat());
-    wire.expect(&moved, POD, &before).unwrap();
-    wire.resume_controller().unwrap();
-    wire.expect(&moved, POD, &[(HOSTS[0], MAC_B)]).unwrap();
+    failovers.expect(&moved, POD_NETWORK, &before).unwrap();
+    failovers.resume_controller().unwrap();
+    failovers
+        .expect(&moved, POD_NETWORK, &[(HOSTS[0], MAC_B)])
+        .unwrap();
     let redirects = rig.wait_for_status("an answer", |status| status.get("redirects").cloned());
     assert_eq!(redirects, Value::from(serde_json::Map::new()));
 }

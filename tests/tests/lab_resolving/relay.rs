@@ -24,20 +24,27 @@ use crate::{
 const UDNS: [u16; 5] = [1, 2, 3, 4, 5];
 const MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 9]);
 
-pub fn ipv4(host: u8) -> Ipv4Addr {
+pub fn host_ipv4(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(172, 18, 7, host)
 }
 
-pub fn ipv6(host: u16) -> Ipv6Addr {
+pub fn host_ipv6(host: u16) -> Ipv6Addr {
     Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host)
 }
 
-/// Sends one packet to `ip` from each of five networks, then calls `reply`. Asserts that OVN
+/// Asserts that the agent wrote no row in response to a request, so OVN must have learnt the rows
+/// from relayed replies.
+fn assert_no_on_demand_writes(rig: &Rig) {
+    let writes = &rig.status()["mirror"]["br-ex"]["counters"]["writes"];
+    assert_eq!(writes["asked"], json!(null), "{writes}");
+}
+
+/// Sends one packet to `ip` from each of five networks, then calls `send_reply`. Asserts that OVN
 /// creates a row for every network and that at most five requests are sent.
 ///
 /// The source is seeded with the MAC beforehand, so the agent cannot detect the reply by watching
 /// the source's row.
-fn assert_all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
+fn assert_all_learn(rig: &Rig, ip: IpAddr, send_reply: impl FnOnce()) {
     let address = ip.to_string();
     let mac = MAC.to_string();
     rig.lab
@@ -70,28 +77,35 @@ fn assert_all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
         1,
         "only the source should have a row before the reply"
     );
-    reply();
+    send_reply();
     assert_eq!(rig.wait_for_bindings(ip, &[0, 1, 2, 3, 4, 5]), [&*mac; 6]);
     assert!(request_count() <= UDNS.len());
-    let writes = &rig.status()["mirror"]["br-ex"]["counters"]["writes"];
-    assert_eq!(writes["asked"], json!(null), "{writes}");
+    assert_no_on_demand_writes(rig);
 }
 
 pub fn every_reply_type_reaches_all_waiting_routers(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 5, &UDNS);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(5)
+            .pods_on_networks(UDNS),
+    );
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
-    let broadcast_reply = Arp::reply(MAC, ipv4(2), BRIDGE_MAC, NODE_IPV4).frame(BROADCAST);
+    let broadcast_reply = Arp::reply(MAC, host_ipv4(2), BRIDGE_MAC, NODE_IPV4).frame(BROADCAST);
     for (ip, reply) in [
         (
-            ipv4(1).into(),
-            arp_reply(MAC, ipv4(1), BRIDGE_MAC, NODE_IPV4),
+            host_ipv4(1).into(),
+            arp_reply(MAC, host_ipv4(1), BRIDGE_MAC, NODE_IPV4),
         ),
-        (ipv4(2).into(), broadcast_reply.to_bytes()),
+        (host_ipv4(2).into(), broadcast_reply.to_bytes()),
         (
-            ipv6(1).into(),
-            neighbor_advertisement(MAC, ipv6(1), BRIDGE_MAC, NODE_IPV6),
+            host_ipv6(1).into(),
+            neighbor_advertisement(MAC, host_ipv6(1), BRIDGE_MAC, NODE_IPV6),
         ),
-        (ipv6(2).into(), unsolicited_advertisement(MAC, ipv6(2))),
+        (
+            host_ipv6(2).into(),
+            unsolicited_advertisement(MAC, host_ipv6(2)),
+        ),
     ] {
         assert_all_learn(&rig, ip, || {
             rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap()
@@ -101,7 +115,12 @@ pub fn every_reply_type_reaches_all_waiting_routers(version: OvnVersion) {
 
 pub fn reply_is_relayed_on_gateway_vlan_and_from_localnet(version: OvnVersion) {
     const VLAN: u8 = 117;
-    let mut rig = Rig::build(Lab::builder().version(version), 5, &UDNS);
+    let mut rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(5)
+            .pods_on_networks(UDNS),
+    );
     let localnet = rig.lab.add_secondary_localnet("storage").unwrap();
     let updates = [Network::DEFAULT]
         .into_iter()
@@ -130,8 +149,8 @@ pub fn reply_is_relayed_on_gateway_vlan_and_from_localnet(version: OvnVersion) {
     });
     let add_vlan_tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
     let replies = |host| {
-        let v4 = ipv4(host);
-        let v6 = ipv6(host.into());
+        let v4 = host_ipv4(host);
+        let v6 = host_ipv6(host.into());
         let advertisement = neighbor_advertisement(MAC, v6, BRIDGE_MAC, NODE_IPV6);
         [
             (
@@ -168,10 +187,15 @@ fn ping_together(rig: &Rig, host: IpAddr) {
 /// Any lost reply fails this test: each pod sends a single packet, and the agent has no fallback
 /// timer in this mode.
 pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 5, &[0, 1, 2, 3, 4, 5]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(5)
+            .pods_on_networks([0, 1, 2, 3, 4, 5]),
+    );
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
-    let new = IpAddr::from(ipv4(1));
-    let known = IpAddr::from(ipv4(2));
+    let new = IpAddr::from(host_ipv4(1));
+    let known = IpAddr::from(host_ipv4(2));
     for host in HOSTS.into_iter().chain([new, known]) {
         rig.lab.add_external_host(host).unwrap();
     }
@@ -183,9 +207,9 @@ pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
 
     // Flood with replies from a neighbour that the source has already learnt, so that OVN's own
     // meter is not involved.
-    rig.source_learns(&ipv4(9).to_string());
+    rig.source_learns(&host_ipv4(9).to_string());
     rig.lab.sync().unwrap();
-    let flood = vec![arp_reply(MAC, ipv4(9), BRIDGE_MAC, NODE_IPV4); 100];
+    let flood = vec![arp_reply(MAC, host_ipv4(9), BRIDGE_MAC, NODE_IPV4); 100];
     let stop_flood = AtomicBool::new(false);
     let start = Instant::now();
     thread::scope(|scope| {
@@ -202,6 +226,7 @@ pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
                 .lab
                 .ofctl_on("br-ex", &["-OOpenFlow13", "meter-stats"], &[&meter])
                 .unwrap();
+            // Band 0 of the meter counts the dropped packets.
             let drops = stats.contains("0: packet_count:") && !stats.contains("0: packet_count:0 ");
             if drops { Ok(()) } else { Err(stats) }
         });
@@ -209,15 +234,20 @@ pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
         ping_together(&rig, known);
         stop_flood.store(true, Ordering::Relaxed);
     });
-    let writes = &rig.status()["mirror"]["br-ex"]["counters"]["writes"];
-    assert_eq!(writes["asked"], json!(null), "{writes}");
+    assert_no_on_demand_writes(&rig);
 }
 
 pub fn followers_resolve_after_crash_and_cleanup_removes_meters(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version).manager(false), 2, &[1, 2]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .manager(false)
+            .udns(2)
+            .pods_on_networks([1, 2]),
+    );
     let mut agent = rig.steering_agent_with(&STEER);
     agent.kill().unwrap();
-    rig.wait_for_lease(false);
+    rig.wait_for_lease_removal();
 
     for (udn, host) in [1, 2].into_iter().zip(HOSTS) {
         rig.lab.add_external_host(host).unwrap();
@@ -254,7 +284,7 @@ pub fn followers_resolve_after_crash_and_cleanup_removes_meters(version: OvnVers
 }
 
 pub fn deleted_meters_are_restored(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 1, &[]);
+    let rig = Rig::new(Lab::builder().version(version).udns(1));
     let _agent = rig.steering_agent_with(&[STEER[0], STEER[1], "--check-interval", "1"]);
     let ofctl = |command| {
         rig.lab
@@ -275,15 +305,21 @@ pub fn deleted_meters_are_restored(version: OvnVersion) {
 /// The scan exhausts the meter shared by all routers, which stops the other routers from sending
 /// requests.
 pub fn known_neighbours_stay_reachable_during_scan_by_default(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 2, &[0, 1, 2]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(2)
+            .pods_on_networks([0, 1, 2]),
+    );
     let _agent = rig.steering_agent_with(&STEER);
     let host = HOSTS[0];
     rig.lab.add_external_host(host).unwrap();
     rig.ping(Network::DEFAULT, host);
+    let packets_per_second = 200;
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
     let lab = &rig.lab;
     thread::scope(|scope| {
-        scope.spawn(move || control_plane::scan_at(lab, 200, &stopped).unwrap());
+        scope.spawn(move || control_plane::scan_at(lab, packets_per_second, &stopped).unwrap());
         let _stop_on_drop = stop;
         rig.wait_for_bindings(host, &[0]);
         rig.wait_for_lookup("br-ex", "active");

@@ -1,5 +1,8 @@
 //! Tests the resolver, which merges the followers' ARP/NDP requests into one request on the wire.
 //! Also checks that followers quickly recover when the agent stalls or exits.
+//!
+//! The resolver holds a lease, a flow that expires unless the agent renews it. Without the lease,
+//! requests bypass the agent. The manager is the lab's stand-in for ovnkube-node.
 
 use std::{
     fs,
@@ -20,10 +23,15 @@ use neighsteer_tests::{
 use nix::{sys::signal::Signal, unistd::Pid};
 
 use crate::{
-    relay::{ipv4, ipv6},
+    relay::{host_ipv4, host_ipv6},
     rig::{LockHolder, PING, Rig, STEER, TIMEOUT, eventually, is_request, now_ms},
     scenarios::MIRROR_ON_DEMAND,
 };
+
+// Tables of br-ex, as they appear in a flow dump.
+const LEARNT_REPLY_TABLE: &str = " table=52,";
+const RESOLVER_LEASE_TABLE: &str = " table=54,";
+const DISCARD_PORT: u16 = 9;
 
 /// Waits for OVN's meters, which allow 25 packets per second, to refill.
 fn wait_for_meters() {
@@ -44,14 +52,20 @@ fn wait_for_duration(what: &str, duration: Duration) {
 
 pub fn concurrent_connections_share_one_request_without_retries(version: OvnVersion) {
     let udns: Vec<_> = (1..=20).collect();
-    let rig = Rig::build(Lab::builder().version(version), 20, &udns);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(20)
+            .pods_on_networks(udns.iter().copied()),
+    );
 
     let _agent = rig.steering_agent_with(&STEER);
     let capture = rig.lab.capture_outside().unwrap();
-    let mut hosts = (1..=40).flat_map(|host| [IpAddr::from(ipv4(host)), ipv6(host.into()).into()]);
+    let mut hosts =
+        (1..=40).flat_map(|host| [IpAddr::from(host_ipv4(host)), host_ipv6(host.into()).into()]);
     let announcements = || capture.count(|frame| is_request(frame, NODE_IPV4.into()));
-    for (networks, connections_per_network) in [(20, 1), (12, 2), (7, 2), (6, 4)] {
-        let networks: Vec<_> = (1..=networks).map(Network).collect();
+    for (network_count, connections_per_network) in [(20, 1), (12, 2), (7, 2), (6, 4)] {
+        let networks: Vec<_> = (1..=network_count).map(Network).collect();
         // Try IPv4 and then IPv6, moving on only after an undisturbed attempt.
         let mut families = [IpAddr::is_ipv4, IpAddr::is_ipv6].into_iter().peekable();
         while let Some(is_in_family) = families.peek() {
@@ -59,7 +73,7 @@ pub fn concurrent_connections_share_one_request_without_retries(version: OvnVers
             rig.lab.add_external_host(host).unwrap();
             let announcements_before = announcements();
             wait_for_meters();
-            rig.wait_for_lease(true);
+            rig.wait_for_lease();
             let times = rig
                 .lab
                 .connect_together(&networks, connections_per_network, host, PING)
@@ -90,9 +104,14 @@ pub fn concurrent_connections_share_one_request_without_retries(version: OvnVers
 
 pub fn scan_does_not_revalidate_per_address(version: OvnVersion) {
     const ADDRESSES: u8 = 200;
-    let rig = Rig::build(Lab::builder().version(version), 2, &[1]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(2)
+            .pods_on_networks([1]),
+    );
     let _agent = rig.steering_agent_with(&STEER);
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
     let revalidations = || rig.lab.coverage("rev_flow_table").unwrap();
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
@@ -100,8 +119,8 @@ pub fn scan_does_not_revalidate_per_address(version: OvnVersion) {
     let before = revalidations();
     // Use IPv6 because OVN does not rate-limit it. Send the requests one at a time so that their
     // revalidations cannot be batched.
-    for host in (1..=ADDRESSES).map(|host| ipv6(host.into())) {
-        socket.send_to(b"scan", (host, 9)).unwrap();
+    for host in (1..=ADDRESSES).map(|host| host_ipv6(host.into())) {
+        socket.send_to(b"scan", (host, DISCARD_PORT)).unwrap();
         eventually("a request", || {
             let requests = capture.count(|frame| is_request(frame, host.into()));
             if requests > 0 { Ok(()) } else { Err(host) }
@@ -119,7 +138,11 @@ pub fn scan_does_not_revalidate_per_address(version: OvnVersion) {
 fn send_ns_burst(rig: &Rig, network: Network) {
     let port = rig.lab.ofport(&network.patch_port()).unwrap();
     let line = |host| {
-        let packet = hex(&neighbor_solicitation(BRIDGE_MAC, NODE_IPV6, ipv6(host)));
+        let packet = hex(&neighbor_solicitation(
+            BRIDGE_MAC,
+            NODE_IPV6,
+            host_ipv6(host),
+        ));
         format!("packet-out in_port={port} packet={packet} actions=table\n")
     };
     let file = rig.lab.directory().join("burst");
@@ -131,11 +154,16 @@ fn send_ns_burst(rig: &Rig, network: Network) {
 }
 
 pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(2)
+            .pods_on_networks([1, 2]),
+    );
     let agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.lab.pause_manager().unwrap();
-    rig.wait_for_lease(true);
-    let host = ipv4(1).into();
+    rig.wait_for_lease();
+    let host = host_ipv4(1).into();
     rig.lab.add_external_host(host).unwrap();
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
@@ -145,7 +173,8 @@ pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
     eventually("the flood's bypass", || {
         send_ns_burst(&rig, Network(1));
         let flows = rig.lab.flows(BRIDGE).unwrap();
-        let is_bypass = |flow: &String| flow.contains(" table=54,") && flow.contains("in_port=");
+        let is_bypass =
+            |flow: &String| flow.contains(RESOLVER_LEASE_TABLE) && flow.contains("in_port=");
         if flows.iter().any(is_bypass) {
             Ok(())
         } else {
@@ -154,16 +183,16 @@ pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
     });
     let capture = rig.lab.capture_outside().unwrap();
     thread::scope(|scope| {
-        let (_stop, stopped) = mpsc::channel::<()>();
+        let (_stop_on_drop, stopped) = mpsc::channel::<()>();
         scope.spawn(move || {
-            let mut absent = (ipv6(1).to_bits()..).map(Ipv6Addr::from_bits);
+            let mut absent = (host_ipv6(1).to_bits()..).map(Ipv6Addr::from_bits);
             while stopped.recv_timeout(Duration::from_millis(5)) == Err(RecvTimeoutError::Timeout) {
                 for address in absent.by_ref().take(50) {
-                    socket.send_to(b"scan", (address, 9)).unwrap();
+                    socket.send_to(b"scan", (address, DISCARD_PORT)).unwrap();
                 }
             }
         });
-        let is_scan = |frame: &[u8]| (1..=50).any(|host| is_request(frame, ipv6(host).into()));
+        let is_scan = |frame: &[u8]| (1..=50).any(|host| is_request(frame, host_ipv6(host).into()));
         eventually("the scan's NS", || {
             if capture.count(is_scan) > 0 {
                 Ok(())
@@ -180,16 +209,20 @@ pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
                 .ok_or("none")
         });
     });
-    assert!(agent.log().contains("floods NS"), "{}", agent.log());
+    assert!(
+        agent.log().contains("is flooding neighbour solicitations"),
+        "{}",
+        agent.log()
+    );
 
     let mut learnt = rig.lab.flows(BRIDGE).unwrap();
-    learnt.retain(|flow| flow.contains(" table=52,"));
+    learnt.retain(|flow| flow.contains(LEARNT_REPLY_TABLE));
     assert_eq!(
         learnt,
         Vec::<String>::new(),
         "a pod's packets must not modify the flow tables"
     );
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
 }
 
 /// Stops the agent, steals its lock, freezes it and kills it. After each fault, a follower must
@@ -198,14 +231,17 @@ fn assert_followers_survive_agent_failure(rig: &Rig, flags: &[&str]) {
     let mut number = 0;
     let mut assert_resolves = || {
         number += 1;
-        for host in [IpAddr::from(ipv4(number)), ipv6(number.into()).into()] {
+        for host in [
+            IpAddr::from(host_ipv4(number)),
+            host_ipv6(number.into()).into(),
+        ] {
             rig.lab.add_external_host(host).unwrap();
             rig.ping(Network(1 + u16::from(number % 2)), host);
         }
     };
     let start = || {
         let agent = rig.agent(flags);
-        rig.wait_for_lease(true);
+        rig.wait_for_lease();
         agent
     };
 
@@ -219,42 +255,53 @@ fn assert_followers_survive_agent_failure(rig: &Rig, flags: &[&str]) {
 
     let mut agent = start();
     let holder = LockHolder::start(rig, "steal");
-    rig.wait_for_lease(false);
+    rig.wait_for_lease_removal();
     assert_resolves();
     drop(holder);
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
 
     agent.signal(Signal::SIGSTOP).unwrap();
-    rig.wait_for_lease(false);
+    rig.wait_for_lease_removal();
     assert_resolves();
     agent.signal(Signal::SIGCONT).unwrap();
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
 
     agent.kill().unwrap();
-    let outage = rig.wait_for_lease(false);
+    let outage = rig.wait_for_lease_removal();
     assert!(outage < Duration::from_secs(3), "{outage:?}");
     assert_resolves();
 }
 
 pub fn followers_survive_agent_failure_with_manager(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(2)
+            .pods_on_networks([1, 2]),
+    );
     // Once the agent is gone, the manager's next `replace-flows` restores the fan-out.
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     assert_followers_survive_agent_failure(&rig, &MIRROR_ON_DEMAND);
 }
 
 pub fn followers_survive_agent_failure_without_manager(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version).manager(false), 2, &[1, 2]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .manager(false)
+            .udns(2)
+            .pods_on_networks([1, 2]),
+    );
     // The pods still need the NAT flows, so install them under a different cookie from
     // ovnkube-node's.
     let flows = rig.lab.manager_flows(0).unwrap();
-    let for_pods: String = flows
+    let nat_flows: String = flows
         .lines()
         .filter(|flow| flow.contains("ct(") || flow.contains("ct_state"))
         .map(|flow| flow.replace("0xdeff105", "0x1") + "\n")
         .collect();
     let file = rig.lab.directory().join("pods.flows");
-    fs::write(&file, for_pods).unwrap();
+    fs::write(&file, nat_flows).unwrap();
     let file = file.display().to_string();
     rig.lab
         .ofctl_on(
@@ -272,10 +319,15 @@ pub fn followers_survive_agent_failure_without_manager(version: OvnVersion) {
 /// Queries are served on the main thread. Simulate a slow query by stopping just that thread with
 /// ptrace.
 pub fn first_packet_is_not_blocked_by_main_thread(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(2)
+            .pods_on_networks([1, 2]),
+    );
     let agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.lab.pause_manager().unwrap();
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
     let bypassed = || {
         rig.status()["resolver"]["br-ex"]["bypassed"]
             .as_u64()
@@ -287,7 +339,7 @@ pub fn first_packet_is_not_blocked_by_main_thread(version: OvnVersion) {
     nix::sys::ptrace::seize(main_thread, nix::sys::ptrace::Options::empty()).unwrap();
     nix::sys::ptrace::interrupt(main_thread).unwrap();
     nix::sys::wait::waitpid(main_thread, None).unwrap();
-    let host = ipv4(1).into();
+    let host = host_ipv4(1).into();
     rig.lab.add_external_host(host).unwrap();
     let times = rig
         .lab
@@ -308,9 +360,10 @@ pub fn first_packet_is_not_blocked_by_main_thread(version: OvnVersion) {
 pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
     let old = Mac([2, 0xaa, 0, 0, 0, 1]);
     let new = Mac([2, 0xaa, 0, 0, 0, 2]);
-    let rig = Rig::build(Lab::builder().version(version), 1, &[]);
-    let moved = ipv4(1);
-    let marker = ipv4(2);
+    let rig = Rig::new(Lab::builder().version(version).udns(1));
+    let moved = host_ipv4(1);
+    // Announced last. Once its row changes, the earlier frames have been processed.
+    let marker = host_ipv4(2);
     for (ip, network) in [
         (moved, Network::DEFAULT),
         (moved, Network(1)),
@@ -325,7 +378,7 @@ pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
 
     rig.lab.sync().unwrap();
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
     let check_moved = |ip: Ipv4Addr| {
         let rows = rig.lab.mac_bindings(ip.into()).unwrap();
         let is_new = rows.iter().all(|row| row.mac == new.to_string());
@@ -378,7 +431,7 @@ fn move_a_thousand_addresses(
     scenario: impl Fn(&Rig, &AgentProcess, &dyn Fn()),
 ) {
     const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
-    let rig = Rig::build(Lab::builder().version(version), 2, &[]);
+    let rig = Rig::new(Lab::builder().version(version).udns(2));
     let addresses = (0..1_000)
         .map(|number| Ipv4Addr::from_bits(Ipv4Addr::new(172, 18, 16, 0).to_bits() + number));
 
@@ -423,9 +476,9 @@ fn move_a_thousand_addresses(
 /// The pods keep sending traffic, which makes OVN probe the bindings on their routers.
 pub fn row_expires_when_probes_are_unanswered(version: OvnVersion) {
     let builder = Lab::builder().version(version).age_threshold(5);
-    let rig = Rig::build(builder, 2, &[1, 2]);
+    let rig = Rig::new(builder.udns(2).pods_on_networks([1, 2]));
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
-    let host = ipv4(1);
+    let host = host_ipv4(1);
     rig.lab.add_external_host(host.into()).unwrap();
     rig.ping(Network(1), host.into());
     rig.ping(Network(2), host.into());
@@ -453,14 +506,19 @@ pub fn row_expires_when_probes_are_unanswered(version: OvnVersion) {
 }
 
 pub fn reply_from_host_reaches_waiting_follower(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(3)
+            .pods_on_networks([2]),
+    );
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.lab.pause_manager().unwrap();
-    rig.wait_for_lease(true);
-    let address = ipv4(1);
+    rig.wait_for_lease();
+    let address = host_ipv4(1);
     let pod = rig.lab.pod_netns(Network(2));
     let socket = pod.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap().unwrap();
-    socket.send_to(b"first", (address, 9)).unwrap();
+    socket.send_to(b"first", (address, DISCARD_PORT)).unwrap();
     rig.wait_until_status("the request", |status| {
         status["mirror"]["br-ex"]["unanswered"] == 1
     });

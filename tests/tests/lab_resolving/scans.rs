@@ -1,5 +1,8 @@
 //! Tests `--scan-limit`, which stops a tenant that is scanning the network from exhausting the ARP
 //! request meter shared by all routers.
+//!
+//! A limit gives the tenant's router its own control plane protection policy (a `Copp` row), which
+//! maps each protocol to a meter.
 
 use std::{net::Ipv4Addr, sync::mpsc::channel, thread};
 
@@ -11,7 +14,11 @@ use serde_json::{Value, json};
 
 use crate::rig::{PING, Rig, STEER, TIMEOUT, eventually};
 
-fn transact(lab: &Lab, operation: Value) -> Value {
+/// Packets per second.
+const SLOW_SCAN_RATE: u32 = 200;
+
+/// Runs one operation, and returns the rows that it selected, if any.
+fn transact_northbound(lab: &Lab, operation: Value) -> Value {
     let results = lab.with_database(Daemon::Northbound, |northbound| {
         northbound.transact(vec![operation])
     });
@@ -27,11 +34,12 @@ struct PolicyRows {
     meter_bands: Vec<Value>,
 }
 
-fn policies(lab: &Lab) -> PolicyRows {
+fn policy_rows(lab: &Lab) -> PolicyRows {
     let sorted_rows = |table: &str, column: &str| {
         let select =
             json!({"op": "select", "table": table, "where": [], "columns": ["_uuid", column]});
-        let mut rows: Vec<Value> = serde_json::from_value(transact(lab, select)).unwrap();
+        let mut rows: Vec<Value> =
+            serde_json::from_value(transact_northbound(lab, select)).unwrap();
         rows.sort_by_key(Value::to_string);
         rows
     };
@@ -44,15 +52,21 @@ fn policies(lab: &Lab) -> PolicyRows {
 }
 
 pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version).meter(false), 2, &[1, 2]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .meter(false)
+            .udns(2)
+            .pods_on_networks([1, 2]),
+    );
     let lab = &rig.lab;
-    control_plane::set(lab, control_plane::RATE).unwrap();
-    let before = policies(lab);
+    control_plane::set_rate_limit(lab, control_plane::RATE).unwrap();
+    let before = policy_rows(lab);
 
     let agent =
         rig.steering_agent_with(&[&STEER[..], &["--scan-limit", "--check-interval=1"]].concat());
     thread::scope(|scope| {
-        let (_stop, stopped) = channel();
+        let (_stop_on_drop, stopped) = channel();
         scope.spawn(move || control_plane::scan(lab, &stopped).unwrap());
         rig.wait_until_status("a limit", |status| {
             status["limited_routers"] == json!([Network(1).gateway_router()])
@@ -75,19 +89,19 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
     // The limit must be restored after OVN-Kubernetes rewrites its routers or an operator deletes
     // our rows.
     let row = json!({"copp": before.copps[0]["_uuid"]});
-    let ours = json!([["external_ids", "!=", ["map", []]]]);
-    let mut limited = policies(lab);
+    let only_our_rows = json!([["external_ids", "!=", ["map", []]]]);
+    let mut limited = policy_rows(lab);
     for disturbance in [
         json!({"op": "update", "table": "Logical_Router", "where": [], "row": row}),
-        json!({"op": "delete", "table": "Copp", "where": ours}),
-        json!({"op": "delete", "table": "Meter", "where": ours}),
+        json!({"op": "delete", "table": "Copp", "where": only_our_rows}),
+        json!({"op": "delete", "table": "Meter", "where": only_our_rows}),
     ] {
-        transact(lab, disturbance);
+        transact_northbound(lab, disturbance);
         let recreated = wait_until(TIMEOUT, "the limit to be restored", || {
-            let current = policies(lab).copps;
+            let current = policy_rows(lab).copps;
             let is_new = current.len() == 2 && current != limited.copps;
             if is_new {
-                Ok(policies(lab))
+                Ok(policy_rows(lab))
             } else {
                 Err(format!("{current:?}"))
             }
@@ -107,24 +121,30 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
         let output = rig.run(command);
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(printed.contains("scan limits deleted: 1"), "{output:?}");
-        assert_eq!(policies(lab), expected);
+        assert_eq!(policy_rows(lab), expected);
     }
 }
 
 pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version).meter(false), 2, &[1]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .meter(false)
+            .udns(2)
+            .pods_on_networks([1]),
+    );
     let lab = &rig.lab;
-    control_plane::set(lab, control_plane::RATE).unwrap();
-    let before = policies(lab);
+    control_plane::set_rate_limit(lab, control_plane::RATE).unwrap();
+    let before = policy_rows(lab);
     let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
     command.env("NEIGHSTEER_SCAN_LIMIT", "true");
 
     let agent = lab.start_agent(command).unwrap();
     thread::scope(|scope| {
-        let (_stop, stopped) = channel();
+        let (_stop_on_drop, stopped) = channel();
         // Scan slowly. At 10,000 packets per second the lab's switch drops this pod's pings whether
         // or not there is a row.
-        scope.spawn(move || control_plane::scan_at(lab, 200, &stopped).unwrap());
+        scope.spawn(move || control_plane::scan_at(lab, SLOW_SCAN_RATE, &stopped).unwrap());
         rig.wait_until_status("a limit", |status| {
             status["limited_routers"] == json!([Network(1).gateway_router()])
         });
@@ -150,7 +170,7 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
             }
         }
     });
-    let limited = policies(lab).copps;
+    let limited = policy_rows(lab).copps;
     let protocols = |policy: &Value| {
         let meters = policy["meters"][1].as_array().unwrap();
         meters
@@ -158,17 +178,18 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
             .map(|pair| pair[0].clone())
             .collect::<Vec<_>>()
     };
-    let [ours, theirs] = &*limited else {
+    // Our policy and the original, in either order, must meter the same protocols.
+    let [first, second] = &*limited else {
         panic!("{limited:?}");
     };
-    assert_eq!(protocols(ours), protocols(theirs));
+    assert_eq!(protocols(first), protocols(second));
 
     // An observing agent removes the leftover limit. A second one has nothing to remove and must
     // not start a transaction.
     drop(agent);
     let observer = rig.agent(&[]);
     eventually("the original policies", || {
-        let current = policies(lab);
+        let current = policy_rows(lab);
         if current == before {
             Ok(())
         } else {

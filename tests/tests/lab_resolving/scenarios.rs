@@ -1,5 +1,8 @@
 //! Basic neighbour resolution scenarios. Also re-exports the scenarios from the other modules so
 //! that `on_both_versions!` can find them in one place.
+//!
+//! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
+//! routers on its bridge are followers.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -26,7 +29,12 @@ pub const HOSTS: [IpAddr; 2] = [
 ];
 
 pub fn followers_only_learn_hosts_they_contact(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 4, &[2, 4]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(4)
+            .pods_on_networks([2, 4]),
+    );
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     let [first, second] = HOSTS;
     for host in HOSTS {
@@ -55,7 +63,12 @@ pub fn followers_only_learn_hosts_they_contact(version: OvnVersion) {
 
 pub fn gateway_binding_and_mac_change_reach_all_routers(version: OvnVersion) {
     const NEW_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
-    let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(3)
+            .pods_on_networks([2]),
+    );
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     let gateway = GATEWAY_IPV4.into();
     rig.ping(Network(2), gateway);
@@ -73,7 +86,12 @@ pub fn gateway_binding_and_mac_change_reach_all_routers(version: OvnVersion) {
 
 /// Deletes the learn flows, as a manager's `replace-flows` does.
 pub fn resolution_recovers_after_learn_flows_are_restored(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(3)
+            .pods_on_networks([2]),
+    );
     let agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.lab.sync().unwrap();
     let signal = |signal| agent.signal(signal).unwrap();

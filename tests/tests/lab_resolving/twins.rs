@@ -1,6 +1,11 @@
 //! Differential tests that replay the same events on two labs, one with the agent and one without,
 //! and check that the agent makes nothing worse. `cargo xtask twins` runs hundreds of such
 //! histories.
+//!
+//! A history is a list of steps separated by semicolons. `a4` and `a6` name an IPv4 and an IPv6
+//! address, and `h1` names an external host. For example, `move a4 h1; ping a4 0-3` gives the
+//! address to that host, then pings it from networks 0 to 3. [`neighsteer_tests::twins`] defines
+//! the steps.
 
 use std::time::Duration;
 
@@ -10,13 +15,13 @@ use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, Summary, diagnos
 #[test]
 fn random_histories_show_no_regression() {
     let cases = [1, 3].map(Case::from_seed);
-    let summary = play(Release::LATEST, &[Mode::Auto, Mode::All], &cases);
+    let summary = assert_cases_pass(Release::LATEST, &[Mode::Auto, Mode::All], &cases);
     assert_eq!(summary.outcomes.len(), 4, "two cases in two modes");
 }
 
 #[test]
 fn no_regression_with_ovnkube_master() {
-    play(Release::Master, &[Mode::Auto], &[Case::from_seed(7)]);
+    assert_cases_pass(Release::Master, &[Mode::Auto], &[Case::from_seed(7)]);
 }
 
 #[test]
@@ -27,7 +32,7 @@ fn source_keeps_mac_from_request_with_ovnkube_master() {
         "agent start; move a4 h1; proxy a4 h3; ping a4 0; send a4 h1 request-for-node; \
          wait 1; talk a4 0 2",
     ];
-    play(Release::Master, &[Mode::Auto], &cases.map(parse_case));
+    assert_cases_pass(Release::Master, &[Mode::Auto], &cases.map(parse_case));
 }
 
 #[test]
@@ -52,7 +57,7 @@ fn no_regression_during_redirect() {
         name: name.to_owned(),
         history: text.parse().unwrap(),
     });
-    let summary = play(Release::LATEST, &[Mode::Auto], &cases);
+    let summary = assert_cases_pass(Release::LATEST, &[Mode::Auto], &cases);
     assert!(
         summary
             .outcomes
@@ -103,9 +108,9 @@ fn no_regression_with_churn_or_crowded_localnet() {
 
 #[test]
 fn no_regression_after_steering_stops() {
-    let histories = ["pause", "steer-off", "cleanup", "kill; agent expire"].map(|leave| {
+    let histories = ["pause", "steer-off", "cleanup", "kill; agent expire"].map(|shutdown| {
         format!(
-            "agent start; move a4 h1; ping a4 0-3; agent {leave}; move a6 h1; ping a6 1; \
+            "agent start; move a4 h1; ping a4 0-3; agent {shutdown}; move a6 h1; ping a6 1; \
              move a4 h2; send a4 h2 announcement; ping a4 0-3"
         )
     });
@@ -121,14 +126,14 @@ fn followers_see_failover_soon_after_agent_failure() {
         "lose-database; wait 15",
         "lose-lock; wait 15",
     ]
-    .map(|leave| {
+    .map(|shutdown| {
         parse_case(&format!(
-            "agent start; move a4 h1; learn a4 0-2; ping gateway6 0-3; agent {leave}; \
+            "agent start; move a4 h1; learn a4 0-2; ping gateway6 0-3; agent {shutdown}; \
              move a4 h2; send a4 h2 announcement; move gateway6 h2; send gateway6 h2 announcement; \
              ping a4 0-3; ping gateway6 0-3"
         ))
     });
-    play(Release::LATEST, &[Mode::Auto], &cases);
+    assert_cases_pass(Release::LATEST, &[Mode::Auto], &cases);
 }
 
 #[test]
@@ -158,7 +163,7 @@ fn follower_recovers_from_silent_move_within_seconds() {
 
 fn assert_no_difference(histories: &[&str]) {
     let cases: Vec<_> = histories.iter().copied().map(parse_case).collect();
-    play(Release::LATEST, &[Mode::Auto], &cases);
+    assert_cases_pass(Release::LATEST, &[Mode::Auto], &cases);
 }
 
 fn parse_case(text: &str) -> Case {
@@ -169,7 +174,7 @@ fn parse_case(text: &str) -> Case {
 }
 
 /// Replays `cases` and asserts that they all pass.
-fn play(ovnkube: Release, modes: &[Mode], cases: &[Case]) -> Summary {
+fn assert_cases_pass(ovnkube: Release, modes: &[Mode], cases: &[Case]) -> Summary {
     let campaign = Campaign {
         version: OvnVersion::newest(),
         ovnkube,

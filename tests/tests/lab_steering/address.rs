@@ -5,7 +5,7 @@ use neighsteer_tests::lab::BRIDGE_MAC;
 
 use crate::{
     rig::{STEER, eventually, gateway_reply},
-    seen::{bare_rig, wait_for_steered_udns, watching_agent},
+    seen::{start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns},
 };
 
 const OTHER_MAC: &str = "02:42:ac:12:00:77";
@@ -14,8 +14,8 @@ const EXIT_FINDINGS: i32 = 1;
 
 #[test]
 fn mac_mismatch_is_reported_and_steering_continues() {
-    let rig = bare_rig(2);
-    let _agent = watching_agent(&rig);
+    let rig = unmanaged_rig_with_udns(2);
+    let _agent = start_event_driven_agent(&rig);
     let set_bridge_mac = |mac: &str| {
         let setting = format!("other_config:hwaddr=\"{mac}\"");
         rig.lab.vsctl(["set", "bridge", "br-ex", &setting]).unwrap();
@@ -39,7 +39,8 @@ fn mac_mismatch_is_reported_and_steering_continues() {
     wait_for_steered_udns(&rig, &[1, 2]);
     let reply = gateway_reply();
     let trace = rig.lab.trace(&rig.lab.uplink(), &reply).unwrap();
-    assert_eq!((trace.entered, trace.learned), (1, 1), "{}", trace.raw);
+    assert_eq!(trace.br_int_copies, 1, "{}", trace.raw);
+    assert_eq!(trace.learned, 1, "{}", trace.raw);
     assert_eq!(
         rig.status_command().output().unwrap().status.code(),
         Some(EXIT_FINDINGS)

@@ -4,13 +4,16 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
-    lab::{BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, Network},
+    lab::{BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, Lab, Network},
     monitoring::http_get,
 };
 
 use crate::{
     rig::{PING, Rig, STEER, bridge, eventually},
-    seen::{bare_rig, wait_for_bare_bridge, wait_for_steered_udns, watching_agent},
+    seen::{
+        start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns,
+        wait_for_unsteered_bridge,
+    },
 };
 
 const HTTP: &str = "127.0.0.1:9477";
@@ -52,7 +55,7 @@ fn wait_until_blocked_on_manager(rig: &Rig) {
 
 #[test]
 fn agent_waits_for_ovnkube_after_reboot() {
-    let rig = Rig::unmanaged(2, &[1]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(2).pods_on_networks([1]));
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }
@@ -66,7 +69,7 @@ fn agent_waits_for_ovnkube_after_reboot() {
     let flags = ["--check-interval", "600", "--http", HTTP];
     let _agent = rig.agent(&[&STEER[..], &flags].concat());
     wait_until_blocked_on_manager(&rig);
-    wait_for_bare_bridge(&rig);
+    wait_for_unsteered_bridge(&rig);
     let readiness = || http_get(rig.lab.node_netns(), HTTP, "/readyz").unwrap_or_default();
     let response = readiness();
     assert!(
@@ -97,24 +100,24 @@ fn agent_waits_for_ovnkube_after_reboot() {
 
 #[test]
 fn agent_waits_for_ovnkube_after_vswitchd_restart() {
-    let mut rig = bare_rig(2);
+    let mut rig = unmanaged_rig_with_udns(2);
     let flows = rig.lab.manager_flows(0).unwrap();
     replace_flows(&rig, &flows);
-    let _agent = watching_agent(&rig);
+    let _agent = start_event_driven_agent(&rig);
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     wait_until_blocked_on_manager(&rig);
-    wait_for_bare_bridge(&rig);
+    wait_for_unsteered_bridge(&rig);
     simulate_ovnkube_start(&rig);
     wait_for_steered_udns(&rig, &[1, 2]);
 }
 
 #[test]
 fn agent_withdraws_when_bridge_loses_all_other_flows() {
-    let rig = bare_rig(2);
-    let _agent = watching_agent(&rig);
+    let rig = unmanaged_rig_with_udns(2);
+    let _agent = start_event_driven_agent(&rig);
     reset_flows(&rig);
     wait_until_blocked_on_manager(&rig);
-    wait_for_bare_bridge(&rig);
+    wait_for_unsteered_bridge(&rig);
     simulate_ovnkube_start(&rig);
     wait_for_steered_udns(&rig, &[1, 2]);
 }

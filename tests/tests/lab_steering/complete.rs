@@ -10,7 +10,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{Rig, STEER, eventually, gateway_reply},
-    seen::{COOKIE_PREFIX, bare_rig},
+    seen::{COOKIE_PREFIX, unmanaged_rig_with_udns},
 };
 
 /// Deletes all flows, and starts an agent that installs the complete set.
@@ -36,12 +36,12 @@ fn receiver_count(rig: &Rig, frame: &[u8]) -> usize {
         "the host must receive the frame: {}",
         trace.raw
     );
-    trace.entered
+    trace.br_int_copies
 }
 
 #[test]
 fn complete_set_steers_with_gate_and_fans_out_without() {
-    let rig = bare_rig(3);
+    let rig = unmanaged_rig_with_udns(3);
     let mut agent = start_with_complete_flows(&rig, &STEER);
     let all_flows = rig.lab.flows("br-ex").unwrap();
     // Ignore learnt flows: the leases, and a flow that appears whenever a router announces itself.
@@ -63,14 +63,15 @@ fn complete_set_steers_with_gate_and_fans_out_without() {
     assert_eq!(receiver_count(&rig, &request), 1);
     agent.terminate(Duration::from_secs(10)).unwrap();
 
-    let _agent = start_with_complete_flows(&rig, &STEER[..1]);
+    let steering_gate_off = &STEER[..1];
+    let _agent = start_with_complete_flows(&rig, steering_gate_off);
     // Three UDNs plus the default network.
     assert_eq!(receiver_count(&rig, &gateway_reply()), 4);
 }
 
 #[test]
 fn complete_set_is_withdrawn_when_manager_takes_over() {
-    let rig = bare_rig(2);
+    let rig = unmanaged_rig_with_udns(2);
     let agent = start_with_complete_flows(&rig, &STEER);
     let flows = rig.lab.manager_flows(0).unwrap();
     let manager = rig.lab.manager(flows, Duration::from_millis(500)).unwrap();

@@ -11,7 +11,9 @@ use neighsteer_tests::lab::wait_until;
 
 use crate::{
     rig::{COOKIE, TIMEOUT, bridge},
-    seen::{bare_rig, bridge_counter, wait_for_steered_udns, watching_agent},
+    seen::{
+        bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns,
+    },
 };
 
 /// Delay between deletions.
@@ -44,8 +46,8 @@ fn keep_deleting(switch: &Switch, stopped: &mpsc::Receiver<()>) {
 
 #[test]
 fn repairs_continue_under_contention_and_steering_recovers() {
-    let rig = bare_rig(1);
-    let agent = watching_agent(&rig);
+    let rig = unmanaged_rig_with_udns(1);
+    let agent = start_event_driven_agent(&rig);
     let (stop, stopped) = mpsc::channel::<()>();
     let switch = Switch::new(rig.lab.directory()).with_timeout(TIMEOUT);
     std::thread::scope(|scope| {
@@ -73,7 +75,7 @@ fn repairs_continue_under_contention_and_steering_recovers() {
 
     wait_for_steered_udns(&rig, &[1]);
     rig.wait_for_bridge("contention to clear", |bridge| bridge["contended"] == false);
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
     // The rate limit must not delay later repairs.
     let warnings = || agent.log().matches("times a second").count();
     let before = warnings();

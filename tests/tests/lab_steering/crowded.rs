@@ -1,5 +1,8 @@
 //! Tests that steering never stops a frame from reaching the host or the source, even on a gateway
 //! VLAN or when a large localnet pushes flooding past the resubmit limit.
+//!
+//! Open vSwitch aborts a frame after 4,096 table lookups (resubmits). The source is the gateway
+//! router that must still receive ARP/NDP.
 
 use neighsteer_tests::{
     frames::{
@@ -15,9 +18,10 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{Rig, TIMEOUT, eventually, gateway_reply},
-    seen::watching_agent,
+    seen::start_event_driven_agent,
 };
 
+const LOCALNET_VLAN: u8 = 200;
 /// Index of the untagged ARP reply in the result of [`traces`].
 const UNTAGGED_ARP_REPLY: usize = 5;
 
@@ -27,7 +31,7 @@ fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
     frame
 }
 
-/// Traces each kind of frame from the uplink, untagged and in VLAN 200.
+/// Traces each kind of frame from the uplink, untagged and in [`LOCALNET_VLAN`].
 fn traces(lab: &Lab) -> Vec<Trace> {
     let frames = [
         who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
@@ -39,7 +43,7 @@ fn traces(lab: &Lab) -> Vec<Trace> {
     ];
     frames
         .into_iter()
-        .flat_map(|frame| [tagged(frame.clone(), 200), frame])
+        .flat_map(|frame| [tagged(frame.clone(), LOCALNET_VLAN), frame])
         .map(|frame| lab.trace(&lab.uplink(), &frame).unwrap())
         .collect()
 }
@@ -55,6 +59,7 @@ struct Receivers {
 fn receivers(lab: &Lab, trace: &Trace) -> Receivers {
     let peer = format!("patch-br-int-to-{}", Network::DEFAULT.localnet_port());
     let in_port = format!("in_port={},", lab.ofport(&peer).unwrap());
+    // Each copy that enters br-int has its own section, whose first lookup names the port.
     let source = trace
         .raw
         .split("bridge(\"br-int\")")
@@ -72,9 +77,10 @@ fn receivers(lab: &Lab, trace: &Trace) -> Receivers {
 
 #[test]
 fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
-    for vlan in [None, Some(200)] {
-        let mut rig = Rig::on(Lab::builder().release(Release::V1_1).start().unwrap());
-        rig.lab.crowd_localnet(300, vlan).unwrap();
+    let localnet_ports = 300;
+    for vlan in [None, Some(LOCALNET_VLAN.into())] {
+        let mut rig = Rig::from_lab(Lab::builder().release(Release::V1_1).start().unwrap());
+        rig.lab.crowd_localnet(localnet_ports, vlan).unwrap();
         // Make ovn-controller recreate the port so that the source is last in the `NORMAL` flood
         // order.
         let source = Network::DEFAULT.patch_port();
@@ -100,8 +106,8 @@ fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
                     }
                 },
             );
-            let mut agent = watching_agent(&rig);
-            let compare = |when: &str| {
+            let mut agent = start_event_driven_agent(&rig);
+            let assert_no_receiver_lost = |when: &str| {
                 for (index, (baseline, with_agent)) in
                     baseline.iter().zip(traces(&rig.lab)).enumerate()
                 {
@@ -115,9 +121,9 @@ fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
                     );
                 }
             };
-            compare("steering");
+            assert_no_receiver_lost("steering");
             agent.terminate(TIMEOUT).unwrap();
-            compare("stopped");
+            assert_no_receiver_lost("stopped");
             stdout(&mut rig.command(&["cleanup"]));
         }
     }
@@ -126,15 +132,15 @@ fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
 #[test]
 fn host_receives_steered_frames_untagged_on_gateway_vlan() {
     for release in Release::ALL {
-        let rig = Rig::on(Lab::builder().release(release).vlan(100).start().unwrap());
-        let _agent = watching_agent(&rig);
+        let rig = Rig::from_lab(Lab::builder().release(release).vlan(100).start().unwrap());
+        let _agent = start_event_driven_agent(&rig);
         let trace = rig
             .lab
             .trace(&rig.lab.uplink(), &tagged(gateway_reply(), 100))
             .unwrap();
         let steering_priority = 52;
         assert_eq!(
-            (trace.priority(), trace.entered),
+            (trace.priority(), trace.br_int_copies),
             (Some(steering_priority), 1),
             "{release}"
         );

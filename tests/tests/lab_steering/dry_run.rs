@@ -5,8 +5,8 @@ use serde_json::Value;
 use crate::{
     rig::{FLOWS, Rig, STEER, TIMEOUT, bridge},
     seen::{
-        ORDINARY_FLOWS, bare_rig, wait_for_bare_bridge, wait_for_steered_udns, watching_agent,
-        watching_agent_with,
+        ORDINARY_FLOWS, start_event_driven_agent, start_event_driven_agent_with,
+        unmanaged_rig_with_udns, wait_for_steered_udns, wait_for_unsteered_bridge,
     },
 };
 
@@ -28,16 +28,16 @@ fn dry_run(rig: &Rig, gates: &[&str]) -> Value {
 
 /// The number of changes of each kind that a dry run lists.
 #[derive(Debug, Default, PartialEq)]
-struct Writes {
+struct ChangeCounts {
     add_flows: usize,
     delete_flows: usize,
     no_flood: usize,
     static_fdb: usize,
 }
 
-fn writes(bridge: &Value) -> Writes {
+fn change_counts(bridge: &Value) -> ChangeCounts {
     let count = |key: &str| bridge[key].as_array().expect(key).len();
-    Writes {
+    ChangeCounts {
         add_flows: count("add_flows"),
         delete_flows: count("delete_flows"),
         no_flood: count("no_flood"),
@@ -47,11 +47,11 @@ fn writes(bridge: &Value) -> Writes {
 
 #[test]
 fn dry_run_lists_exactly_the_pending_changes() {
-    let rig = bare_rig(2);
-    rig.remove_manager();
+    let rig = unmanaged_rig_with_udns(2);
+    rig.remove_ovnkube_flows();
     assert_eq!(
-        writes(&dry_run(&rig, &STEER)),
-        Writes {
+        change_counts(&dry_run(&rig, &STEER)),
+        ChangeCounts {
             add_flows: FLOWS + FALLBACK_FLOWS,
             delete_flows: 0,
             no_flood: 2,
@@ -59,13 +59,16 @@ fn dry_run_lists_exactly_the_pending_changes() {
         }
     );
 
-    let mut agent = watching_agent(&rig);
+    let mut agent = start_event_driven_agent(&rig);
     wait_for_steered_udns(&rig, &[1, 2]);
-    assert_eq!(writes(&dry_run(&rig, &STEER)), Writes::default());
+    assert_eq!(
+        change_counts(&dry_run(&rig, &STEER)),
+        ChangeCounts::default()
+    );
     let steering_off = dry_run(&rig, &[]);
     assert_eq!(
-        writes(&steering_off),
-        Writes {
+        change_counts(&steering_off),
+        ChangeCounts {
             add_flows: 0,
             delete_flows: FLOWS + FALLBACK_FLOWS,
             no_flood: 2,
@@ -77,9 +80,11 @@ fn dry_run_lists_exactly_the_pending_changes() {
 
     // Ordinary flows have no lease, so they remain for the next agent to delete.
     agent.terminate(TIMEOUT).unwrap();
-    watching_agent_with(&rig, &[ORDINARY_FLOWS]).kill().unwrap();
+    start_event_driven_agent_with(&rig, &[ORDINARY_FLOWS])
+        .kill()
+        .unwrap();
     let _agent = rig.agent(&[]);
-    wait_for_bare_bridge(&rig);
+    wait_for_unsteered_bridge(&rig);
     let applied = rig.wait_for_status("the agent to settle", |status| {
         let bridge = bridge(status, "br-ex")?.clone();
         if status["settled"] == true {
@@ -96,8 +101,8 @@ fn dry_run_lists_exactly_the_pending_changes() {
 
 #[test]
 fn status_omits_unsteered_bridges() {
-    let rig = bare_rig(1);
-    let _agent = watching_agent(&rig);
+    let rig = unmanaged_rig_with_udns(1);
+    let _agent = start_event_driven_agent(&rig);
     let status = rig.status();
     assert_eq!(status["steering"].as_array().unwrap().len(), 1, "{status}");
     assert!(bridge(&status, "br-int").is_none());

@@ -11,15 +11,15 @@ use neighsteer_tests::{
 use crate::{
     rig::{STEER, bridge, eventually, packets},
     seen::{
-        ORDINARY_FLOWS, bare_rig, bridge_counter, check_steering, wait_for_steered_udns,
-        watching_agent,
+        ORDINARY_FLOWS, STEERING_FLOWS, bridge_counter, check_steering, start_event_driven_agent,
+        unmanaged_rig_with_udns, wait_for_steered_udns,
     },
 };
 
 #[test]
 fn steering_recovers_after_vswitchd_crash() {
-    let mut rig = bare_rig(3);
-    let _agent = watching_agent(&rig);
+    let mut rig = unmanaged_rig_with_udns(3);
+    let _agent = start_event_driven_agent(&rig);
     wait_for_steered_udns(&rig, &[1, 2, 3]);
     rig.lab.kill_daemon(Daemon::Vswitchd).unwrap();
     rig.lab.start_daemon(Daemon::Vswitchd).unwrap();
@@ -29,8 +29,8 @@ fn steering_recovers_after_vswitchd_crash() {
 
 #[test]
 fn manual_no_flood_changes_are_reverted() {
-    let rig = bare_rig(2);
-    let _agent = watching_agent(&rig);
+    let rig = unmanaged_rig_with_udns(2);
+    let _agent = start_event_driven_agent(&rig);
     rig.lab.set_no_flood(Network(2), false).unwrap();
     wait_for_steered_udns(&rig, &[1, 2]);
     // The agent also clears the flag on the source, which must not have it.
@@ -40,9 +40,9 @@ fn manual_no_flood_changes_are_reverted() {
 
 #[test]
 fn flows_track_renumbered_ports() {
-    let rig = bare_rig(2);
-    let _agent = watching_agent(&rig);
-    let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
+    let rig = unmanaged_rig_with_udns(2);
+    let _agent = start_event_driven_agent(&rig);
+    let flow_count = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     for (network, number) in [(Network(1), "71"), (Network::DEFAULT, "72")] {
         let request = format!("ofport_request={number}");
         rig.lab
@@ -58,7 +58,7 @@ fn flows_track_renumbered_ports() {
     eventually("flows to the source's new number", || {
         let ours = rig.our_flows();
         let to_source = ours.iter().filter(|flow| flow.contains("output:72"));
-        if to_source.count() >= 4 && ours.len() == flows {
+        if to_source.count() >= STEERING_FLOWS && ours.len() == flow_count {
             return Ok(());
         }
         Err(format!("{ours:?}"))
@@ -67,8 +67,8 @@ fn flows_track_renumbered_ports() {
 
 #[test]
 fn no_flood_tracks_added_and_removed_networks() {
-    let mut rig = bare_rig(2);
-    let _agent = watching_agent(&rig);
+    let mut rig = unmanaged_rig_with_udns(2);
+    let _agent = start_event_driven_agent(&rig);
     rig.lab.add_udn(3).unwrap();
     wait_for_steered_udns(&rig, &[1, 2, 3]);
     rig.lab.remove_udn(1).unwrap();
@@ -85,8 +85,8 @@ fn no_flood_tracks_added_and_removed_networks() {
 
 #[test]
 fn secondary_localnet_is_steered_until_removed() {
-    let mut rig = bare_rig(1);
-    let _agent = watching_agent(&rig);
+    let mut rig = unmanaged_rig_with_udns(1);
+    let _agent = start_event_driven_agent(&rig);
     let secondary = rig.lab.add_secondary_localnet("office").unwrap();
     eventually("the uplink and the localnet to be steered", || {
         let ingress_ports = 2;
@@ -114,7 +114,7 @@ fn secondary_localnet_is_steered_until_removed() {
 
 #[test]
 fn idle_agent_with_ordinary_flows_makes_no_changes() {
-    let rig = bare_rig(3);
+    let rig = unmanaged_rig_with_udns(3);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1", ORDINARY_FLOWS]].concat());
     rig.wait_until_status("the agent to settle", |status| {
         status["settled"] == true
@@ -157,9 +157,9 @@ fn idle_agent_with_ordinary_flows_makes_no_changes() {
 
 #[test]
 fn router_mac_change_updates_flows_and_ebpf_policy() {
-    let rig = bare_rig(1);
-    let agent = watching_agent(&rig);
-    let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
+    let rig = unmanaged_rig_with_udns(1);
+    let agent = start_event_driven_agent(&rig);
+    let flow_count = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     let mac = "02:42:ac:12:00:33";
     let reply = |to: &str| arp_reply(GATEWAY_MAC, GATEWAY_IPV4, to.parse().unwrap(), NODE_IPV4);
     rig.lab
@@ -194,7 +194,11 @@ fn router_mac_change_updates_flows_and_ebpf_policy() {
         let has_fdb_entry = entries
             .lines()
             .any(|line| line.contains(mac) && line.contains("static"));
-        if new_mac_flows >= 4 && !has_old_mac && has_fdb_entry && ours.len() == flows {
+        if new_mac_flows >= STEERING_FLOWS
+            && !has_old_mac
+            && has_fdb_entry
+            && ours.len() == flow_count
+        {
             return Ok(());
         }
         Err(format!("{ours:?} {entries}"))

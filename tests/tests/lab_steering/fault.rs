@@ -5,13 +5,13 @@ use std::fs;
 
 use crate::{
     rig::{STEER, bridge},
-    seen::{bare_rig, wait_for_steered_udns, watching_agent},
+    seen::{start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns},
 };
 
 #[test]
 fn agent_survives_bridge_deletion() {
-    let rig = bare_rig(1);
-    let mut agent = watching_agent(&rig);
+    let rig = unmanaged_rig_with_udns(1);
+    let mut agent = start_event_driven_agent(&rig);
     rig.lab.vsctl(["del-br", "br-ex"]).unwrap();
     rig.wait_until_status("a node without the bridge", |status| {
         status["settled"] == true && bridge(status, "br-ex").is_none()
@@ -23,7 +23,7 @@ fn agent_survives_bridge_deletion() {
 
 #[test]
 fn missing_management_socket_is_reported_and_retried() {
-    let rig = bare_rig(1);
+    let rig = unmanaged_rig_with_udns(1);
     let socket = rig.lab.management_socket("br-ex");
     let moved_socket = socket.with_extension("away");
     fs::rename(&socket, &moved_socket).unwrap();
@@ -45,8 +45,8 @@ fn missing_management_socket_is_reported_and_retried() {
 
 #[test]
 fn second_agent_exits_and_reports_running_pid() {
-    let rig = bare_rig(1);
-    let agent = watching_agent(&rig);
+    let rig = unmanaged_rig_with_udns(1);
+    let agent = start_event_driven_agent(&rig);
     let other = tempfile::tempdir().unwrap();
     let mut command = rig.lab.neighsteer(&["agent"]).unwrap();
     let mut flags = rig.lab.agent_flags();
@@ -64,7 +64,7 @@ fn second_agent_exits_and_reports_running_pid() {
 
 #[test]
 fn complete_set_is_rejected_on_managed_bridge() {
-    let rig = bare_rig(1);
+    let rig = unmanaged_rig_with_udns(1);
     let output = rig.run(&[&["agent", "--flows", "complete"], &STEER[..]].concat());
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let stderr = String::from_utf8_lossy(&output.stderr);

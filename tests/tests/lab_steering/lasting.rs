@@ -17,11 +17,19 @@ use nix::sys::signal::Signal;
 use crate::{
     rig::{FLOWS, LONG_GRACE, Rig, TIMEOUT, eventually, is_planned},
     seen::{
-        COOKIE_PREFIX, ORDINARY_FLOWS, bridge_counter, wait_for_steered_udns, watching_agent,
-        watching_agent_with,
+        COOKIE_PREFIX, ORDINARY_FLOWS, bridge_counter, start_event_driven_agent,
+        start_event_driven_agent_with, wait_for_steered_udns,
     },
     stopping::restart_during_stream,
 };
+
+// Tables of br-ex, as they appear in a flow dump.
+const LEARNT_REPLY_TABLE: &str = " table=52,";
+const RESOLVER_LEASE_TABLE: &str = " table=54,";
+const LEASE_SPACER_TABLE: &str = " table=59,";
+const REDIRECT_TABLE: &str = " table=53,";
+/// Identifies our flows for requests that target a service address.
+const SERVICE_REQUEST_FLOW: &str = "priority=111,";
 
 /// Half the steering lease. No flow can expire during a trial that finishes within this time.
 const MAX_TRIAL_TIME: Duration = Duration::from_millis(1_500);
@@ -34,7 +42,7 @@ fn churn_and_restarts_do_not_disrupt_traffic_with_100_udns() {
     ];
     for (builder, releases) in labs {
         let builder = builder.release(releases[0]).shuffle(false).udns(100);
-        let mut rig = Rig::on(builder.pods([99, 100]).start().unwrap());
+        let mut rig = Rig::from_lab(builder.pods_on_networks([99, 100]).start().unwrap());
         for release in releases {
             rig.lab.set_release(*release).unwrap();
             rig.lab.clear_mac_bindings().unwrap();
@@ -49,26 +57,30 @@ fn churn_and_restarts_do_not_disrupt_traffic_with_100_udns() {
 #[test]
 fn leases_service_flows_and_redirects_survive_replace_flows() {
     for builder in [Lab::builder(), Lab::builder().vlan(100)] {
-        let rig = Rig::on(builder.release(Release::V1_3).start().unwrap());
+        let rig = Rig::from_lab(builder.release(Release::V1_3).start().unwrap());
         let lab = &rig.lab;
         let gateway = IpAddr::from(GATEWAY_IPV4);
-        let replace = || {
+        let replace_flows = || {
             lab.set_flows_with_service(&[[172, 18, 0, 50].into()])
                 .unwrap()
         };
-        replace();
+        replace_flows();
         let failovers = eventually("the gateway's rows", || {
             lab.clear_mac_bindings()?;
             Failovers::start(lab, None, &[(gateway, GATEWAY_MAC)])
         });
-        let agent = watching_agent_with(&rig, &[LONG_GRACE]);
+        let agent = start_event_driven_agent_with(&rig, &[LONG_GRACE]);
         let our_flows = || -> BTreeSet<String> {
             lab.flows(BRIDGE)
                 .unwrap()
                 .into_iter()
-                .filter(|flow| flow.starts_with(COOKIE_PREFIX) && !flow.contains(" table=52,"))
+                .filter(|flow| {
+                    flow.starts_with(COOKIE_PREFIX) && !flow.contains(LEARNT_REPLY_TABLE)
+                })
                 .collect()
         };
+        // Announces the `moved` addresses, waits for a flow containing each of `parts`, then
+        // checks that `replace-flows` deletes none of our flows.
         let assert_flows_survive = |parts: &[&str], moved: &[_]| {
             let lost = eventually("a trial in which no lease expires", || {
                 let started = Instant::now();
@@ -84,7 +96,7 @@ fn leases_service_flows_and_redirects_survive_replace_flows() {
                 // Freeze the agent so that it cannot repair or change any flows.
                 agent.signal(Signal::SIGSTOP)?;
                 let before = our_flows();
-                replace();
+                replace_flows();
                 let lost = &before - &our_flows();
                 agent.signal(Signal::SIGCONT)?;
 
@@ -94,23 +106,32 @@ fn leases_service_flows_and_redirects_survive_replace_flows() {
             });
             assert!(lost.is_empty(), "{lost:#?}");
         };
-        assert_flows_survive(&[" table=54,", " table=59,", "priority=111,"], &[]);
+        assert_flows_survive(
+            &[
+                RESOLVER_LEASE_TABLE,
+                LEASE_SPACER_TABLE,
+                SERVICE_REQUEST_FLOW,
+            ],
+            &[],
+        );
         failovers.stop_controller().unwrap();
-        assert_flows_survive(&[" table=53,"], &[(gateway, Mac([2, 0xaa, 0, 0, 0, 1]))]);
+        assert_flows_survive(&[REDIRECT_TABLE], &[(gateway, Mac([2, 0xaa, 0, 0, 0, 1]))]);
     }
 }
 
 #[test]
 fn switch_restart_and_lease_expiry_are_not_counted_as_flow_loss() {
-    let mut rig = Rig::on(Lab::builder().start().unwrap());
-    let agent = watching_agent(&rig);
-    let assert_none_lost = |rig: &Rig, rounds: u64| {
+    let mut rig = Rig::from_lab(Lab::builder().start().unwrap());
+    let agent = start_event_driven_agent(&rig);
+
+    // The flows are added at least twice: at startup, and after they disappear.
+    let assert_none_lost = |rig: &Rig| {
         rig.wait_for_bridge("our flows to be restored", |bridge| {
             bridge["converged"] == true
                 && bridge["watched"] == true
                 && bridge["flows_added"]
                     .as_u64()
-                    .is_some_and(|count| count >= rounds * FLOWS as u64)
+                    .is_some_and(|count| count >= 2 * FLOWS as u64)
         });
         assert_eq!(bridge_counter(rig, "flows_lost"), 0);
         assert_eq!(rig.status()["lasting_flows"][BRIDGE], "yes");
@@ -119,7 +140,7 @@ fn switch_restart_and_lease_expiry_are_not_counted_as_flow_loss() {
     rig.wait_for_bridge("a lost monitor", |bridge| bridge["watched"] == false);
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    assert_none_lost(&rig, 2);
+    assert_none_lost(&rig);
     agent.signal(Signal::SIGSTOP).unwrap();
     eventually("our flows to expire", || match rig.our_flows().len() {
         0 => Ok(()),
@@ -127,20 +148,22 @@ fn switch_restart_and_lease_expiry_are_not_counted_as_flow_loss() {
     });
     agent.signal(Signal::SIGCONT).unwrap();
     wait_for_steered_udns(&rig, &[1, 2, 3]);
-    rig.wait_for_lease(true);
-    assert_none_lost(&rig, 2);
+    rig.wait_for_lease();
+    assert_none_lost(&rig);
 }
 
 /// Also covers an upgrade from 0.2.0, which leaves ordinary flows behind.
 #[test]
 fn startup_converts_between_ordinary_and_lasting_flows() {
-    let rig = Rig::on(Lab::builder().manager(false).start().unwrap());
+    let rig = Rig::from_lab(Lab::builder().manager(false).start().unwrap());
+
+    // Each lasting flow is installed as two flows that match on `vlan_tci`.
     for (flags, verdict, vlan_flows) in [
         (&[ORDINARY_FLOWS][..], "off", 0),
         (&[], "yes", 2 * FLOWS),
         (&[ORDINARY_FLOWS], "off", 0),
     ] {
-        let mut agent = watching_agent_with(&rig, flags);
+        let mut agent = start_event_driven_agent_with(&rig, flags);
         wait_for_steered_udns(&rig, &[1, 2, 3]);
         let mut flows = rig.lab.flows(BRIDGE).unwrap();
         flows.retain(|flow| is_planned(flow) && flow.contains("vlan_tci="));
@@ -153,8 +176,8 @@ fn startup_converts_between_ordinary_and_lasting_flows() {
 
 #[test]
 fn agent_stands_down_when_ovnkube_enables_steering() {
-    let rig = Rig::on(Lab::builder().release(Release::V1_3).start().unwrap());
-    let _agent = watching_agent(&rig);
+    let rig = Rig::from_lab(Lab::builder().release(Release::V1_3).start().unwrap());
+    let _agent = start_event_driven_agent(&rig);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
     rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
     let flows = rig.lab.flows(BRIDGE).unwrap();
@@ -169,8 +192,8 @@ fn agent_stands_down_when_ovnkube_enables_steering() {
 /// tc cannot offload a datapath flow that matches only part of the VLAN priority (PCP).
 #[test]
 fn tagged_megaflows_match_full_pcp() {
-    let rig = Rig::on(Lab::builder().vlan(100).start().unwrap());
-    let _agent = watching_agent(&rig);
+    let rig = Rig::from_lab(Lab::builder().vlan(100).start().unwrap());
+    let _agent = start_event_driven_agent(&rig);
     let uplink = rig.lab.ofport(&rig.lab.uplink()).unwrap();
     let packet = format!("in_port={uplink},dl_vlan=100,dl_dst={BRIDGE_MAC},tcp");
     let trace = rig

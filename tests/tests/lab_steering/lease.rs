@@ -1,5 +1,8 @@
 //! Tests the steering lease. The agent's flows never need to be refreshed individually, and are
 //! removed when the lease expires.
+//!
+//! The lease is a single flow with a short timeout, which the agent keeps renewing. Fallback flows
+//! outlive it, and deliver ARP/NDP to the ports that the agent had set to no-flood.
 
 use std::{thread, time::Duration};
 
@@ -12,14 +15,14 @@ use nix::sys::signal::Signal;
 
 use crate::{
     rig::{FLOWS, Rig, TIMEOUT, eventually},
-    seen::{COOKIE_PREFIX, bridge_counter, watching_agent},
+    seen::{COOKIE_PREFIX, bridge_counter, start_event_driven_agent},
 };
 
 /// Each IPv4 service address adds two flows.
 const FLOWS_WITH_SERVICE: usize = FLOWS + 2;
 
-fn start(release: Release) -> Rig {
-    let rig = Rig::on(Lab::builder().release(release).start().unwrap());
+fn start_rig(release: Release) -> Rig {
+    let rig = Rig::from_lab(Lab::builder().release(release).start().unwrap());
     rig.lab
         .set_flows_with_service(&[[172, 18, 0, 50].into()])
         .unwrap();
@@ -34,8 +37,8 @@ fn steady_traffic_and_new_neighbours_cause_few_revalidations() {
 #[test]
 fn only_fallback_flows_remain_after_crash() {
     for release in Release::ALL {
-        let rig = start(release);
-        let mut agent = watching_agent(&rig);
+        let rig = start_rig(release);
+        let mut agent = start_event_driven_agent(&rig);
         assert_eq!(rig.our_flows().len(), FLOWS_WITH_SERVICE);
         agent.kill().unwrap();
         let fallback = FALLBACK_COOKIE.to_string();
@@ -54,9 +57,9 @@ fn only_fallback_flows_remain_after_crash() {
 /// A stall makes all leases expire at once, which is the case the spacer flow exists to handle.
 #[test]
 fn flows_return_after_vswitchd_stall_and_are_not_counted_as_lost() {
-    let rig = start(Release::V1_3);
-    let mut agent = watching_agent(&rig);
-    rig.wait_for_lease(true);
+    let rig = start_rig(Release::V1_3);
+    let mut agent = start_event_driven_agent(&rig);
+    rig.wait_for_lease();
     // Freeze the agent too, so that it cannot renew its leases before ovs-vswitchd expires them.
     agent.signal(Signal::SIGSTOP).unwrap();
     rig.lab
@@ -80,14 +83,14 @@ fn flows_return_after_vswitchd_stall_and_are_not_counted_as_lost() {
         FLOWS_WITH_SERVICE => Ok(()),
         other => Err(other),
     });
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
     assert_eq!(bridge_counter(&rig, "flows_lost"), 0);
 }
 
 #[test]
 fn expired_flows_are_not_restored_while_main_loop_is_stalled() {
-    let rig = start(Release::V1_3);
-    let agent = watching_agent(&rig);
+    let rig = start_rig(Release::V1_3);
+    let agent = start_event_driven_agent(&rig);
     let main_thread = nix::unistd::Pid::from_raw(agent.pid().cast_signed());
     nix::sys::ptrace::seize(main_thread, nix::sys::ptrace::Options::empty()).unwrap();
     nix::sys::ptrace::interrupt(main_thread).unwrap();

@@ -12,13 +12,16 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{COOKIE, Rig, TIMEOUT, eventually, now_ms},
-    seen::{ORDINARY_FLOWS, wait_for_steered_udns, watching_agent, watching_agent_with},
+    seen::{
+        ORDINARY_FLOWS, start_event_driven_agent, start_event_driven_agent_with,
+        wait_for_steered_udns,
+    },
 };
 
 const UDNS: [Network; 2] = [Network(1), Network(2)];
 
-fn start(builder: Builder) -> Rig {
-    Rig::on(builder.udns(2).pods([1, 2]).start().unwrap())
+fn start_rig(builder: Builder) -> Rig {
+    Rig::from_lab(builder.udns(2).pods_on_networks([1, 2]).start().unwrap())
 }
 
 /// Asserts, for IPv4 and IPv6, that every UDN reaches a new neighbour on the first attempt and
@@ -28,7 +31,10 @@ pub fn assert_udns_work(rig: &Rig, after: &str) {
     let lab = &rig.lab;
     lab.sync_datapath().unwrap();
     for family in Family::ALL {
-        let connections = lab.first_connections(&UDNS, family, 2).unwrap();
+        let connection_count = 2;
+        let connections = lab
+            .first_connections(&UDNS, family, connection_count)
+            .unwrap();
         assert_eq!(connections.retried, [], "after {after}");
     }
 
@@ -67,6 +73,7 @@ fn has_cookie(rig: &Rig, cookie: &str) -> bool {
     flows.iter().any(|flow| flow.contains(cookie))
 }
 
+/// Runs an agent with steering turned off until it has settled.
 fn run_observer(rig: &Rig) {
     let mut observer = rig.agent(&[]);
     rig.wait_until_status("the observer to settle", |status| status["settled"] == true);
@@ -74,10 +81,10 @@ fn run_observer(rig: &Rig) {
 }
 
 fn check_shutdown_methods(builder: Builder) {
-    let rig = start(builder);
+    let rig = start_rig(builder);
     let state = || {
-        let (flows, flags, _) = rig.lab.bridge_state().unwrap();
-        (flows, flags)
+        let state = rig.lab.bridge_state().unwrap();
+        (state.flows, state.no_flood_ports)
     };
     let initial_state = state();
 
@@ -85,6 +92,7 @@ fn check_shutdown_methods(builder: Builder) {
         // In the iteration after "pause", this also checks that `cleanup` cleared the paused state.
         let mut agent = rig.steering_agent();
         stdout(&mut rig.command(&["audit"]));
+        // `stdout` asserts that the command succeeds; the output itself is not needed.
         match method {
             "pause" => drop(stdout(&mut rig.query(&["pause"]))),
             "kill" => agent.kill().unwrap(),
@@ -104,6 +112,7 @@ fn check_shutdown_methods(builder: Builder) {
             .unwrap();
         }
         if method == "kill" {
+            // `doctor` must report fallback flows exactly when the killed agent left state behind.
             let printed = String::from_utf8(rig.run(&["doctor"]).stdout).unwrap();
             assert_eq!(
                 printed.contains("fallback flows"),
@@ -124,10 +133,11 @@ fn check_shutdown_methods(builder: Builder) {
 
 #[test]
 fn udns_keep_working_after_any_shutdown() {
-    on_each_bridge(check_shutdown_methods);
+    on_each_release_and_vlan(check_shutdown_methods);
 }
 
-pub fn on_each_bridge(test: fn(Builder)) {
+/// Runs `test` on every OVN-Kubernetes release, and on two of them with a gateway VLAN.
+pub fn on_each_release_and_vlan(test: fn(Builder)) {
     let plain = Release::ALL.map(|release| (release.to_string(), Lab::builder().release(release)));
     let tagged = [Release::V1_1, Release::V1_3].map(|release| {
         (
@@ -146,20 +156,26 @@ pub fn on_each_bridge(test: fn(Builder)) {
 
 #[test]
 fn no_flood_ownership_tracks_ovnkube_upgrade_and_rollback() {
-    let mut rig = start(Lab::builder().release(Release::V1_3));
-    let _agent = watching_agent(&rig);
-    for (release, flags) in [(Release::Master, 2), (Release::V1_3, 0)] {
+    let mut rig = start_rig(Lab::builder().release(Release::V1_3));
+    let _agent = start_event_driven_agent(&rig);
+
+    // Master sets no-flood on both UDN ports itself. On v1.3, the flags belong to the agent.
+    for (release, manager_flag_count) in [(Release::Master, 2), (Release::V1_3, 0)] {
         rig.lab.set_release(release).unwrap();
         eventually("fallback flows only for our own flags", || {
             let has_fallback = has_cookie(&rig, &FALLBACK_COOKIE.to_string());
-            if has_fallback == (flags == 0) {
+            if has_fallback == (manager_flag_count == 0) {
                 Ok(())
             } else {
                 Err(release)
             }
         });
         stdout(&mut rig.query(&["pause"]));
-        assert_eq!(rig.lab.no_flood_ports().unwrap().len(), flags, "{release}");
+        assert_eq!(
+            rig.lab.no_flood_ports().unwrap().len(),
+            manager_flag_count,
+            "{release}"
+        );
         assert_udns_work(&rig, "pause");
         stdout(&mut rig.query(&["resume"]));
         wait_for_steered_udns(&rig, &[1, 2]);
@@ -169,26 +185,27 @@ fn no_flood_ownership_tracks_ovnkube_upgrade_and_rollback() {
 /// Release 0.2.0 leaves no-flood flags that the state file does not record.
 #[test]
 fn unrecorded_flags_are_cleared_unless_only_observing() {
-    let rig = start(Lab::builder().release(Release::V1_3));
+    let rig = start_rig(Lab::builder().release(Release::V1_3));
     let set_flags = || UDNS.map(|network| rig.lab.set_no_flood(network, true).unwrap());
-    let flags = || rig.lab.no_flood_ports().unwrap().len();
+    let no_flood_count = || rig.lab.no_flood_ports().unwrap().len();
     set_flags();
     run_observer(&rig);
     stdout(&mut rig.command(&["cleanup", "--dry-run"]));
-    assert_eq!(flags(), 2);
+    assert_eq!(no_flood_count(), 2);
     stdout(&mut rig.command(&["cleanup"]));
-    assert_eq!(flags(), 0);
+    assert_eq!(no_flood_count(), 0);
     set_flags();
-    let _agent = watching_agent(&rig);
+    let _agent = start_event_driven_agent(&rig);
     stdout(&mut rig.query(&["pause"]));
-    assert_eq!(flags(), 0);
+    assert_eq!(no_flood_count(), 0);
 }
 
+/// Lasting flows, unlike ordinary ones, survive ovnkube-node's `replace-flows`.
 #[test]
 fn no_flood_requires_lasting_flows_on_released_ovnkube() {
-    let rig = start(Lab::builder().release(Release::V1_3).manager(false));
-    watching_agent(&rig).kill().unwrap();
-    let _agent = watching_agent_with(&rig, &[ORDINARY_FLOWS]);
+    let rig = start_rig(Lab::builder().release(Release::V1_3).manager(false));
+    start_event_driven_agent(&rig).kill().unwrap();
+    let _agent = start_event_driven_agent_with(&rig, &[ORDINARY_FLOWS]);
     wait_for_steered_udns(&rig, &[]);
     assert!(!has_cookie(&rig, &FALLBACK_COOKIE.to_string()));
     assert_udns_work(&rig, "the start");
@@ -196,7 +213,7 @@ fn no_flood_requires_lasting_flows_on_released_ovnkube() {
 
 #[test]
 fn cleanup_on_gateway_vlan_removes_only_our_fdb_entry() {
-    let rig = Rig::on(
+    let rig = Rig::from_lab(
         Lab::builder()
             .release(Release::V1_3)
             .vlan(100)
@@ -211,7 +228,7 @@ fn cleanup_on_gateway_vlan_removes_only_our_fdb_entry() {
             .matches("static")
             .count()
     };
-    watching_agent(&rig).kill().unwrap();
+    start_event_driven_agent(&rig).kill().unwrap();
     assert_eq!(static_entry_count(), 2);
     stdout(&mut rig.command(&["cleanup"]));
     assert_eq!(static_entry_count(), 1);

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
-    gaps::Gaps,
+    gaps::GapMonitor,
     lab::{Daemon, FlowSet, Lab},
 };
 
 use crate::seen::{
-    COOKIE_PREFIX, ORDINARY_FLOWS, bare_rig, bridge_counter, wait_for_steered_udns, watching_agent,
-    watching_agent_with,
+    COOKIE_PREFIX, ORDINARY_FLOWS, bridge_counter, start_event_driven_agent,
+    start_event_driven_agent_with, unmanaged_rig_with_udns, wait_for_steered_udns,
 };
 
 const ROUNDS: u32 = 12;
@@ -27,7 +27,7 @@ fn foreign_flows(lab: &Lab) -> Vec<String> {
 /// Runs a manager that installs at least `min_flows` flows every second, which deletes our ordinary
 /// flows. Asserts that the agent restores them each time.
 fn assert_flows_are_restored(min_flows: usize) {
-    let rig = bare_rig(5);
+    let rig = unmanaged_rig_with_udns(5);
     let flows = rig.lab.manager_flows(min_flows).unwrap();
     rig.lab
         .manager(flows.clone(), NEVER)
@@ -41,9 +41,10 @@ fn assert_flows_are_restored(min_flows: usize) {
         manager_flows_before.len()
     );
 
-    let _agent = watching_agent_with(&rig, &[ORDINARY_FLOWS]);
-    let added = bridge_counter(&rig, "flows_added");
-    let gaps = Gaps::watch(&rig.lab, "br-ex").unwrap();
+    let _agent = start_event_driven_agent_with(&rig, &[ORDINARY_FLOWS]);
+    let flows_per_round = bridge_counter(&rig, "flows_added");
+    // A gap is the time between the deletion of one of our flows and its restoration.
+    let gaps = GapMonitor::start(&rig.lab, "br-ex").unwrap();
     let manager = rig.lab.manager(flows, Duration::from_secs(1)).unwrap();
     // Wait for each round separately. Replacing thousands of flows can take seconds on a busy
     // machine.
@@ -52,14 +53,14 @@ fn assert_flows_are_restored(min_flows: usize) {
             let Some(lost) = bridge["flows_lost"].as_u64() else {
                 return false;
             };
-            lost >= u64::from(round) * added
+            lost >= u64::from(round) * flows_per_round
         });
     }
 
     let rounds = manager.stop().unwrap();
-    let total_lost = u64::from(rounds) * added;
+    let total_lost = u64::from(rounds) * flows_per_round;
     rig.wait_for_bridge("all lost flows to be restored", |bridge| {
-        bridge["flows_lost"] == total_lost && bridge["flows_added"] == total_lost + added
+        bridge["flows_lost"] == total_lost && bridge["flows_added"] == total_lost + flows_per_round
     });
     wait_for_steered_udns(&rig, &[1, 2, 3, 4, 5]);
     let report = gaps.finish().unwrap();
@@ -85,9 +86,10 @@ fn flows_are_restored_alongside_5000_manager_flows() {
 #[test]
 fn repair_does_not_trigger_reconcile_loop() {
     const ROUNDS: u64 = 5;
-    let rig = bare_rig(2);
-    let _agent = watching_agent_with(&rig, &[ORDINARY_FLOWS]);
+    let rig = unmanaged_rig_with_udns(2);
+    let _agent = start_event_driven_agent_with(&rig, &[ORDINARY_FLOWS]);
     let flows = bridge_counter(&rig, "flows");
+    // `checks` counts the passes that compare the bridge's flows with the plan.
     let initial_checks = bridge_counter(&rig, "checks");
 
     for round in 1..=ROUNDS {
@@ -179,7 +181,7 @@ fn summarize_trace(trace: &str) -> String {
 
 #[test]
 fn steering_does_not_affect_other_traffic() {
-    let rig = bare_rig(2);
+    let rig = unmanaged_rig_with_udns(2);
     let flows = rig.lab.manager_flows(130).unwrap();
     rig.lab.manager(flows, NEVER).unwrap().stop().unwrap();
     let before = traces(&rig.lab);
@@ -188,6 +190,6 @@ fn steering_does_not_affect_other_traffic() {
     // Sanity check that the service packet and the egress IP packet hit their flows.
     assert!(service.contains("priority 110"), "{service}");
     assert!(egress_ip.contains("priority 105"), "{egress_ip}");
-    let _agent = watching_agent(&rig);
+    let _agent = start_event_driven_agent(&rig);
     assert_eq!(traces(&rig.lab), before);
 }

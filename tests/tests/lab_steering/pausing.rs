@@ -3,13 +3,17 @@
 
 use crate::{
     rig::{Rig, STEER, TIMEOUT, bridge, eventually, gateway_reply, packets},
-    seen::{bare_rig, wait_for_bare_bridge, wait_for_steered_udns, watching_agent},
+    seen::{
+        start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns,
+        wait_for_unsteered_bridge,
+    },
 };
-use neighsteer_tests::lab::{FlowSet, UPLINK_BRIDGE};
+use neighsteer_tests::lab::{FlowSet, Lab, UPLINK_BRIDGE};
 use serde_json::Value;
 use std::time::Duration;
 
-fn run_to_completion(rig: &Rig, name: &str) -> Value {
+/// Runs a subcommand against the agent, asserts that it succeeds, and returns its JSON report.
+fn run_subcommand(rig: &Rig, name: &str) -> Value {
     let (report, code) = rig.query_json(&[name]);
     assert!(code == Some(0) && !report.is_null(), "{code:?}: {report}");
     report
@@ -17,15 +21,15 @@ fn run_to_completion(rig: &Rig, name: &str) -> Value {
 
 #[test]
 fn paused_agent_only_counts_frames_even_after_restart() {
-    let rig = bare_rig(2);
-    rig.remove_manager();
-    let mut agent = watching_agent(&rig);
+    let rig = unmanaged_rig_with_udns(2);
+    rig.remove_ovnkube_flows();
+    let mut agent = start_event_driven_agent(&rig);
 
-    let report = run_to_completion(&rig, "pause");
+    let report = run_subcommand(&rig, "pause");
     assert_eq!(report["paused"], true);
     assert_eq!(report["changed"], true);
-    wait_for_bare_bridge(&rig);
-    assert_eq!(run_to_completion(&rig, "pause")["changed"], false);
+    wait_for_unsteered_bridge(&rig);
+    assert_eq!(run_subcommand(&rig, "pause")["changed"], false);
     assert_eq!(rig.status()["paused"], true);
     assert!(agent.log().contains("paused"));
 
@@ -52,7 +56,7 @@ fn paused_agent_only_counts_frames_even_after_restart() {
     rig.wait_until_status("the agent to start paused", |status| {
         status["paused"] == true && status["settled"] == true
     });
-    wait_for_bare_bridge(&rig);
+    wait_for_unsteered_bridge(&rig);
     let next_hop = "172.18.7.7".parse().unwrap();
     assert_eq!(
         rig.lab.mac_bindings(next_hop).unwrap().len(),
@@ -60,29 +64,29 @@ fn paused_agent_only_counts_frames_even_after_restart() {
         "a paused agent should not mirror"
     );
 
-    let report = run_to_completion(&rig, "resume");
+    let report = run_subcommand(&rig, "resume");
     assert_eq!(report["paused"], false);
     assert_eq!(report["changed"], true);
     wait_for_steered_udns(&rig, &[1, 2]);
     rig.wait_for_bindings(next_hop, &[0, 1, 2]);
-    assert_eq!(run_to_completion(&rig, "resume")["changed"], false);
+    assert_eq!(run_subcommand(&rig, "resume")["changed"], false);
 }
 
 /// The agent and the manager see new networks at the same time, so it must not matter which of them
 /// sets a flag first.
 #[test]
 fn flags_shared_with_manager_survive_pause_and_cleanup() {
-    let rig = bare_rig(3);
+    let rig = unmanaged_rig_with_udns(3);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     rig.lab.clear_no_flood().unwrap();
-    let mut agent = watching_agent(&rig);
+    let mut agent = start_event_driven_agent(&rig);
     let flags = rig.lab.no_flood_ports().unwrap();
     assert_eq!(flags.len(), 3, "the agent must have set the flags");
-    run_to_completion(&rig, "pause");
+    run_subcommand(&rig, "pause");
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert_eq!(rig.lab.no_flood_ports().unwrap(), flags);
 
-    run_to_completion(&rig, "resume");
+    run_subcommand(&rig, "resume");
     agent.terminate(TIMEOUT).unwrap();
     // Record the flags in the state file, as an older release or an interrupted agent would have.
     let file = rig.lab.state_directory().join("state.json");
@@ -99,11 +103,11 @@ fn flags_shared_with_manager_survive_pause_and_cleanup() {
 /// The manager never sets no-flood flags on an uplink bridge.
 #[test]
 fn pause_clears_flags_on_uplink_bridge() {
-    let rig = bare_rig(3);
+    let rig = unmanaged_rig_with_udns(3);
     rig.lab.move_to_uplink(&[2, 3]).unwrap();
-    let theirs = "cookie=0xdeff105,table=0,priority=9,in_port=99,actions=drop";
+    let manager_flow = "cookie=0xdeff105,table=0,priority=9,in_port=99,actions=drop";
     rig.lab
-        .ofctl_on(UPLINK_BRIDGE, &["add-flow"], &[theirs])
+        .ofctl_on(UPLINK_BRIDGE, &["add-flow"], &[manager_flow])
         .unwrap();
 
     let _agent = rig.agent(&STEER);
@@ -122,13 +126,13 @@ fn pause_clears_flags_on_uplink_bridge() {
         status["settled"] == true && *flags == 1
     });
     assert_eq!(no_flood_count(), 1);
-    run_to_completion(&rig, "pause");
+    run_subcommand(&rig, "pause");
     assert_eq!(no_flood_count(), 0);
 }
 
 #[test]
 fn pause_fails_without_an_agent() {
-    let rig = Rig::unmanaged(1, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
     let output = rig.query(&["pause", "--output", "json"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let stderr = String::from_utf8_lossy(&output.stderr);

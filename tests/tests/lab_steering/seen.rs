@@ -2,23 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use neighsteer_tests::lab::{AgentProcess, Network};
+use neighsteer_tests::lab::{AgentProcess, Lab, Network};
 
 use crate::rig::{FLOWS, Rig, STEER, bridge, eventually, is_planned};
+
+/// Steering flows per ingress port: one each for ARP, RA, NS and NA.
+pub const STEERING_FLOWS: usize = 4;
 
 /// Prefix shared by all our cookies, including the ones on learnt and fallback flows.
 pub const COOKIE_PREFIX: &str = "cookie=0x6e656967";
 
 /// Starts an agent whose periodic check never runs during a test, so it only reacts to events.
-pub fn watching_agent(rig: &Rig) -> AgentProcess {
-    watching_agent_with(rig, &[])
+pub fn start_event_driven_agent(rig: &Rig) -> AgentProcess {
+    start_event_driven_agent_with(rig, &[])
 }
 
 /// Makes the agent install ordinary flows, which are not leased and are deleted by every
 /// `replace-flows`.
 pub const ORDINARY_FLOWS: &str = "--no-lasting-flows";
 
-pub fn watching_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
+pub fn start_event_driven_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(&[&STEER[..], &["--check-interval", "600"], flags].concat());
     rig.wait_until_status("a watched and settled bridge", |status| {
         let Some(bridge) = bridge(status, "br-ex") else {
@@ -39,7 +42,7 @@ pub fn bridge_counter(rig: &Rig, key: &str) -> u64 {
 pub fn check_steering(rig: &Rig, ingress_ports: usize, followers: &[u16]) -> Result<(), String> {
     let all = rig
         .lab
-        .whole_flows("br-ex")
+        .merged_flows("br-ex")
         .map_err(|error| error.to_string())?;
     let ours: Vec<_> = all.iter().filter(|flow| is_planned(flow)).collect();
     let wanted: BTreeSet<String> = followers
@@ -72,7 +75,7 @@ pub fn wait_for_steered_udns(rig: &Rig, followers: &[u16]) {
 }
 
 /// Waits until our flows, all no-flood flags and the static FDB entry are gone from br-ex.
-pub fn wait_for_bare_bridge(rig: &Rig) {
+pub fn wait_for_unsteered_bridge(rig: &Rig) {
     eventually("our changes to be removed", || {
         let all = rig.lab.flows("br-ex").map_err(|error| error.to_string())?;
         let ours = all
@@ -94,9 +97,10 @@ pub fn wait_for_bare_bridge(rig: &Rig) {
     });
 }
 
-/// Starts a lab without no-flood flags, so that any later flag comes from the agent.
-pub fn bare_rig(udns: u16) -> Rig {
-    let rig = Rig::unmanaged(udns, &[]);
+/// Starts a lab without no-flood flags or a running manager (the stand-in for ovnkube-node), so
+/// that any later flag comes from the agent.
+pub fn unmanaged_rig_with_udns(udns: u16) -> Rig {
+    let rig = Rig::new(Lab::builder().manager(false).udns(udns));
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }

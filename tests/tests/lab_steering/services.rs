@@ -3,6 +3,7 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    ops::Range,
     time::Duration,
 };
 
@@ -19,7 +20,7 @@ use serde_json::json;
 
 use crate::{
     rig::{COOKIE, Rig, STEER, TIMEOUT, bridge, eventually, now_ms, packets},
-    seen::{bare_rig, bridge_counter, watching_agent},
+    seen::{bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns},
 };
 
 const SERVICE_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
@@ -28,6 +29,8 @@ const SERVICE_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x50);
 const REQUEST_PRIORITY: u16 = 111;
 /// Priority of our flows for announcements of a service address.
 const ANNOUNCEMENT_PRIORITY: u16 = 112;
+/// The cookie on ovnkube-node's flows for the test service.
+const SERVICE_COOKIE: &str = "cookie=0x25223f00bbd09464";
 const ARP_REPLY: [u8; 2] = [0, 2];
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(SERVICE_IPV4), IpAddr::V6(SERVICE_IPV6)];
@@ -35,7 +38,7 @@ const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(SERVICE_IPV4), IpAddr::V6(SERVICE_IPV
 const NEVER: Duration = Duration::from_secs(3600);
 
 /// Returns ovnkube-node's flows for a dual-stack service.
-fn service_flows(lab: &Lab, network: Network, vlan: Option<u16>) -> String {
+fn ovnkube_service_flows(lab: &Lab, network: Network, vlan: Option<u16>) -> String {
     let flows = ADDRESSES.map(|address| lab.service_flow(network, address, vlan).unwrap());
     flows.concat()
 }
@@ -53,7 +56,7 @@ fn ofctl(lab: &Lab, command: &str, flows: &str) {
 }
 
 /// Returns our flows for service addresses.
-fn our_flows(rig: &Rig) -> Vec<String> {
+fn our_service_flows(rig: &Rig) -> Vec<String> {
     let mut flows = rig.our_flows();
     flows.retain(|flow| flow.contains("priority=111") || flow.contains("priority=112"));
     flows
@@ -87,7 +90,7 @@ fn wait_for_service_flows(rig: &Rig, ServiceCounts { addresses, flows }: Service
         let status = rig.status();
         let address_count =
             bridge(&status, "br-ex").map(|bridge| bridge["service_addresses"].clone());
-        let found = (address_count, our_flows(rig).len());
+        let found = (address_count, our_service_flows(rig).len());
         if found == (Some(addresses.into()), flows) {
             Ok(())
         } else {
@@ -96,6 +99,11 @@ fn wait_for_service_flows(rig: &Rig, ServiceCounts { addresses, flows }: Service
     })
     .unwrap();
 }
+
+// Indices into the result of `requests`.
+const BROADCAST_ARP: usize = 0;
+const FLOODED_REQUESTS: Range<usize> = 0..2;
+const UNICAST_ARP: usize = 2;
 
 /// Returns requests for the service addresses: broadcast ARP, multicast NS, unicast ARP and unicast
 /// NS.
@@ -160,27 +168,27 @@ fn assert_host_answers(lab: &Lab, requests: &[Vec<u8>]) {
 fn flow_and_resubmit_counts_do_not_grow_with_networks() {
     let many = std::env::var("NEIGHSTEER_LAB_MANY").map_or(100, |number| number.parse().unwrap());
     let [cost_with_few, cost_with_many] = [5, many].map(|udns| {
-        let rig = Rig::unmanaged(udns, &[]);
+        let rig = Rig::new(Lab::builder().manager(false).udns(udns));
         // Put the service in a UDN so that its requests are delivered to the source.
         ofctl(
             &rig.lab,
             "add-flow",
-            &service_flows(&rig.lab, Network(1), None),
+            &ovnkube_service_flows(&rig.lab, Network(1), None),
         );
-        let before = trace(&rig.lab, &requests()[0]);
-        assert!(before.entered >= 5, "{}", before.entered);
+        let before = trace(&rig.lab, &requests()[BROADCAST_ARP]);
+        assert!(before.br_int_copies >= 5, "{}", before.br_int_copies);
         assert_eq!(before.over_limit, udns == many);
         let _agent = rig.agent(&[&STEER[..], &["--mirror=asked"]].concat());
         wait_for_service_flows(&rig, DUAL_STACK);
         let resubmits = requests().map(|request| {
             let trace = trace(&rig.lab, &request);
             assert_eq!(
-                (trace.priority(), trace.entered),
+                (trace.priority(), trace.br_int_copies),
                 (Some(REQUEST_PRIORITY), 1)
             );
             trace.lookups
         });
-        assert_host_answers(&rig.lab, &requests()[..2]);
+        assert_host_answers(&rig.lab, &requests()[FLOODED_REQUESTS]);
         let flows = rig.our_flows();
         assert!(flows.len() > 3, "{flows:?}");
         (resubmits, flows.len())
@@ -190,9 +198,9 @@ fn flow_and_resubmit_counts_do_not_grow_with_networks() {
 
 #[test]
 fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
-    let rig = bare_rig(3);
+    let rig = unmanaged_rig_with_udns(3);
     let lab = &rig.lab;
-    let flows = service_flows(lab, Network::DEFAULT, None);
+    let flows = ovnkube_service_flows(lab, Network::DEFAULT, None);
     replace_flows(lab, &flows);
     let dry_run = rig.json(&[&["agent", "--dry-run"], &STEER[..]].concat());
     assert_eq!(
@@ -200,11 +208,12 @@ fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
         2,
         "{dry_run}"
     );
-    assert_eq!(our_flows(&rig), Vec::<String>::new());
+    assert_eq!(our_service_flows(&rig), Vec::<String>::new());
 
-    let mut agent = watching_agent(&rig);
+    let mut agent = start_event_driven_agent(&rig);
     wait_for_service_flows(&rig, DUAL_STACK);
-    assert_eq!(trace(lab, &requests()[0]).lookups, 1);
+    // A single table lookup means that the request enters no router pipeline.
+    assert_eq!(trace(lab, &requests()[BROADCAST_ARP]).lookups, 1);
     // Keep the services, remove them, then add them again.
     for (flows, expected) in [
         (&*flows, DUAL_STACK),
@@ -216,16 +225,20 @@ fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
     }
 
     // The agent must also notice changes that do not touch its own flows.
-    ofctl(lab, "del-flows", "cookie=0x25223f00bbd09464/-1,arp");
+    ofctl(lab, "del-flows", &format!("{SERVICE_COOKIE}/-1,arp"));
     wait_for_service_flows(&rig, IPV6_ONLY);
-    ofctl(lab, "add-flow", &service_flows(lab, Network(2), None));
+    ofctl(
+        lab,
+        "add-flow",
+        &ovnkube_service_flows(lab, Network(2), None),
+    );
     wait_for_service_flows(&rig, DUAL_STACK);
     eventually("the source to get requests for a UDN's service", || {
-        let entered = requests().map(|request| trace(lab, &request).entered);
-        if entered == [1; 4] {
+        let router_copies = requests().map(|request| trace(lab, &request).br_int_copies);
+        if router_copies == [1; 4] {
             Ok(())
         } else {
-            Err(format!("{entered:?}"))
+            Err(format!("{router_copies:?}"))
         }
     });
     let differences = rig.run(&["flows", "--diff"]);
@@ -239,15 +252,19 @@ fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
     assert!(rig.run(&["cleanup"]).status.success());
     let remaining = lab.flows("br-ex").unwrap().concat();
     assert!(!remaining.contains(COOKIE));
-    assert_eq!(remaining.matches("cookie=0x25223f00bbd09464").count(), 2);
+    assert_eq!(remaining.matches(SERVICE_COOKIE).count(), 2);
 }
 
 #[test]
 fn diagnostics_agree_and_audit_reports_unsteered_service_flow() {
-    let rig = bare_rig(3);
+    let rig = unmanaged_rig_with_udns(3);
     let lab = &rig.lab;
-    ofctl(lab, "add-flow", &service_flows(lab, Network::DEFAULT, None));
-    let _agent = watching_agent(&rig);
+    ofctl(
+        lab,
+        "add-flow",
+        &ovnkube_service_flows(lab, Network::DEFAULT, None),
+    );
+    let _agent = start_event_driven_agent(&rig);
     wait_for_service_flows(&rig, DUAL_STACK);
 
     for request in requests() {
@@ -268,6 +285,7 @@ fn diagnostics_agree_and_audit_reports_unsteered_service_flow() {
     }
     assert_eq!(rig.json(&["audit"])[0]["findings"], json!([]));
 
+    // Add an action that the agent does not recognise, so that it stops steering this address.
     let flow = lab
         .service_flow(Network::DEFAULT, SERVICE_IPV4.into(), None)
         .unwrap();
@@ -286,7 +304,7 @@ fn diagnostics_agree_and_audit_reports_unsteered_service_flow() {
             .unwrap()
             .contains("172.18.0.50")
     );
-    let report = rig.json(&["trace", "--hex", &hex(&requests()[2])]);
+    let report = rig.json(&["trace", "--hex", &hex(&requests()[UNICAST_ARP])]);
     assert_eq!(
         report["disagreements"][0]["disagreement"],
         "seen-by-followers"
@@ -296,7 +314,7 @@ fn diagnostics_agree_and_audit_reports_unsteered_service_flow() {
 #[test]
 fn host_receives_request_untagged_on_gateway_vlan() {
     const VLAN: u8 = 117;
-    let rig = bare_rig(2);
+    let rig = unmanaged_rig_with_udns(2);
     let lab = &rig.lab;
     let updates = lab
         .networks()
@@ -315,13 +333,13 @@ fn host_receives_request_untagged_on_gateway_vlan() {
     ofctl(
         lab,
         "add-flow",
-        &service_flows(lab, Network::DEFAULT, Some(VLAN.into())),
+        &ovnkube_service_flows(lab, Network::DEFAULT, Some(VLAN.into())),
     );
 
-    let _agent = watching_agent(&rig);
+    let _agent = start_event_driven_agent(&rig);
     wait_for_service_flows(&rig, DUAL_STACK);
-    let tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
-    let requests = requests().map(tag);
+    let add_vlan_tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
+    let requests = requests().map(add_vlan_tag);
     for request in &requests {
         let trace = trace(lab, request);
         assert_eq!(
@@ -329,11 +347,14 @@ fn host_receives_request_untagged_on_gateway_vlan() {
             (Some(REQUEST_PRIORITY), 1)
         );
     }
-    assert_host_answers(lab, &requests[..2]);
+    assert_host_answers(lab, &requests[FLOODED_REQUESTS]);
 
-    let announcement = trace(lab, &tag(arp_announcement(GATEWAY_MAC, SERVICE_IPV4)));
+    let announcement = trace(
+        lab,
+        &add_vlan_tag(arp_announcement(GATEWAY_MAC, SERVICE_IPV4)),
+    );
     assert_eq!(
-        (announcement.priority(), announcement.entered),
+        (announcement.priority(), announcement.br_int_copies),
         (Some(ANNOUNCEMENT_PRIORITY), 1)
     );
     assert!(
@@ -349,7 +370,7 @@ fn host_receives_request_untagged_on_gateway_vlan() {
 fn service_failover_reaches_followers_with_or_without_source_row() {
     const OLD_MAC: &str = "02:aa:00:00:00:01";
     const NEW_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 2]);
-    let rig = bare_rig(2);
+    let rig = unmanaged_rig_with_udns(2);
     let lab = &rig.lab;
     let other = Ipv4Addr::new(172, 18, 0, 51);
     let cases = [
@@ -368,7 +389,7 @@ fn service_failover_reaches_followers_with_or_without_source_row() {
         }
     }
 
-    let _agent = watching_agent(&rig);
+    let _agent = start_event_driven_agent(&rig);
     let two_ipv4_services = ServiceCounts {
         addresses: 2,
         flows: 4,
@@ -391,7 +412,7 @@ fn service_failover_reaches_followers_with_or_without_source_row() {
 fn service_request_from_new_mac_updates_bindings() {
     const OLD_MAC: &str = "02:aa:00:00:00:01";
     const NEW_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 2]);
-    let rig = bare_rig(2);
+    let rig = unmanaged_rig_with_udns(2);
     let lab = &rig.lab;
     let ipv4 = Ipv4Addr::new(172, 18, 0, 77);
     let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77);
@@ -402,7 +423,11 @@ fn service_request_from_new_mac_updates_bindings() {
             neighbor_solicitation(NEW_MAC, ipv6, SERVICE_IPV6),
         ),
     ];
-    ofctl(lab, "add-flow", &service_flows(lab, Network::DEFAULT, None));
+    ofctl(
+        lab,
+        "add-flow",
+        &ovnkube_service_flows(lab, Network::DEFAULT, None),
+    );
 
     for (host, _) in &cases {
         for network in lab.networks() {
@@ -411,7 +436,7 @@ fn service_request_from_new_mac_updates_bindings() {
         }
     }
 
-    let _agent = watching_agent(&rig);
+    let _agent = start_event_driven_agent(&rig);
     wait_for_service_flows(&rig, DUAL_STACK);
     for (host, request) in cases {
         eventually("every row to have the new MAC", || {
@@ -428,26 +453,30 @@ fn service_request_from_new_mac_updates_bindings() {
 
 #[test]
 fn request_from_bond_reaches_host_but_not_routers() {
-    let rig = bare_rig(2);
+    let rig = unmanaged_rig_with_udns(2);
     let lab = &rig.lab;
     lab.bond_uplink(BondOn::PhysicalBridge(None), FlowSet::Legacy)
         .unwrap();
-    ofctl(lab, "add-flow", &service_flows(lab, Network::DEFAULT, None));
-    let _agent = watching_agent(&rig);
+    ofctl(
+        lab,
+        "add-flow",
+        &ovnkube_service_flows(lab, Network::DEFAULT, None),
+    );
+    let _agent = start_event_driven_agent(&rig);
     wait_for_service_flows(&rig, DUAL_STACK);
     for request in requests() {
         let trace = lab.trace(UPLINK_PATCH, &request).unwrap();
         assert_eq!(
-            (trace.priority(), trace.entered),
+            (trace.priority(), trace.br_int_copies),
             (Some(REQUEST_PRIORITY), 0)
         );
     }
-    assert_host_answers(lab, &requests()[..2]);
+    assert_host_answers(lab, &requests()[FLOODED_REQUESTS]);
 }
 
 #[test]
 fn addresses_over_limit_are_counted_and_logged() {
-    let rig = bare_rig(2);
+    let rig = unmanaged_rig_with_udns(2);
     let flow = rig
         .lab
         .service_flow(Network::DEFAULT, SERVICE_IPV6.into(), None)
@@ -455,7 +484,7 @@ fn addresses_over_limit_are_counted_and_logged() {
     let flows = (0..MAX_SERVICE_ADDRESSES + 2)
         .map(|number| flow.replace("::50", &format!("::1:{number:x}")));
     replace_flows(&rig.lab, &flows.collect::<String>());
-    let mut agent = watching_agent(&rig);
+    let mut agent = start_event_driven_agent(&rig);
     let at_limit = ServiceCounts {
         addresses: MAX_SERVICE_ADDRESSES,
         flows: MAX_SERVICE_ADDRESSES,

@@ -3,13 +3,15 @@
 
 use crate::{
     rig::COOKIE,
-    seen::{bare_rig, bridge_counter, wait_for_steered_udns, watching_agent},
+    seen::{
+        bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns,
+    },
 };
 
 #[test]
 fn agent_stands_down_while_another_program_steers() {
-    let rig = bare_rig(2);
-    let agent = watching_agent(&rig);
+    let rig = unmanaged_rig_with_udns(2);
+    let agent = start_event_driven_agent(&rig);
     let ours = rig.our_flows();
     let steering_flow = ours
         .iter()

@@ -22,9 +22,9 @@ use neighsteer_tests::{
 use nix::sys::signal::Signal;
 
 use crate::{
-    leaving::on_each_bridge,
+    leaving::on_each_release_and_vlan,
     rig::{Rig, STEER, TIMEOUT, eventually, gateway_reply, now_ms},
-    seen::{COOKIE_PREFIX, bridge_counter, watching_agent},
+    seen::{COOKIE_PREFIX, bridge_counter, start_event_driven_agent},
 };
 
 const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
@@ -32,6 +32,7 @@ const SERVICE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
 
 /// Returns one announcement of each kind, each for a different address.
 fn announcements() -> [(IpAddr, Vec<u8>); 6] {
+    // Each address is named after the kind of frame that announces it.
     let request = Ipv4Addr::new(172, 18, 7, 1);
     let reply = Ipv4Addr::new(172, 18, 7, 2);
     let unicast = Ipv4Addr::new(172, 18, 7, 3);
@@ -96,7 +97,7 @@ fn fail_over(lab: &Lab, when: &str) {
 }
 
 fn fail_over_after_each_signal(builder: Builder) {
-    let rig = Rig::on(builder.udns(2).start().unwrap());
+    let rig = Rig::from_lab(builder.udns(2).start().unwrap());
     let lab = &rig.lab;
     lab.set_flows_with_service(&[SERVICE.into()]).unwrap();
     // Take a baseline: even without the agent, ovnkube-node's service flow stops the announcement
@@ -111,7 +112,7 @@ fn fail_over_after_each_signal(builder: Builder) {
         (Signal::SIGSTOP, 5),
     ] {
         reset_rows(lab);
-        let mut agent = watching_agent(&rig);
+        let mut agent = start_event_driven_agent(&rig);
         agent.signal(signal).unwrap();
         if signal != Signal::SIGSTOP {
             agent.wait(TIMEOUT).unwrap();
@@ -141,14 +142,19 @@ fn fail_over_after_each_signal(builder: Builder) {
 
 #[test]
 fn failover_works_soon_after_stop_crash_or_stall() {
-    on_each_bridge(fail_over_after_each_signal);
+    on_each_release_and_vlan(fail_over_after_each_signal);
 }
 
 #[test]
 fn stop_restores_original_fan_out() {
     for release in Release::ALL {
-        let rig = Rig::on(Lab::builder().release(release).start().unwrap());
-        let copies = |frame: &Vec<u8>| rig.lab.trace(&rig.lab.uplink(), frame).unwrap().entered;
+        let rig = Rig::from_lab(Lab::builder().release(release).start().unwrap());
+        let copies = |frame: &Vec<u8>| {
+            rig.lab
+                .trace(&rig.lab.uplink(), frame)
+                .unwrap()
+                .br_int_copies
+        };
         let frames = [
             arp_announcement(NEW_MAC, GATEWAY_IPV4),
             gateway_reply(),
@@ -160,16 +166,17 @@ fn stop_restores_original_fan_out() {
             announcement_copies >= rig.lab.networks().count(),
             "{release}"
         );
-        watching_agent(&rig).terminate(TIMEOUT).unwrap();
+        start_event_driven_agent(&rig).terminate(TIMEOUT).unwrap();
         assert_eq!(frames.each_ref().map(copies), before, "{release}");
     }
 }
 
 #[test]
 fn reload_keeps_no_flood_flags() {
-    let rig = Rig::on(Lab::builder().release(Release::V1_3).start().unwrap());
-    let agent = watching_agent(&rig);
+    let rig = Rig::from_lab(Lab::builder().release(Release::V1_3).start().unwrap());
+    let agent = start_event_driven_agent(&rig);
     assert_ne!(bridge_counter(&rig, "flags_changed"), 0);
+    // A reload restarts the agent, which resets its counters.
     agent.signal(Signal::SIGHUP).unwrap();
     rig.wait_for_bridge("the agent to restart without changing flags", |bridge| {
         bridge["converged"] == true && bridge["flags_changed"] == 0
@@ -178,9 +185,9 @@ fn reload_keeps_no_flood_flags() {
 
 #[test]
 fn stop_during_startup_removes_leftover_flags_and_flows() {
-    let rig = Rig::on(Lab::builder().release(Release::V1_3).start().unwrap());
+    let rig = Rig::from_lab(Lab::builder().release(Release::V1_3).start().unwrap());
     let lab = &rig.lab;
-    watching_agent(&rig).kill().unwrap();
+    start_event_driven_agent(&rig).kill().unwrap();
     assert!(!lab.no_flood_ports().unwrap().is_empty());
 
     lab.signal_daemon(Daemon::Southbound, Signal::SIGSTOP)
@@ -196,7 +203,7 @@ fn stop_during_startup_removes_leftover_flags_and_flows() {
         }
     });
     agent.signal(Signal::SIGTERM).unwrap();
-    agent.wait_for_log("finishing the start", TIMEOUT).unwrap();
+    agent.wait_for_log("finishing startup", TIMEOUT).unwrap();
     lab.signal_daemon(Daemon::Southbound, Signal::SIGCONT)
         .unwrap();
     assert!(agent.wait(TIMEOUT).unwrap().success());

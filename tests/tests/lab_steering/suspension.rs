@@ -17,12 +17,12 @@ use crate::{
 /// How long the agent may take to stop steering.
 const DEADLINE: Duration = Duration::from_secs(15);
 
-fn start(release: Release) -> Rig {
-    Rig::on(
+fn start_rig(release: Release) -> Rig {
+    Rig::from_lab(
         Lab::builder()
             .release(release)
             .udns(2)
-            .pods([1, 2])
+            .pods_on_networks([1, 2])
             .start()
             .unwrap(),
     )
@@ -30,7 +30,7 @@ fn start(release: Release) -> Rig {
 
 /// Starts a steering agent with its own sockets to OVN's databases, so that a test can disconnect
 /// only the agent.
-fn agent(rig: &Rig) -> AgentProcess {
+fn start_agent_on_own_sockets(rig: &Rig) -> AgentProcess {
     let mut command = rig
         .lab
         .neighsteer(&["agent", "--steer", "--datapath=none"])
@@ -40,18 +40,19 @@ fn agent(rig: &Rig) -> AgentProcess {
         ("NEIGHSTEER_OVN_NB", Daemon::Northbound),
         ("NEIGHSTEER_OVN_SB", Daemon::Southbound),
     ] {
-        command.env(variable, rig.lab.set_second_socket(server, true).unwrap());
+        command.env(variable, rig.lab.open_second_socket(server).unwrap());
     }
     let agent = rig.lab.start_agent(command).unwrap();
     wait_until_steering(rig, &[1, 2]);
     agent
 }
 
-fn wait_until_steering(rig: &Rig, followers: &[u16]) {
+/// Waits until the agent has settled and steers for the UDNs with these IDs.
+fn wait_until_steering(rig: &Rig, udn_ids: &[u16]) {
     rig.wait_until_status("steering", |status| {
         status["settled"] == true && status["resolver"][BRIDGE]["lease"] == true
     });
-    wait_for_steered_udns(rig, followers);
+    wait_for_steered_udns(rig, udn_ids);
 }
 
 #[track_caller]
@@ -78,19 +79,19 @@ fn assert_stops_steering(rig: &Rig, reason: &str) {
 #[test]
 fn udns_keep_working_when_agent_loses_southbound_or_lock() {
     for release in [Release::V1_3, Release::Master] {
-        let rig = start(release);
-        let _agent = agent(&rig);
-        rig.lab
-            .set_second_socket(Daemon::Southbound, false)
-            .unwrap();
+        let rig = start_rig(release);
+        let _agent = start_agent_on_own_sockets(&rig);
+        rig.lab.close_second_socket(Daemon::Southbound).unwrap();
         assert_stops_steering(&rig, "no connection to the southbound database");
         assert_udns_work(&rig, "the lost connection");
-        rig.lab.set_second_socket(Daemon::Southbound, true).unwrap();
+        rig.lab.open_second_socket(Daemon::Southbound).unwrap();
         wait_until_steering(&rig, &[1, 2]);
 
+        // Another OVSDB client steals the lock that the agent needs for mirroring.
         let holder = LockHolder::start(&rig, "steal");
         assert_stops_steering(&rig, "holds its lock");
         assert_udns_work(&rig, "the lost lock");
+        // Pausing and resuming must not reinstall the flows while the lock is lost.
         let added = bridge_counter(&rig, "flows_added");
         assert!(rig.query(&["pause"]).status().unwrap().success());
         let resume_output = rig.query(&["resume"]).output().unwrap();
@@ -104,8 +105,8 @@ fn udns_keep_working_when_agent_loses_southbound_or_lock() {
 
 #[test]
 fn hung_southbound_suspends_steering_but_not_shared_lookup() {
-    let rig = start(Release::V1_3);
-    let _agent = agent(&rig);
+    let rig = start_rig(Release::V1_3);
+    let _agent = start_agent_on_own_sockets(&rig);
     rig.wait_for_lookup(BRIDGE, "active");
     let host = [172, 18, 7, 7].into();
     rig.lab.add_external_host(host).unwrap();
@@ -114,7 +115,7 @@ fn hung_southbound_suspends_steering_but_not_shared_lookup() {
     rig.lab
         .signal_daemon(Daemon::Southbound, Signal::SIGSTOP)
         .unwrap();
-    assert_stops_steering(&rig, "completes none of its transactions");
+    assert_stops_steering(&rig, "is not completing its transactions");
     rig.ping(Network(2), host);
     rig.lab
         .signal_daemon(Daemon::Southbound, Signal::SIGCONT)
@@ -124,11 +125,9 @@ fn hung_southbound_suspends_steering_but_not_shared_lookup() {
 
 #[test]
 fn northbound_outage_suspends_steering_only_for_new_router() {
-    let mut rig = start(Release::Master);
-    let _agent = agent(&rig);
-    rig.lab
-        .set_second_socket(Daemon::Northbound, false)
-        .unwrap();
+    let mut rig = start_rig(Release::Master);
+    let _agent = start_agent_on_own_sockets(&rig);
+    rig.lab.close_second_socket(Daemon::Northbound).unwrap();
     let status = rig.wait_for_status("the lost connection", |status| {
         (status["databases"]["OVN_Northbound"]["connected"] == false).then(|| status.clone())
     });
@@ -136,13 +135,14 @@ fn northbound_outage_suspends_steering_only_for_new_router() {
     rig.lab.add_udn(3).unwrap();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     assert_stops_steering(&rig, "new gateway router");
-    rig.lab.set_second_socket(Daemon::Northbound, true).unwrap();
+    rig.lab.open_second_socket(Daemon::Northbound).unwrap();
     wait_until_steering(&rig, &[1, 2, 3]);
 }
 
 #[test]
 fn missing_write_permission_suspends_steering_early() {
-    let rig = start(Release::V1_3);
+    let rig = start_rig(Release::V1_3);
+    // Connect the agent through a socket whose RBAC role forbids its writes.
     let socket = rig.lab.directory().join("role.sock").display().to_string();
     let mut sbctl = rig.lab.tool("ovn-sbctl");
     sbctl.arg(format!("--db={}", rig.lab.southbound_remote()));
@@ -172,7 +172,7 @@ fn missing_write_permission_suspends_steering_early() {
 
 #[test]
 fn database_restart_keeps_flows_even_with_skipped_router() {
-    let mut rig = start(Release::V1_3);
+    let mut rig = start_rig(Release::V1_3);
     rig.nbctl(&["lr-del", &Network(2).gateway_router()]);
     let agent = rig.steering_agent();
     // The agent records skipped ports once a second, so give it time to do so.

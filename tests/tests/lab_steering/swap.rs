@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::{
     rig::{Rig, TIMEOUT, eventually, packets},
-    seen::{bare_rig, bridge_counter, watching_agent},
+    seen::{STEERING_FLOWS, bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns},
 };
 
 const VLAN: u16 = 117;
@@ -51,7 +51,8 @@ fn reply(tag: Option<Tag>) -> Vec<u8> {
 }
 
 /// Waits until every unicast steering flow matches on `vlan`, or ignores the VLAN if it is `None`.
-fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
+/// The agent must also have `flow_count` flows in total.
+fn wait_for_vlan(rig: &Rig, flow_count: usize, vlan: Option<u16>) {
     eventually(format_args!("flows for {vlan:?}"), || {
         let ours = rig.our_flows();
         let wanted = vlan.map(|vlan| format!("dl_vlan={vlan}"));
@@ -63,7 +64,10 @@ fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
             Some(vlan) => flow.contains(vlan),
             None => !flow.contains("dl_vlan"),
         };
-        if ours.len() == flows && steering.len() == 4 && steering.iter().all(matches_vlan) {
+        if ours.len() == flow_count
+            && steering.len() == STEERING_FLOWS
+            && steering.iter().all(matches_vlan)
+        {
             return Ok(());
         }
         Err(format!("{ours:?}"))
@@ -76,7 +80,7 @@ fn attach_count(agent: &AgentProcess) -> usize {
 }
 
 /// Sends one ARP reply and returns the decision whose counter increased.
-fn decision(rig: &Rig, tag: Option<Tag>) -> &'static str {
+fn send_reply_and_read_decision(rig: &Rig, tag: Option<Tag>) -> &'static str {
     let counters = || DECISIONS.map(|decision| packets(rig, "arp-reply", decision));
     let before = counters();
     rig.lab
@@ -93,28 +97,34 @@ fn decision(rig: &Rig, tag: Option<Tag>) -> &'static str {
 
 #[test]
 fn gateway_vlan_change_swaps_flows_and_policy() {
-    let rig = bare_rig(2);
-    let agent = watching_agent(&rig);
-    let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
+    let rig = unmanaged_rig_with_udns(2);
+    let agent = start_event_driven_agent(&rig);
+    let flow_count = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     for vlan in [Some(VLAN), Some(VLAN + 1), None] {
         let swaps_before = attach_count(&agent);
         set_gateway_vlan(&rig, vlan);
-        wait_for_vlan(&rig, flows, vlan);
+        wait_for_vlan(&rig, flow_count, vlan);
         eventually("the program to be replaced", || {
             match attach_count(&agent) {
                 now if now > swaps_before => Ok(()),
                 _ => Err(agent.log()),
             }
         });
-        assert_eq!(decision(&rig, vlan.map(Tag::customer)), "steer-arp");
+        assert_eq!(
+            send_reply_and_read_decision(&rig, vlan.map(Tag::customer)),
+            "steer-arp"
+        );
         // Without a gateway VLAN the flows match frames of any VLAN.
-        let other = [None, Some(Tag::customer(VLAN + 2))];
+        let other_tags = [None, Some(Tag::customer(VLAN + 2))];
         let expected = if vlan.is_some() {
             "normal"
         } else {
             "steer-arp"
         };
-        assert_eq!(other.map(|tag| decision(&rig, tag)), [expected; 2]);
+        assert_eq!(
+            other_tags.map(|tag| send_reply_and_read_decision(&rig, tag)),
+            [expected; 2]
+        );
     }
     let log = agent.log();
     assert!(!log.contains("not attached"), "{log}");
@@ -123,9 +133,9 @@ fn gateway_vlan_change_swaps_flows_and_policy() {
 #[test]
 fn every_frame_is_counted_during_policy_swap() {
     const FRAMES: u64 = 4000;
-    let rig = bare_rig(1);
-    let agent = watching_agent(&rig);
-    let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
+    let rig = unmanaged_rig_with_udns(1);
+    let agent = start_event_driven_agent(&rig);
+    let flow_count = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     let counted = || {
         let counters = DECISIONS.map(|decision| packets(&rig, "arp-reply", decision));
         counters.iter().sum::<u64>()
@@ -140,11 +150,11 @@ fn every_frame_is_counted_during_policy_swap() {
         let initial_attach_count = attach_count(&agent);
         let mut vlan = VLAN;
         while !sender.is_finished() {
-            let earlier = attach_count(&agent);
+            let swaps_before = attach_count(&agent);
             set_gateway_vlan(rig, Some(vlan));
             vlan += 1;
             eventually("the policy to be replaced", || match attach_count(&agent) {
-                now if now > earlier => Ok(()),
+                now if now > swaps_before => Ok(()),
                 now => Err(now),
             });
         }
@@ -159,5 +169,5 @@ fn every_frame_is_counted_during_policy_swap() {
         other => Err(other),
     });
     set_gateway_vlan(&rig, None);
-    wait_for_vlan(&rig, flows, None);
+    wait_for_vlan(&rig, flow_count, None);
 }

@@ -19,7 +19,7 @@ use neighsteer_tests::{
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-async fn rows(lab: &Lab) -> Rows {
+async fn fetch_rows(lab: &Lab) -> Rows {
     let mut rows = Rows::default();
     for (database, remote) in [
         (Database::OpenVSwitch, lab.ovs_remote()),
@@ -43,9 +43,11 @@ async fn rows(lab: &Lab) -> Rows {
 }
 
 async fn read_topology(lab: &Lab) -> Topology {
-    build(&rows(lab).await, &Incumbents::new())
+    // No incumbents: there is no earlier choice of source router to keep.
+    build(&fetch_rows(lab).await, &Incumbents::new())
 }
 
+/// Returns the source router's name and the followers' sorted names.
 fn router_names(group: &BridgeGroup) -> (String, Vec<String>) {
     let mut followers: Vec<String> = group
         .followers
@@ -62,14 +64,14 @@ async fn bridge_group_tracks_added_networks() {
     let topology = read_topology(&lab).await;
     assert_eq!(topology.skipped, []);
     let group = topology.group(BRIDGE).unwrap();
-    let routers = |networks: &[u16]| {
+    let expected_names = |networks: &[u16]| {
         let routers = networks.iter().map(|id| Network(*id).gateway_router());
         (
             Network::DEFAULT.gateway_router(),
             routers.collect::<Vec<_>>(),
         )
     };
-    assert_eq!(router_names(group), routers(&[1, 2, 3]));
+    assert_eq!(router_names(group), expected_names(&[1, 2, 3]));
     assert_eq!(group.bridge_mac, BRIDGE_MAC);
     assert_eq!(*group.uplink.name, *lab.uplink());
     assert_eq!(group.node_addresses.len(), 2, "{:?}", group.node_addresses);
@@ -92,7 +94,7 @@ async fn bridge_group_tracks_added_networks() {
     let topology = read_topology(&lab).await;
     assert_eq!(topology.skipped, []);
     let group = topology.group(BRIDGE).unwrap();
-    assert_eq!(router_names(group), routers(&[1, 2, 3, 4]));
+    assert_eq!(router_names(group), expected_names(&[1, 2, 3, 4]));
     let [port] = group.secondary.as_slice() else {
         panic!("{:?}", group.secondary)
     };
@@ -101,8 +103,12 @@ async fn bridge_group_tracks_added_networks() {
 
 #[tokio::test]
 async fn monitor_conditions_exclude_pods_and_unrelated_ports() {
-    let lab = Lab::builder().udns(2).pods([1]).start().unwrap();
-    let rows = rows(&lab).await;
+    let lab = Lab::builder()
+        .udns(2)
+        .pods_on_networks([1])
+        .start()
+        .unwrap();
+    let rows = fetch_rows(&lab).await;
     let kinds = rows.switch_ports.values().map(|port| &*port.kind);
     assert!(
         kinds
@@ -126,9 +132,11 @@ async fn monitor_conditions_exclude_pods_and_unrelated_ports() {
 async fn applied_plan_steers_replies_only_to_source() {
     let lab = Lab::builder().udns(5).flows(FlowSet::Base).start().unwrap();
     let topology = read_topology(&lab).await;
+    let network_segmentation = true;
+    let steer = true;
     let plan = plan(
         topology.group(BRIDGE).unwrap(),
-        Gates::new(true, true).unwrap(),
+        Gates::new(network_segmentation, steer).unwrap(),
         Install::Overlay,
     );
     let socket = lab.management_socket(BRIDGE);
@@ -141,8 +149,8 @@ async fn applied_plan_steers_replies_only_to_source() {
     assert_eq!(flags.missing, []);
 
     switch.set_no_flood(BRIDGE, &flags.no_flood).await.unwrap();
-    let no_flood = switch.ports(BRIDGE).await.unwrap();
-    assert_eq!(port_changes(&plan, &no_flood).no_flood.len(), 0);
+    let updated_ports = switch.ports(BRIDGE).await.unwrap();
+    assert_eq!(port_changes(&plan, &updated_ports).no_flood.len(), 0);
 
     // Without the FDB entry, NORMAL would flood a second copy of the reply to the source.
     let entry = plan.static_fdb.as_ref().unwrap();
@@ -156,12 +164,12 @@ async fn applied_plan_steers_replies_only_to_source() {
     let trace = lab.trace(&lab.uplink(), &reply).unwrap();
     let steering_priority = 52;
     assert_eq!(
-        (trace.priority(), trace.entered),
+        (trace.priority(), trace.br_int_copies),
         (Some(steering_priority), 1),
         "{}",
         trace.raw
     );
     let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
     let trace = lab.trace(&lab.uplink(), &request).unwrap();
-    assert_eq!(trace.entered, 1, "{}", trace.raw);
+    assert_eq!(trace.br_int_copies, 1, "{}", trace.raw);
 }

@@ -1,16 +1,19 @@
 //! Tests source selection on a second bridge with its own uplink. The default network is not
 //! attached to that bridge, so one of the UDNs becomes the source.
+//!
+//! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
+//! routers on its bridge are followers.
 
 use std::time::Duration;
 
 use neighsteer_tests::{
-    gaps::Gaps,
+    gaps::GapMonitor,
     lab::{Network, UPLINK_BRIDGE},
 };
 
 use crate::{
     rig::{FLOWS, Rig, STEER, bridge, eventually, is_planned},
-    seen::bare_rig,
+    seen::{STEERING_FLOWS, unmanaged_rig_with_udns},
 };
 
 fn wait_for_source_name(rig: &Rig) -> String {
@@ -36,7 +39,7 @@ fn check_steered_to(rig: &Rig, network: Network) -> Result<(), String> {
         .map_err(|error| error.to_string())?;
     let flows = rig
         .lab
-        .whole_flows(UPLINK_BRIDGE)
+        .merged_flows(UPLINK_BRIDGE)
         .map_err(|error| error.to_string())?;
     let output = format!("output:{number},");
     let to_source = flows
@@ -44,7 +47,7 @@ fn check_steered_to(rig: &Rig, network: Network) -> Result<(), String> {
         .filter(|flow| is_planned(flow))
         .filter(|flow| flow.contains(&output))
         .count();
-    if to_source >= 4 {
+    if to_source >= STEERING_FLOWS {
         Ok(())
     } else {
         Err(format!("{flows:?}"))
@@ -53,13 +56,13 @@ fn check_steered_to(rig: &Rig, network: Network) -> Result<(), String> {
 
 #[test]
 fn source_is_stable_until_its_router_is_removed() {
-    let mut rig = bare_rig(4);
+    let mut rig = unmanaged_rig_with_udns(4);
     rig.lab.move_to_uplink(&[2, 3, 4]).unwrap();
     let mut agent = rig.agent(&[&STEER[..], &["--check-interval", "600"]].concat());
     assert_eq!(wait_for_source_name(&rig), Network(2).gateway_router());
     check_steered_to(&rig, Network(2)).unwrap();
 
-    let gaps = Gaps::watch(&rig.lab, UPLINK_BRIDGE).unwrap();
+    let gaps = GapMonitor::start(&rig.lab, UPLINK_BRIDGE).unwrap();
     rig.lab.remove_udn(2).unwrap();
     eventually("flows to the next source", || {
         check_steered_to(&rig, Network(3))
@@ -92,7 +95,7 @@ fn source_is_stable_until_its_router_is_removed() {
 
     // If OVN deletes the port first, steering is interrupted until the agent receives the database
     // update.
-    let gaps = Gaps::watch(&rig.lab, UPLINK_BRIDGE).unwrap();
+    let gaps = GapMonitor::start(&rig.lab, UPLINK_BRIDGE).unwrap();
     rig.lab
         .vsctl([
             "--no-wait",

@@ -17,6 +17,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 const TOOL: &str = env!("CARGO_BIN_EXE_neighsteer-lab");
+const FAN_OUT_PRIORITY: u16 = 10;
+const DEFAULT_FLOW_PRIORITY: u16 = 0;
 const ARP_REPLY: [u8; 2] = [0, 2];
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -54,7 +56,11 @@ fn daemon_pids(lab: &Lab) -> Vec<u32> {
 
 #[test]
 fn pods_reach_gateway_over_ipv4_and_ipv6() {
-    let lab = Lab::builder().udns(3).pods([0, 3]).start().unwrap();
+    let lab = Lab::builder()
+        .udns(3)
+        .pods_on_networks([0, 3])
+        .start()
+        .unwrap();
     for address in [IpAddr::from(GATEWAY_IPV4), IpAddr::from(GATEWAY_IPV6)] {
         for network in [Network::DEFAULT, Network(3)] {
             let answer = lab.ping(network, address, TIMEOUT).unwrap();
@@ -68,8 +74,14 @@ fn pods_reach_gateway_over_ipv4_and_ipv6() {
 
 #[test]
 fn masquerade_entries_and_meter_exist_unless_disabled() {
-    // Returns the masquerade rows, the permanent neighbour entries, and whether the meter exists.
-    let counts = |lab: &Lab| {
+    #[derive(Debug, PartialEq)]
+    struct NodeSetup {
+        masquerade_rows: usize,
+        permanent_neighbours: usize,
+        has_meter: bool,
+    }
+
+    let read_setup = |lab: &Lab| {
         let entries = lab
             .node_netns()
             .command("ip")
@@ -78,23 +90,45 @@ fn masquerade_entries_and_meter_exist_unless_disabled() {
             .unwrap()
             .stdout;
         let meters = lab.ofctl_on("br-int", &["-OOpenFlow15", "dump-meters"], &[]);
-        (
-            lab.masquerade_bindings().unwrap().len(),
-            String::from_utf8(entries).unwrap().lines().count(),
-            meters.unwrap().contains("rate=25"),
-        )
+        NodeSetup {
+            masquerade_rows: lab.masquerade_bindings().unwrap().len(),
+            permanent_neighbours: String::from_utf8(entries).unwrap().lines().count(),
+            has_meter: meters.unwrap().contains("rate=25"),
+        }
     };
     let mut lab = Lab::builder().udns(1).start().unwrap();
-    assert_eq!(counts(&lab), (6, 6, true));
+    assert_eq!(
+        read_setup(&lab),
+        NodeSetup {
+            masquerade_rows: 6,
+            permanent_neighbours: 6,
+            has_meter: true
+        }
+    );
     lab.add_udn(2).unwrap();
-    assert_eq!(counts(&lab), (10, 8, true));
+    assert_eq!(
+        read_setup(&lab),
+        NodeSetup {
+            masquerade_rows: 10,
+            permanent_neighbours: 8,
+            has_meter: true
+        }
+    );
     let bare = Lab::builder().udns(1).masquerade(false).meter(false);
-    assert_eq!(counts(&bare.start().unwrap()), (0, 0, false));
+    assert_eq!(
+        read_setup(&bare.start().unwrap()),
+        NodeSetup {
+            masquerade_rows: 0,
+            permanent_neighbours: 0,
+            has_meter: false
+        }
+    );
 }
 
 #[test]
 fn manager_removes_foreign_flows() {
     let lab = Lab::builder().udns(1).start().unwrap();
+    // The manager simulates ovnkube-node, which periodically replaces all flows on the bridge.
     let before = lab.bridge_state().unwrap();
     let mut add = lab.tool("ovs-ofctl");
     add.args([
@@ -119,8 +153,8 @@ fn unicast_reply_fans_out_only_with_legacy_flows() {
     let lab = Lab::builder().udns(3).start().unwrap();
     let legacy = lab.trace(&lab.uplink(), &gateway_reply()).unwrap();
     assert_eq!(
-        (legacy.priority(), legacy.entered),
-        (Some(10), 4),
+        (legacy.priority(), legacy.br_int_copies),
+        (Some(FAN_OUT_PRIORITY), 4),
         "{}",
         legacy.raw
     );
@@ -130,8 +164,8 @@ fn unicast_reply_fans_out_only_with_legacy_flows() {
     lab.set_flows(FlowSet::Base).unwrap();
     let base = lab.trace(&lab.uplink(), &gateway_reply()).unwrap();
     assert_eq!(
-        (base.priority(), base.entered),
-        (Some(0), 0),
+        (base.priority(), base.br_int_copies),
+        (Some(DEFAULT_FLOW_PRIORITY), 0),
         "{}",
         base.raw
     );
@@ -140,8 +174,16 @@ fn unicast_reply_fans_out_only_with_legacy_flows() {
 
 #[test]
 fn concurrent_labs_are_isolated_and_cleaned_up() {
-    let first = Lab::builder().udns(1).pods([1]).start().unwrap();
-    let second = Lab::builder().udns(2).pods([1]).start().unwrap();
+    let first = Lab::builder()
+        .udns(1)
+        .pods_on_networks([1])
+        .start()
+        .unwrap();
+    let second = Lab::builder()
+        .udns(2)
+        .pods_on_networks([1])
+        .start()
+        .unwrap();
     let ping_reply = first
         .ping(Network(1), GATEWAY_IPV4.into(), TIMEOUT)
         .unwrap();
@@ -223,12 +265,12 @@ fn assert_cleanup_on_panic(version: OvnVersion) {
     let (sender, receiver) = mpsc::channel();
     let owner = thread::spawn(move || {
         let lab = Lab::builder().version(version).udns(1).start().unwrap();
-        let found = (
+        let lab_resources = (
             lab.state().id.clone(),
             lab.directory().to_owned(),
             daemon_pids(&lab),
         );
-        sender.send(found).unwrap();
+        sender.send(lab_resources).unwrap();
         panic!("simulated test failure");
     });
     assert!(owner.join().is_err());
@@ -253,7 +295,7 @@ fn udn_can_be_added_and_removed_at_run_time() {
     lab.remove_udn(7).unwrap();
     lab.set_flows(FlowSet::Legacy).unwrap();
     let trace = lab.trace(&lab.uplink(), &gateway_reply()).unwrap();
-    assert_eq!(trace.entered, 2, "{}", trace.raw);
+    assert_eq!(trace.br_int_copies, 2, "{}", trace.raw);
 }
 
 #[test]
@@ -276,7 +318,7 @@ fn switch_restart_clears_flows_flags_and_fdb() {
     let mut lab = Lab::builder()
         .manager(false)
         .udns(1)
-        .pods([1])
+        .pods_on_networks([1])
         .start()
         .unwrap();
     lab.restart_daemon(Daemon::Vswitchd).unwrap();
@@ -318,7 +360,11 @@ fn only_default_router_and_host_answer_for_node_address() {
 
 #[test]
 fn connectivity_recovers_after_restarting_all_daemons() {
-    let mut lab = Lab::builder().udns(1).pods([1]).start().unwrap();
+    let mut lab = Lab::builder()
+        .udns(1)
+        .pods_on_networks([1])
+        .start()
+        .unwrap();
     for daemon in Daemon::ALL {
         let before = lab.pid(daemon).unwrap();
         lab.restart_daemon(daemon).unwrap();

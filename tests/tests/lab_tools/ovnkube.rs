@@ -14,15 +14,19 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 #[test]
 fn neighbours_are_reachable_on_every_release_and_vlan_setup() {
     for builder in [Lab::builder(), Lab::builder().vlan(100)] {
-        let builder = builder.release(Release::V1_1).udns(1).pods([0, 1]);
+        let builder = builder
+            .release(Release::V1_1)
+            .udns(1)
+            .pods_on_networks([0, 1]);
         let mut lab = builder.start().unwrap();
         let vlan = lab.state().vlan;
         for release in Release::ALL {
             lab.set_release(release).unwrap();
             lab.sync_datapath().unwrap();
             for family in Family::ALL {
+                let connection_count = 2;
                 let connections = lab
-                    .first_connections(&[Network(0), Network(1)], family, 2)
+                    .first_connections(&[Network(0), Network(1)], family, connection_count)
                     .unwrap();
                 assert_eq!(
                     (connections.retried, connections.times.len()),
@@ -43,12 +47,17 @@ fn neighbours_are_reachable_on_every_release_and_vlan_setup() {
 
 #[test]
 fn leftover_no_flood_flag_breaks_ipv6_on_released_ovnkube() {
-    let mut lab = Lab::builder().udns(2).pods([1, 2]).start().unwrap();
+    let mut lab = Lab::builder()
+        .udns(2)
+        .pods_on_networks([1, 2])
+        .start()
+        .unwrap();
     lab.set_release(Release::V1_3).unwrap();
     lab.set_no_flood(Network(1), false).unwrap();
     lab.sync_datapath().unwrap();
+    let connection_count = 2;
     let connections = lab
-        .first_connections(&[Network(1), Network(2)], Family::Ipv6, 2)
+        .first_connections(&[Network(1), Network(2)], Family::Ipv6, connection_count)
         .unwrap();
     assert!(
         matches!(connections.retried[..], [(Network(2), _)]),
@@ -77,8 +86,9 @@ fn master_restores_cleared_no_flood_flag() {
 fn churn_changes_one_flow_at_a_time_and_restores_bridge() {
     let lab = Lab::builder().manager(false).start().unwrap();
     let before = lab.bridge_state().unwrap();
-    let (original_flows, ..) = &before;
-    let churn = lab.churn(10).unwrap();
+    let original_flows = &before.flows;
+    let changes_per_second = 10;
+    let churn = lab.churn(changes_per_second).unwrap();
     let mut added = Vec::new();
     wait_until(TIMEOUT, "three different flows", || {
         let mut flows = lab.flows(BRIDGE).unwrap();
@@ -109,7 +119,8 @@ fn broadcast_exceeds_resubmit_limit_only_on_crowded_vlan() {
         (OvnVersion::newest(), Some(200)),
     ] {
         let mut lab = Lab::builder().version(version).udns(1).start().unwrap();
-        lab.crowd_localnet(300, vlan).unwrap();
+        let localnet_ports = 300;
+        lab.crowd_localnet(localnet_ports, vlan).unwrap();
         let traces = frames
             .each_ref()
             .map(|frame| lab.trace(&lab.uplink(), &frame.to_bytes()).unwrap());

@@ -12,6 +12,8 @@ use neighsteer_tests::lab::{
     BRIDGE, BRIDGE_MAC, Daemon, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, Release,
 };
 
+const ARP_REQUEST: u16 = 1;
+const ARP_REPLY: u16 = 2;
 const SERVICE_IPV4: &str = "172.18.0.50";
 const SERVICE_IPV6: &str = "fd00:18::50";
 
@@ -44,7 +46,7 @@ fn forwarding_matches_recorded_v1_3() {
 #[test]
 fn forwarding_matches_recorded_master() {
     let lab = Lab::builder().udns(5).start().unwrap();
-    assert_same_forwarding(&lab, &Bridge::recorded("without-agent", None));
+    assert_same_forwarding(&lab, &Bridge::from_recording("without-agent", None));
 }
 
 #[test]
@@ -53,11 +55,12 @@ fn forwarding_matches_recorded_master_with_vlan() {
     // Add the service first, because the recorded service flows omit the localnet port.
     add_service(&lab, Network::DEFAULT);
     lab.add_secondary_localnet("machines").unwrap();
-    assert_same_forwarding(&lab, &Bridge::recorded("vlan", Some(100)));
+    assert_same_forwarding(&lab, &Bridge::from_recording("vlan", Some(100)));
 }
 
+/// Loads a release's recording, and replaces its service addresses with the lab's.
 fn recorded_release(directory: &str) -> Bridge {
-    let mut bridge = Bridge::recorded(directory, None);
+    let mut bridge = Bridge::from_recording(directory, None);
     bridge.flows = bridge
         .flows
         .replace("172.18.16.1", SERVICE_IPV4)
@@ -79,16 +82,20 @@ fn assert_same_forwarding(lab: &Lab, real: &Bridge) {
     let ours = Bridge::from_lab(lab).deliveries();
     let real = real.deliveries();
     assert_eq!(ours.len(), real.len());
+
+    // Guard against a trivial match: some frame must fan out to many ports.
     assert!(real.values().any(|ports| ports.len() > 6), "{real:?}");
     for (frame, ports) in &real {
         assert_eq!(&ours[frame], ports, "{frame}");
     }
 }
 
+/// What a port connects to. Port numbers differ between bridges, so ports are compared by role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
     Uplink,
     Host,
+    /// The default network's gateway router.
     Default,
     Udn,
     Localnet,
@@ -115,11 +122,12 @@ struct Bridge {
 type Delivery = Vec<(Role, Vec<bool>)>;
 
 impl Bridge {
-    fn recorded(directory: &str, vlan: Option<u16>) -> Self {
+    fn from_recording(directory: &str, vlan: Option<u16>) -> Self {
         let recorded =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../userspace/ovn/src/fixtures/recorded");
         let read = |file| fs::read_to_string(recorded.join(directory).join(file)).unwrap();
         let port = |line: &str| {
+            // A line is `<number> <name> [no-flood]`. OpenFlow truncates the name to 15 bytes.
             let words: Vec<_> = line.split(' ').collect();
             let role = match words[1] {
                 "eth0" => Role::Uplink,
@@ -134,6 +142,7 @@ impl Bridge {
             }
         };
         Self {
+            // Replace the recorded IPv6 prefix with the lab's.
             flows: read("br-ex.flows").replace("fd00:172:18:", "fd00:18:"),
             ports: read("br-ex.ports").lines().map(port).collect(),
             access_vlan: vlan,
@@ -217,6 +226,7 @@ impl Bridge {
     /// Traces each kind of frame from each kind of port, untagged and on VLAN 100.
     fn deliveries(&self) -> BTreeMap<String, Delivery> {
         let (switch, roles) = self.build();
+        // Keep one sending port per role.
         let senders: BTreeMap<_, _> = roles.iter().map(|(name, role)| (*role, name)).collect();
         let mut deliveries = BTreeMap::new();
         for (role, port) in senders {
@@ -228,7 +238,7 @@ impl Bridge {
                 for frame in frames() {
                     let flow = format!("in_port={port},dl_src={source},{tag}{frame}");
                     let trace = appctl(&switch, &["ofproto/trace", "--names", BRIDGE, &flow]);
-                    let delivery = delivery(&trace, &roles, !tag.is_empty());
+                    let delivery = parse_delivery(&trace, &roles, !tag.is_empty());
                     deliveries.insert(format!("from {role:?}: {tag}{frame}"), delivery);
                 }
             }
@@ -247,10 +257,10 @@ fn frames() -> Vec<String> {
     let mut frames = Vec::new();
     for mac in ["ff:ff:ff:ff:ff:ff", &node, other] {
         for (operation, target) in [
-            (1, &*node_ipv4),
-            (1, SERVICE_IPV4),
-            (1, "172.18.0.99"),
-            (2, &node_ipv4),
+            (ARP_REQUEST, &*node_ipv4),
+            (ARP_REQUEST, SERVICE_IPV4),
+            (ARP_REQUEST, "172.18.0.99"),
+            (ARP_REPLY, &node_ipv4),
         ] {
             frames.push(format!(
                 "dl_dst={mac},arp,arp_op={operation},arp_tpa={target}"
@@ -273,7 +283,7 @@ fn frames() -> Vec<String> {
     frames
 }
 
-fn delivery(trace: &str, roles: &BTreeMap<String, Role>, mut is_tagged: bool) -> Delivery {
+fn parse_delivery(trace: &str, roles: &BTreeMap<String, Role>, mut is_tagged: bool) -> Delivery {
     let mut copies = BTreeMap::<&str, Vec<bool>>::new();
     // Conntrack adds a second pass.
     let passes = trace

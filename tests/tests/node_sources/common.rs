@@ -20,21 +20,24 @@ pub fn timeouts() -> Timeouts {
             first: Duration::from_millis(10),
             longest: Duration::from_millis(200),
         },
+        // Limits for a response to start, for its body to stall, and for a complete list.
         answer: Duration::from_secs(10),
         pause: Duration::from_secs(10),
         whole: Duration::from_secs(300),
         watch: Duration::from_secs(290),
+        // The retry interval while the server does not serve UplinkStates.
         absent: Duration::from_millis(50),
+        // How long 429 and 503 responses are tolerated without a warning.
         busy: Duration::from_secs(60),
         page: 100,
     }
 }
 
-pub fn follow(server: &ApiServer) -> NodeFeed {
-    follow_with(server, timeouts())
+pub fn start_feed(server: &ApiServer) -> NodeFeed {
+    start_feed_with(server, timeouts())
 }
 
-pub fn follow_with(server: &ApiServer, timeouts: Timeouts) -> NodeFeed {
+pub fn start_feed_with(server: &ApiServer, timeouts: Timeouts) -> NodeFeed {
     let config = SourceConfig::Kubernetes {
         kubeconfig: Some(server.kubeconfig()),
         context: None,
@@ -158,16 +161,27 @@ pub async fn wait_until(
     }
 }
 
+/// Waits until the Node watch is the only open watch on the server.
+pub async fn wait_for_node_watch(server: &ApiServer) {
+    wait_for_watches(server, 1).await;
+}
+
 /// Waits until `watches` watches are open on the server: 1 for Nodes only, or 2 with UplinkStates.
 pub async fn wait_for_watches(server: &ApiServer, watches: usize) {
     let condition = || server.watches() == watches;
-    let describe_state = || format!("{} watches: {:#?}", server.watches(), server.recorded());
+    let describe_state = || {
+        format!(
+            "{} watches: {:#?}",
+            server.watches(),
+            server.recorded_requests()
+        )
+    };
     wait_until(&format!("{watches} watches"), condition, describe_state).await;
 }
 
 /// Asserts that the client only listed and watched Nodes and UplinkStates.
 pub fn assert_only_lists_and_watches(server: &ApiServer) {
-    let recorded = server.recorded();
+    let recorded = server.recorded_requests();
     assert!(!recorded.is_empty());
     for request in recorded {
         assert_eq!(request.method, "GET", "{request:?}");
@@ -178,13 +192,13 @@ pub fn assert_only_lists_and_watches(server: &ApiServer) {
     }
 }
 
-/// Counts requests to `path` whose query contains `word` and whose response code was `status`.
-pub fn count_requests(server: &ApiServer, path: &str, word: &str, status: u16) -> usize {
-    let recorded = server.recorded();
+/// Counts requests to `path` whose query contains `query_part` and whose response code was `status`.
+pub fn count_requests(server: &ApiServer, path: &str, query_part: &str, status: u16) -> usize {
+    let recorded = server.recorded_requests();
     recorded
         .iter()
         .filter(|request| {
-            request.path == path && request.query.contains(word) && request.status == status
+            request.path == path && request.query.contains(query_part) && request.status == status
         })
         .count()
 }

@@ -4,19 +4,28 @@
 use std::time::Duration;
 
 use neighsteer::sources::Timeouts;
-use neighsteer_tests::apiserver::{Fault, NODES, Verb};
+use neighsteer_tests::apiserver::{ApiServer, Fault, NODES, Verb};
 
 use crate::common::{
-    MAC, addresses, assert_only_lists_and_watches, count_requests, follow, follow_with, node,
-    server_with_nodes, timeouts, wait_for_inventory, wait_for_nodes, wait_for_status,
-    wait_for_watches, wait_until,
+    MAC, addresses, assert_only_lists_and_watches, count_requests, node, server_with_nodes,
+    start_feed, start_feed_with, timeouts, wait_for_inventory, wait_for_node_watch, wait_for_nodes,
+    wait_for_status, wait_until,
 };
+
+async fn wait_for_faults_consumed(server: &ApiServer) {
+    wait_until(
+        "all faults to be consumed",
+        || server.faults_left() == 0,
+        || format!("{:#?}", server.recorded_requests()),
+    )
+    .await;
+}
 
 #[tokio::test]
 async fn server_down_at_startup_is_retried() {
     let mut server = server_with_nodes(&["a"]).await;
     server.stop();
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_status(&feed, "failures", |status| status.nodes.failures > 2).await;
     let status = feed.status();
     assert!(!status.synced && !status.nodes.current);
@@ -33,9 +42,9 @@ async fn server_down_at_startup_is_retried() {
 #[tokio::test]
 async fn inventory_is_kept_while_server_is_down() {
     let mut server = server_with_nodes(&["a", "b"]).await;
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a", "b"]).await;
-    wait_for_watches(&server, 1).await;
+    wait_for_node_watch(&server).await;
     server.stop();
     wait_for_status(&feed, "a failure", |status| !status.nodes.current).await;
     wait_for_nodes(&mut feed, &["a", "b"]).await;
@@ -50,11 +59,11 @@ async fn inventory_is_kept_while_server_is_down() {
 #[tokio::test]
 async fn updates_survive_dropped_connections() {
     let server = server_with_nodes(&["a"]).await;
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
     for round in 1..=4 {
-        wait_for_watches(&server, 1).await;
-        server.cut();
+        wait_for_node_watch(&server).await;
+        server.drop_connections();
         let address = format!("10.0.1.{round}");
         server.put(NODES, node("a", &address, MAC));
         wait_for_inventory(&mut feed, &address, |inventory| {
@@ -69,20 +78,15 @@ async fn updates_survive_dropped_connections() {
 #[tokio::test]
 async fn truncated_responses_are_retried() {
     let server = server_with_nodes(&["a", "b"]).await;
-    server.fail(NODES, Verb::List, Fault::Truncate);
-    server.fail(NODES, Verb::List, Fault::Close);
-    let mut feed = follow(&server);
+    server.inject_fault(NODES, Verb::List, Fault::Truncate);
+    server.inject_fault(NODES, Verb::List, Fault::Close);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a", "b"]).await;
     assert!(feed.status().nodes.lists >= 3);
-    wait_for_watches(&server, 1).await;
-    server.fail(NODES, Verb::Watch, Fault::Truncate);
-    server.cut();
-    wait_until(
-        "the next watch",
-        || server.faults_left() == 0,
-        || format!("{:#?}", server.recorded()),
-    )
-    .await;
+    wait_for_node_watch(&server).await;
+    server.inject_fault(NODES, Verb::Watch, Fault::Truncate);
+    server.drop_connections();
+    wait_for_faults_consumed(&server).await;
     let failures = feed.status().nodes.failures;
     server.put(NODES, node("c", "10.0.0.3", MAC));
     wait_for_nodes(&mut feed, &["a", "b", "c"]).await;
@@ -93,9 +97,9 @@ async fn truncated_responses_are_retried() {
 #[tokio::test]
 async fn fragmented_responses_are_reassembled() {
     let server = server_with_nodes(&["a", "b", "c"]).await;
-    server.fail(NODES, Verb::List, Fault::Trickle(7));
-    server.fail(NODES, Verb::Watch, Fault::Trickle(5));
-    let mut feed = follow(&server);
+    server.inject_fault(NODES, Verb::List, Fault::Trickle(7));
+    server.inject_fault(NODES, Verb::Watch, Fault::Trickle(5));
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a", "b", "c"]).await;
     server.put(NODES, node("d", "10.0.0.4", MAC));
     // The small chunks split these two-byte UTF-8 characters.
@@ -115,10 +119,10 @@ async fn fragmented_responses_are_reassembled() {
 #[tokio::test]
 async fn unresponsive_server_times_out() {
     let server = server_with_nodes(&["a"]).await;
-    server.fail(NODES, Verb::List, Fault::Silence);
-    server.fail(NODES, Verb::Watch, Fault::Silence);
+    server.inject_fault(NODES, Verb::List, Fault::Silence);
+    server.inject_fault(NODES, Verb::Watch, Fault::Silence);
     let short = Duration::from_millis(300);
-    let mut feed = follow_with(
+    let mut feed = start_feed_with(
         &server,
         Timeouts {
             answer: short,
@@ -129,7 +133,7 @@ async fn unresponsive_server_times_out() {
     wait_for_status(&feed, "two failures", |status| status.nodes.failures >= 2).await;
     let error = feed.status().last_error.unwrap();
     assert!(error.contains("has sent nothing for 0.3 s"), "{error}");
-    wait_for_watches(&server, 1).await;
+    wait_for_node_watch(&server).await;
     server.put(NODES, node("b", "10.0.0.2", MAC));
     wait_for_nodes(&mut feed, &["a", "b"]).await;
 }
@@ -137,15 +141,16 @@ async fn unresponsive_server_times_out() {
 #[tokio::test]
 async fn unfinished_list_times_out() {
     let server = server_with_nodes(&["a"]).await;
-    server.fail(NODES, Verb::List, Fault::Silence);
+    server.inject_fault(NODES, Verb::List, Fault::Silence);
     let timeouts = Timeouts {
+        // The limit for a complete list, and also for a credential plugin.
         whole: Duration::from_secs(1),
         ..timeouts()
     };
-    let mut feed = follow_with(&server, timeouts);
+    let mut feed = start_feed_with(&server, timeouts);
     wait_for_nodes(&mut feed, &["a"]).await;
     let error = feed.status().last_error.unwrap();
-    assert!(error.contains("has not ended within 1 s"), "{error}");
+    assert!(error.contains("did not finish within 1 s"), "{error}");
 }
 
 #[tokio::test]
@@ -169,10 +174,10 @@ async fn hanging_credential_plugin_times_out() {
         whole: Duration::from_secs(1),
         ..timeouts()
     };
-    let mut feed = follow_with(&server, timeouts);
+    let mut feed = start_feed_with(&server, timeouts);
     wait_for_status(&feed, "the plugin's timeout error", |status| {
         let error = status.last_error.as_deref();
-        error.is_some_and(|error| error.contains("credential plugin has not ended"))
+        error.is_some_and(|error| error.contains("credential plugin did not finish"))
     })
     .await;
     std::fs::copy(&backup, &path).unwrap();
@@ -182,13 +187,14 @@ async fn hanging_credential_plugin_times_out() {
 #[tokio::test]
 async fn dead_watch_times_out() {
     let server = server_with_nodes(&["a"]).await;
-    server.fail(NODES, Verb::Watch, Fault::SilentWatch);
+    server.inject_fault(NODES, Verb::Watch, Fault::SilentWatch);
     let timeouts = Timeouts {
         watch: Duration::from_secs(1),
+        // A silent watch is closed after `watch` plus `pause`.
         pause: Duration::from_millis(200),
         ..timeouts()
     };
-    let mut feed = follow_with(&server, timeouts);
+    let mut feed = start_feed_with(&server, timeouts);
     wait_for_nodes(&mut feed, &["a"]).await;
     server.put(NODES, node("b", "10.0.0.2", MAC));
     wait_for_nodes(&mut feed, &["a", "b"]).await;
@@ -199,14 +205,15 @@ async fn dead_watch_times_out() {
 #[tokio::test]
 async fn token_is_reloaded_after_401() {
     let server = server_with_nodes(&["a"]).await;
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
-    wait_for_watches(&server, 1).await;
+    wait_for_node_watch(&server).await;
+    // The server now requires a new token, but the token file still has the old one.
     server.rotate_token("second");
-    server.cut();
+    server.drop_connections();
     wait_for_status(&feed, "a refusal", |status| {
         let error = status.last_error.as_deref();
-        error.is_some_and(|error| error.contains("says 401: Unauthorized"))
+        error.is_some_and(|error| error.contains("returned 401: Unauthorized"))
     })
     .await;
     wait_for_nodes(&mut feed, &["a"]).await;
@@ -220,18 +227,18 @@ async fn token_is_reloaded_after_401() {
 async fn errors_and_malformed_responses_are_retried() {
     let server = server_with_nodes(&["a"]).await;
     for status in [500, 503, 429, 403, 404, 410] {
-        server.fail(NODES, Verb::List, Fault::Status(status));
+        server.inject_fault(NODES, Verb::List, Fault::Status(status));
     }
     for body in ["", "<html>", "{}", "{\"metadata\":{},\"items\":[]}"] {
-        server.fail(NODES, Verb::List, Fault::Body(body.to_owned()));
+        server.inject_fault(NODES, Verb::List, Fault::Body(body.to_owned()));
     }
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
     assert_eq!(server.faults_left(), 0);
 
-    wait_for_watches(&server, 1).await;
+    wait_for_node_watch(&server).await;
     for status in [500, 504] {
-        server.fail(NODES, Verb::Watch, Fault::Status(status));
+        server.inject_fault(NODES, Verb::Watch, Fault::Status(status));
     }
     for line in [
         "no JSON",
@@ -240,16 +247,11 @@ async fn errors_and_malformed_responses_are_retried() {
         "{\"type\":\"ERROR\",\"object\":{\"code\":500,\"message\":\"etcd is away\"}}",
         "{\"type\":\"ERROR\",\"object\":{\"code\":410}}",
     ] {
-        server.fail(NODES, Verb::Watch, Fault::Body(line.to_owned()));
+        server.inject_fault(NODES, Verb::Watch, Fault::Body(line.to_owned()));
     }
 
-    server.cut();
-    wait_until(
-        "all faults to be consumed",
-        || server.faults_left() == 0,
-        || format!("{:#?}", server.recorded()),
-    )
-    .await;
+    server.drop_connections();
+    wait_for_faults_consumed(&server).await;
 
     server.put(NODES, node("b", "10.0.0.2", MAC));
     wait_for_nodes(&mut feed, &["a", "b"]).await;
@@ -260,8 +262,8 @@ async fn errors_and_malformed_responses_are_retried() {
 #[tokio::test]
 async fn empty_node_list_is_always_rejected() {
     let server = server_with_nodes(&["a", "b"]).await;
-    server.fail(NODES, Verb::List, Fault::Empty);
-    let mut feed = follow(&server);
+    server.inject_fault(NODES, Verb::List, Fault::Empty);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a", "b"]).await;
     assert!(
         feed.status()
@@ -270,27 +272,22 @@ async fn empty_node_list_is_always_rejected() {
             .contains("no Node was found")
     );
 
-    wait_for_watches(&server, 1).await;
+    wait_for_node_watch(&server).await;
     for _ in 0..5 {
-        server.fail(NODES, Verb::List, Fault::Empty);
+        server.inject_fault(NODES, Verb::List, Fault::Empty);
     }
     server.put(NODES, node("c", "10.0.0.3", MAC));
-    server.fail(NODES, Verb::Watch, Fault::Status(410));
-    server.cut();
+    server.inject_fault(NODES, Verb::Watch, Fault::Status(410));
+    server.drop_connections();
     wait_for_nodes(&mut feed, &["a", "b", "c"]).await;
-    wait_until(
-        "all faults to be consumed",
-        || server.faults_left() == 0,
-        || format!("{:#?}", server.recorded()),
-    )
-    .await;
+    wait_for_faults_consumed(&server).await;
     assert_eq!(feed.inventory().unwrap().nodes.len(), 3);
 }
 
 #[tokio::test]
 async fn last_node_is_never_removed() {
     let server = server_with_nodes(&["a", "b"]).await;
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a", "b"]).await;
     server.remove(NODES, "a");
     server.remove(NODES, "b");
@@ -309,14 +306,14 @@ async fn last_node_is_never_removed() {
 async fn untrusted_server_certificate_is_rejected() {
     let server = server_with_nodes(&["a"]).await;
     let other = server_with_nodes(&["b"]).await;
-    let mixed = std::fs::read_to_string(server.kubeconfig()).unwrap();
-    let ca_path = |server: &neighsteer_tests::apiserver::ApiServer| {
+    let kubeconfig = std::fs::read_to_string(server.kubeconfig()).unwrap();
+    let ca_path = |server: &ApiServer| {
         let path = server.kubeconfig();
         path.with_file_name("ca.pem").display().to_string()
     };
-    let mixed = mixed.replace(&ca_path(&server), &ca_path(&other));
-    std::fs::write(server.kubeconfig(), mixed).unwrap();
-    let feed = follow(&server);
+    let kubeconfig = kubeconfig.replace(&ca_path(&server), &ca_path(&other));
+    std::fs::write(server.kubeconfig(), kubeconfig).unwrap();
+    let feed = start_feed(&server);
     wait_for_status(&feed, "failures", |status| status.nodes.failures > 2).await;
     let error = feed.status().last_error.unwrap();
     assert!(error.contains("certificate"), "{error}");
@@ -333,12 +330,12 @@ async fn relative_token_file_is_trimmed_and_reloaded() {
     assert!(text.contains(&directory), "{text}");
     std::fs::write(&path, text.replace(&directory, "")).unwrap();
     server.write_token("first\n").unwrap();
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
     server.write_token("\u{feff}second\r\n").unwrap();
     server.rotate_token("second");
-    server.cut();
-    wait_for_watches(&server, 1).await;
+    server.drop_connections();
+    wait_for_node_watch(&server).await;
     server.put(NODES, node("b", "10.0.0.2", MAC));
     wait_for_nodes(&mut feed, &["a", "b"]).await;
 }

@@ -8,16 +8,16 @@ use neighsteer_tests::apiserver::{ApiServer, Fault, NODES, UPLINK_STATES, Verb};
 use serde_json::json;
 
 use crate::common::{
-    MAC, addresses, assert_only_lists_and_watches, count_requests, follow, follow_with, node,
-    server_with_nodes, timeouts, uplink_state, wait_for_inventory, wait_for_nodes, wait_for_status,
-    wait_for_watches, wait_until,
+    MAC, addresses, assert_only_lists_and_watches, count_requests, node, server_with_nodes,
+    start_feed, start_feed_with, timeouts, uplink_state, wait_for_inventory, wait_for_node_watch,
+    wait_for_nodes, wait_for_status, wait_until,
 };
 
 #[tokio::test]
 async fn added_changed_and_removed_nodes_are_tracked() {
     let server = server_with_nodes(&["a", "b"]).await;
-    server.serve(UPLINK_STATES, true);
-    let mut feed = follow(&server);
+    server.enable_resource(UPLINK_STATES);
+    let mut feed = start_feed(&server);
     assert_eq!(feed.inventory(), None);
 
     wait_for_nodes(&mut feed, &["a", "b"]).await;
@@ -52,10 +52,10 @@ async fn added_changed_and_removed_nodes_are_tracked() {
 
     let status = feed.status();
     assert!(status.synced && status.nodes.current && status.uplink_states.current);
-    assert_eq!(
-        (status.nodes.known, status.nodes.lists, status.nodes.watches),
-        (2, 1, 1)
-    );
+    let node_count = status.nodes.known;
+    assert_eq!(node_count, 2);
+    assert_eq!(status.nodes.lists, 1);
+    assert_eq!(status.nodes.watches, 1);
     assert_eq!(status.last_error, None);
     assert_only_lists_and_watches(&server);
 }
@@ -63,7 +63,7 @@ async fn added_changed_and_removed_nodes_are_tracked() {
 #[tokio::test]
 async fn irrelevant_change_is_ignored() {
     let server = server_with_nodes(&["a"]).await;
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
     let before = feed.inventory().unwrap();
     let mut heartbeat = node("a", "10.0.0.0", MAC);
@@ -83,7 +83,7 @@ async fn watch_resumes_after_timeout_without_relist() {
         watch: Duration::from_secs(1),
         ..timeouts()
     };
-    let mut feed = follow_with(&server, timeouts);
+    let mut feed = start_feed_with(&server, timeouts);
     wait_for_nodes(&mut feed, &["a"]).await;
     wait_for_status(&feed, "three watches", |status| status.nodes.watches >= 3).await;
     server.put(NODES, node("b", "10.0.0.2", MAC));
@@ -104,26 +104,27 @@ async fn bookmark_avoids_relist() {
         watch: Duration::from_secs(1),
         ..timeouts()
     };
-    let mut feed = follow_with(&server, timeouts);
+    let mut feed = start_feed_with(&server, timeouts);
     wait_for_nodes(&mut feed, &["a"]).await;
 
     // Advance the resource version without changing a node.
     for bridge in ["br1", "br2", "br3"] {
         server.put(UPLINK_STATES, uplink_state("u", bridge));
     }
-    wait_for_watches(&server, 1).await;
-    server.bookmark();
+    wait_for_node_watch(&server).await;
+    server.send_bookmark();
 
     // The next watch resumes from the bookmark at version 4 (one node plus three updates).
     wait_until(
         "a watch from the bookmark's version",
         || count_requests(&server, NODES, "resourceVersion=4", 200) > 0,
-        || format!("{:#?}", server.recorded()),
+        || format!("{:#?}", server.recorded_requests()),
     )
     .await;
 
+    // Discard the event history, so that a watch from before the bookmark would expire.
     server.compact();
-    server.cut();
+    server.drop_connections();
     server.put(NODES, node("b", "10.0.0.2", MAC));
     wait_for_nodes(&mut feed, &["a", "b"]).await;
     let status = feed.status();
@@ -135,19 +136,19 @@ async fn bookmark_avoids_relist() {
 #[tokio::test]
 async fn expired_watch_triggers_relist() {
     let server = server_with_nodes(&["a", "b", "c"]).await;
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a", "b", "c"]).await;
-    wait_for_watches(&server, 1).await;
+    wait_for_node_watch(&server).await;
     // 410 Gone arrives as an event in the middle of a watch.
-    server.forget(NODES, "b");
+    server.remove_without_event(NODES, "b");
     server.compact();
     wait_for_nodes(&mut feed, &["a", "c"]).await;
     assert!(feed.status().nodes.expired >= 1);
     // 410 Gone arrives as the HTTP status of a watch request.
-    wait_for_watches(&server, 1).await;
-    server.fail(NODES, Verb::Watch, Fault::Status(410));
-    server.forget(NODES, "c");
-    server.cut();
+    wait_for_node_watch(&server).await;
+    server.inject_fault(NODES, Verb::Watch, Fault::Status(410));
+    server.remove_without_event(NODES, "c");
+    server.drop_connections();
     wait_for_nodes(&mut feed, &["a"]).await;
     wait_for_status(&feed, "two expired watches", |status| {
         status.nodes.expired == 2
@@ -163,7 +164,7 @@ async fn long_list_is_paginated() {
         let address = format!("10.0.{}.{}", number / 200, number % 200 + 1);
         server.put(NODES, node(&format!("n{number:03}"), &address, MAC));
     }
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_inventory(&mut feed, "all nodes", |inventory| {
         inventory.nodes.len() == 250
     })
@@ -171,8 +172,8 @@ async fn long_list_is_paginated() {
 
     // The initial list is served from the server's cache in a single response.
     assert_eq!(count_requests(&server, NODES, "resourceVersion=0", 200), 1);
-    wait_for_watches(&server, 1).await;
-    server.forget(NODES, "n249");
+    wait_for_node_watch(&server).await;
+    server.remove_without_event(NODES, "n249");
     server.compact();
     wait_for_inventory(&mut feed, "one node to be removed", |inventory| {
         inventory.nodes.len() == 249
@@ -189,7 +190,7 @@ async fn long_list_is_paginated() {
 async fn unnamed_object_is_skipped() {
     let server = server_with_nodes(&["a"]).await;
     server.put(NODES, node("", "10.0.0.7", MAC));
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
     assert_eq!(feed.status().nodes.bad_objects, 1);
     let mut malformed = node("b", "10.0.0.2", MAC);
@@ -214,9 +215,9 @@ async fn unnamed_object_is_skipped() {
 #[tokio::test]
 async fn dropping_the_feed_closes_all_connections() {
     let server = server_with_nodes(&["a"]).await;
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
-    wait_for_watches(&server, 1).await;
+    wait_for_node_watch(&server).await;
     drop(feed);
     let describe_state = || format!("{} connections", server.connections());
     wait_until(

@@ -30,8 +30,9 @@ fn own_memory(field: &str) -> u64 {
     memory_bytes(std::process::id(), field).unwrap()
 }
 
-/// Builds a Node of about 25 KiB, the usual size in a long-running cluster.
-fn node(number: usize, mac: u8) -> Value {
+/// Builds a Node of about 25 KiB, the usual size in a long-running cluster. `revision` is stored
+/// in the fourth byte of its MAC, so that the client can detect an update.
+fn node(number: usize, revision: u8) -> Value {
     let images: Vec<Value> = (0..50)
         .map(|image| {
             let name = format!("registry.example/project/component-{image}");
@@ -44,7 +45,7 @@ fn node(number: usize, mac: u8) -> Value {
         .collect();
     let address = format!("10.{}.{}.1", number / 250, number % 250);
     let config = json!({"default": {
-        "mode": "shared", "mac-address": format!("02:00:00:{mac:02x}:{:02x}:{:02x}", number / 256, number % 256),
+        "mode": "shared", "mac-address": format!("02:00:00:{revision:02x}:{:02x}:{:02x}", number / 256, number % 256),
         "ip-addresses": [format!("{address}/8"), format!("fd00::{number:x}/64")],
     }});
     json!({
@@ -69,13 +70,13 @@ fn node(number: usize, mac: u8) -> Value {
 /// Runs the API server until stdin is closed, updating every node each time it reads a newline.
 async fn serve() {
     let server = ApiServer::start().await.unwrap();
-    let mut mac = 0;
-    let put_all = |mac| {
+    let mut revision = 0;
+    let put_all = |revision| {
         for number in 0..NODE_COUNT {
-            server.put(NODES, node(number, mac));
+            server.put(NODES, node(number, revision));
         }
     };
-    put_all(mac);
+    put_all(revision);
     println!("\nkubeconfig {}", server.kubeconfig().display());
     std::io::stdout().flush().unwrap();
     loop {
@@ -86,8 +87,8 @@ async fn serve() {
         if bytes_read.await.unwrap() == 0 {
             return;
         }
-        mac += 1;
-        put_all(mac);
+        revision += 1;
+        put_all(revision);
     }
 }
 
@@ -111,8 +112,8 @@ fn spawn_server() -> (Child, PathBuf) {
     (child, kubeconfig)
 }
 
-/// Waits until the fourth byte of the last node's MAC is `mac`.
-async fn wait_for_mac(feed: &mut NodeFeed, mac: u8) {
+/// Waits until the feed has received the last node at `revision`.
+async fn wait_for_revision(feed: &mut NodeFeed, revision: u8) {
     let reached = async {
         loop {
             let inventory = feed.changed().await.unwrap();
@@ -120,7 +121,7 @@ async fn wait_for_mac(feed: &mut NodeFeed, mac: u8) {
                 .nodes
                 .last_key_value()
                 .map(|(_, node)| node.gateway.as_ref().unwrap());
-            if gateway.is_some_and(|gateway| gateway.mac.0[3] == mac) {
+            if gateway.is_some_and(|gateway| gateway.mac.0[3] == revision) {
                 return;
             }
         }
@@ -133,7 +134,8 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
     if env::var_os(IS_SERVER).is_some() {
         return serve().await;
     }
-    if own_process::run(TEST) {
+    // Measure in a child process, so that other tests do not affect the result.
+    if own_process::passed_in_child(TEST) {
         return;
     }
     println!(
@@ -147,13 +149,13 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
         context: None,
     };
     let mut feed = sources::start_with(config, Timeouts::default()).unwrap();
-    wait_for_mac(&mut feed, 0).await;
+    wait_for_revision(&mut feed, 0).await;
 
     let after_list = own_memory("RssAnon").saturating_sub(before);
     let peak = own_memory("VmHWM").saturating_sub(own_memory("VmRSS"));
     println!("{after_list} bytes after listing, {peak} more at peak");
     child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
-    wait_for_mac(&mut feed, 1).await;
+    wait_for_revision(&mut feed, 1).await;
 
     let after_update = own_memory("RssAnon").saturating_sub(before);
     let usage = getrusage(UsageWho::RUSAGE_SELF).unwrap();

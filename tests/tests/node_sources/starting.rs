@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tracing::subscriber::DefaultGuard;
 
 use crate::common::{
-    follow, follow_with, server_with_nodes, timeouts, wait_for_nodes, wait_for_status,
+    server_with_nodes, start_feed, start_feed_with, timeouts, wait_for_nodes, wait_for_status,
     wait_for_watches,
 };
 
@@ -62,12 +62,12 @@ async fn server_startup_logs_no_warning() {
     let warnings = Warnings::start();
     let server = server_with_nodes(&["a"]).await;
     for status in [503, 429, 503, 503, 503, 429] {
-        server.fail(NODES, Verb::List, Fault::Status(status));
+        server.inject_fault(NODES, Verb::List, Fault::Status(status));
     }
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_status(&feed, "the waiting state", |status| {
         let error = status.last_error.as_deref().unwrap_or_default();
-        !status.synced && error.starts_with("waiting for it: the API server says")
+        !status.synced && error.starts_with("waiting for the server: the API server returned")
     })
     .await;
     wait_for_nodes(&mut feed, &["a"]).await;
@@ -79,7 +79,7 @@ async fn persistent_failure_logs_one_warning() {
     let warnings = Warnings::start();
     let server = server_with_nodes(&["a"]).await;
     for status in [503, 429, 500].repeat(4) {
-        server.fail(NODES, Verb::List, Fault::Status(status));
+        server.inject_fault(NODES, Verb::List, Fault::Status(status));
     }
     let timeouts = Timeouts {
         busy: Duration::ZERO,
@@ -87,23 +87,23 @@ async fn persistent_failure_logs_one_warning() {
     };
     // A successful list is not enough: the feed has only recovered once a watch succeeds too.
     for _ in 0..3 {
-        server.fail(NODES, Verb::Watch, Fault::Close);
+        server.inject_fault(NODES, Verb::Watch, Fault::Close);
     }
-    let mut feed = follow_with(&server, timeouts);
+    let mut feed = start_feed_with(&server, timeouts);
     wait_for_nodes(&mut feed, &["a"]).await;
     wait_for_watches(&server, 1).await;
     assert_eq!(server.faults_left(), 0);
     let logged = warnings.logged();
     assert_eq!(logged.len(), 1, "{logged:#?}");
-    assert!(logged[0].contains("says 503"), "{logged:#?}");
+    assert!(logged[0].contains("returned 503"), "{logged:#?}");
 }
 
 #[tokio::test]
 async fn retry_after_is_respected() {
     let server = server_with_nodes(&["a"]).await;
-    server.fail(NODES, Verb::List, Fault::RetryAfter(1));
+    server.inject_fault(NODES, Verb::List, Fault::RetryAfter(1));
     let started_at = Instant::now();
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
     // The normal backoff would have retried after a few milliseconds.
     assert!(started_at.elapsed() >= Duration::from_secs(1));

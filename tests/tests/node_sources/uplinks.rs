@@ -4,7 +4,7 @@
 use neighsteer_tests::apiserver::{Fault, NODES, UPLINK_STATES, Verb};
 
 use crate::common::{
-    MAC, assert_only_lists_and_watches, count_requests, follow, node, server_with_nodes,
+    MAC, assert_only_lists_and_watches, count_requests, node, server_with_nodes, start_feed,
     uplink_state, wait_for_inventory, wait_for_nodes, wait_for_status, wait_for_watches,
     wait_until,
 };
@@ -12,7 +12,7 @@ use crate::common::{
 #[tokio::test]
 async fn missing_crd_is_retried() {
     let server = server_with_nodes(&["a"]).await;
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
     wait_for_status(&feed, "the CRD to be reported missing", |status| {
         let absent = status.uplink_states.absent.as_deref();
@@ -21,7 +21,7 @@ async fn missing_crd_is_retried() {
     .await;
     assert_eq!(feed.status().last_error, None);
     server.put(UPLINK_STATES, uplink_state("u", "br1"));
-    server.serve(UPLINK_STATES, true);
+    server.enable_resource(UPLINK_STATES);
     wait_for_inventory(&mut feed, "an uplink", |inventory| {
         inventory.uplinks.len() == 1
     })
@@ -38,15 +38,15 @@ async fn missing_crd_is_retried() {
 async fn uplinks_are_dropped_after_the_third_404() {
     let server = server_with_nodes(&["a"]).await;
     server.put(UPLINK_STATES, uplink_state("u", "br1"));
-    server.serve(UPLINK_STATES, true);
-    let mut feed = follow(&server);
+    server.enable_resource(UPLINK_STATES);
+    let mut feed = start_feed(&server);
     wait_for_inventory(&mut feed, "an uplink", |inventory| {
         inventory.uplinks.len() == 1
     })
     .await;
     wait_for_watches(&server, 2).await;
     let before = count_requests(&server, UPLINK_STATES, "", 404);
-    server.serve(UPLINK_STATES, false);
+    server.disable_resource(UPLINK_STATES);
     wait_for_inventory(&mut feed, "no uplink", |inventory| {
         inventory.uplinks.is_empty()
     })
@@ -60,8 +60,8 @@ async fn uplinks_are_dropped_after_the_third_404() {
 async fn uplinks_are_dropped_after_the_third_empty_list() {
     let server = server_with_nodes(&["a"]).await;
     server.put(UPLINK_STATES, uplink_state("u", "br1"));
-    server.serve(UPLINK_STATES, true);
-    let mut feed = follow(&server);
+    server.enable_resource(UPLINK_STATES);
+    let mut feed = start_feed(&server);
     wait_for_inventory(&mut feed, "an uplink", |inventory| {
         inventory.uplinks.len() == 1
     })
@@ -69,20 +69,20 @@ async fn uplinks_are_dropped_after_the_third_empty_list() {
     wait_for_watches(&server, 2).await;
 
     for _ in 0..2 {
-        server.fail(UPLINK_STATES, Verb::List, Fault::Empty);
+        server.inject_fault(UPLINK_STATES, Verb::List, Fault::Empty);
     }
-    server.fail(UPLINK_STATES, Verb::Watch, Fault::Status(410));
-    server.cut();
+    server.inject_fault(UPLINK_STATES, Verb::Watch, Fault::Status(410));
+    server.drop_connections();
     wait_until(
         "all faults to be consumed",
         || server.faults_left() == 0,
-        || format!("{:#?}", server.recorded()),
+        || format!("{:#?}", server.recorded_requests()),
     )
     .await;
     wait_for_watches(&server, 2).await;
     assert_eq!(feed.inventory().unwrap().uplinks.len(), 1);
 
-    server.forget(UPLINK_STATES, "u");
+    server.remove_without_event(UPLINK_STATES, "u");
     server.put(NODES, node("a", "10.0.0.9", MAC));
     server.compact();
     wait_for_inventory(&mut feed, "no uplink", |inventory| {
@@ -94,9 +94,9 @@ async fn uplinks_are_dropped_after_the_third_empty_list() {
 #[tokio::test]
 async fn forbidden_list_is_treated_as_empty() {
     let server = server_with_nodes(&["a"]).await;
-    server.serve(UPLINK_STATES, true);
-    server.fail(UPLINK_STATES, Verb::List, Fault::Status(403));
-    let mut feed = follow(&server);
+    server.enable_resource(UPLINK_STATES);
+    server.inject_fault(UPLINK_STATES, Verb::List, Fault::Status(403));
+    let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
     wait_for_status(&feed, "a successful retry", |status| {
         status.uplink_states.lists >= 2 && status.uplink_states.absent.is_none()
@@ -109,11 +109,11 @@ async fn forbidden_list_is_treated_as_empty() {
 async fn first_inventory_waits_for_uplink_list() {
     let server = server_with_nodes(&["a"]).await;
     server.put(UPLINK_STATES, uplink_state("u", "br1"));
-    server.serve(UPLINK_STATES, true);
+    server.enable_resource(UPLINK_STATES);
     for _ in 0..4 {
-        server.fail(UPLINK_STATES, Verb::List, Fault::Status(500));
+        server.inject_fault(UPLINK_STATES, Verb::List, Fault::Status(500));
     }
-    let mut feed = follow(&server);
+    let mut feed = start_feed(&server);
     let first = feed.changed().await.unwrap();
     assert_eq!((first.nodes.len(), first.uplinks.len()), (1, 1));
     assert_eq!(server.faults_left(), 0);

@@ -1,5 +1,7 @@
 //! Runs the diagnostic commands against checked-in bundles, which all future releases must be able
 //! to read. See docs/contributing/compatibility.md.
+//!
+//! A bundle is an archive of one node's state, which the commands read with `--from`.
 
 use std::{
     fs::{self, File},
@@ -14,6 +16,7 @@ fn fixture() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/bundles/format-1.tar.gz")
 }
 
+/// Builds the command `neighsteer <line> --from <file>`.
 fn command(line: &str, file: &Path) -> Command {
     let mut command = Command::new(binary().unwrap());
     command.args(line.split(' ')).arg("--from").arg(file);
@@ -47,6 +50,7 @@ fn every_command_reads_format_1() {
         .iter()
         .find(|binding| binding["ip"] == "172.18.0.1")
         .unwrap();
+    // `right` counts the follower routers that have the correct MAC.
     assert_eq!(gateway["followers"]["right"], 2);
     assert!((0..60_000).contains(&gateway["age_ms"].as_i64().unwrap()));
 
@@ -55,6 +59,7 @@ fn every_command_reads_format_1() {
         "address-disputed"
     );
 
+    // Each case expects the overall verdict, then the part and outcome of the last step.
     for (line, expected) in [
         ("why tenant-1 8.8.8.8", json!(["unknown", "answer", "ok"])),
         (
@@ -119,6 +124,7 @@ fn listed_bundle_paths_are_shell_quoted() {
             .unwrap();
         assert!(output.status.success(), "{script}: {output:?}");
     };
+    // Create two nodes' bundles under paths that contain shell metacharacters.
     let two_nodes = r#"mkdir "it's (1)" && cd "it's (1)" && cp "$0" '$node.tgz' && tar xzf "$0" --no-same-owner &&
                        sed -i s/worker-7/worker-8/ */manifest.json"#;
     shell(two_nodes, &fixture());
@@ -137,9 +143,9 @@ fn listed_bundle_paths_are_shell_quoted() {
     }
 }
 
-/// Unpacks the fixture, replaces `from` with `to` in each file in `parts`, repacks it with `tar`
+/// Unpacks the fixture, replaces `from` with `to` in the file `part`, repacks it with `tar`
 /// and runs the command on the result.
-fn run_on_modified_bundle(line: &str, parts: &[&str], (from, to): (&str, &str)) -> Output {
+fn run_on_modified_bundle(line: &str, part: &str, from: &str, to: &str) -> Output {
     let directory = tempfile::tempdir().unwrap();
     let unpacked = directory.path().join("a");
     let file = directory.path().join("a.tar.gz");
@@ -152,11 +158,11 @@ fn run_on_modified_bundle(line: &str, parts: &[&str], (from, to): (&str, &str)) 
     let unpack = ["--no-same-owner", "--strip-components=1", "-xzf"];
     assert!(tar(&unpack, &fixture()).status().unwrap().success());
 
-    for part in parts.iter().map(|part| unpacked.join(part)) {
-        let text = fs::read_to_string(&part).unwrap();
-        assert!(text.contains(from), "{part:?}");
-        fs::write(part, text.replace(from, to)).unwrap();
-    }
+    let part = unpacked.join(part);
+    let text = fs::read_to_string(&part).unwrap();
+    assert!(text.contains(from), "{part:?}");
+    fs::write(part, text.replace(from, to)).unwrap();
+
     assert!(
         tar(&["-czf"], &file)
             .arg("-C..")
@@ -176,7 +182,7 @@ fn control_characters_in_names_are_escaped() {
         ("topology", "rows/northbound.jsonl", "tenant-1"),
         ("incidents", "agent/incidents.json", "br-ex"),
     ] {
-        let output = run_on_modified_bundle(line, &[part], (name, control_characters));
+        let output = run_on_modified_bundle(line, part, name, control_characters);
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(text.contains(r"x\u001b[2J\u000ay"), "{text}");
         assert!(!text.contains('\x1b'), "{text}");
@@ -185,7 +191,7 @@ fn control_characters_in_names_are_escaped() {
 
 #[test]
 fn newer_or_damaged_bundle_is_rejected_with_reason() {
-    for (part, replacement, expected) in [
+    for (part, (from, to), expected) in [
         (
             "manifest.json",
             (r#""format": 1"#, r#""format": 2"#),
@@ -202,7 +208,7 @@ fn newer_or_damaged_bundle_is_rejected_with_reason() {
             "part switch/br-ex.flows is damaged",
         ),
     ] {
-        let output = run_on_modified_bundle("audit", &[part], replacement);
+        let output = run_on_modified_bundle("audit", part, from, to);
         let error = String::from_utf8(output.stderr).unwrap();
         assert!(error.contains(expected), "{error}");
         assert_eq!((output.status.code(), &*output.stdout), (Some(2), &[][..]));
@@ -211,10 +217,10 @@ fn newer_or_damaged_bundle_is_rejected_with_reason() {
 
 #[test]
 fn audit_accepts_and_explains_host_reply_fan_out_from_0_1_0() {
-    let last = "cookie=0x0, priority=0, table=0, actions=NORMAL";
+    let last_flow = "cookie=0x0, priority=0, table=0, actions=NORMAL";
     let fan_out = "cookie=0xdeff105, priority=10, table=0, dl_dst=02:42:ac:12:00:03, actions=output:4,output:2,output:3,NORMAL";
-    let both = format!("{last}\nn_packets=0, n_bytes=0, {fan_out}");
-    let output = run_on_modified_bundle("audit", &["switch/br-ex.flows"], (last, &both));
+    let both = format!("{last_flow}\nn_packets=0, n_bytes=0, {fan_out}");
+    let output = run_on_modified_bundle("audit", "switch/br-ex.flows", last_flow, &both);
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
         output.status.success() && text.contains("does not steer the host's ARP replies"),

@@ -128,14 +128,14 @@ async fn every_profile_applies_idempotently_and_deletes_cleanly() {
             created.iter().all(|line| line.ends_with(" created")),
             "{created:?}"
         );
-        assert_eq!(server.created().len(), created.len());
+        assert_eq!(server.created_paths().len(), created.len());
         let again = kubectl(&server, &apply, &file).await;
         assert!(
             again.iter().all(|line| line.ends_with(" unchanged")),
             "{again:?}"
         );
         kubectl(&server, &["delete", "--wait=false"], &file).await;
-        assert_eq!(server.created(), Vec::<String>::new());
+        assert_eq!(server.created_paths(), Vec::<String>::new());
         applied += created.len();
     }
     assert_eq!(applied, objects().len());

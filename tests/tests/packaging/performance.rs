@@ -91,6 +91,7 @@ fn json_output_includes_ratios_and_round_trips() {
         .iter()
         .filter_map(|figure| figure.ratio)
         .collect();
+    // Each ratio is a median divided by its baseline's, such as 52 / 250.
     assert_eq!(ratios, [0.208, 0.01269, 0.009868, 1.105]);
 }
 
@@ -124,15 +125,16 @@ fn carried_over_scenario_shows_original_commit() {
             "",
             vec![7.0],
         )];
+        // Forget what was carried over before, as a new run would.
         run.earlier.clear();
-        run.keep(&earlier);
+        run.carry_over(&earlier);
     }
     let page = &run.documents().unwrap()["docs/reference/performance.md"];
     let versions = "commit third. Scenarios kept from commit abc1234: gateway, programs.";
     assert!(page.contains(versions), "{page}");
-    let origin = "an earlier run: commit abc1234";
-    assert_eq!(page.matches(origin).count(), 1);
-    assert_eq!(run.html().unwrap().matches(origin).count(), 2);
+    let origin_note = "an earlier run: commit abc1234";
+    assert_eq!(page.matches(origin_note).count(), 1);
+    assert_eq!(run.html().unwrap().matches(origin_note).count(), 2);
     assert!(page.contains("31.5") && !page.contains("91.2"), "{page}");
 }
 
@@ -227,17 +229,18 @@ fn readme_figures_match_committed_run() {
         run.figures.iter().find(is_shown).unwrap().median
     };
 
-    let large = X::Size(500);
+    let network_count = X::Size(500);
     let with_fan_out = [variant::LEGACY, variant::REFERENCE, variant::DEFAULT];
     let with_ovn_alone = [variant::OVN_ALONE, variant::REFERENCE, variant::DEFAULT];
     let mut missing = Vec::new();
-    let mut expect = |chart: &str, cells: &[String]| {
+    let mut expect_row = |chart: &str, cells: &[String]| {
         let row = format!("| {} |", cells.join(" | "));
         if !readme.contains(&row) {
             missing.push(format!("{chart}: {row}"));
         }
     };
 
+    // The comparison table has a column for each variant.
     for (chart, variants, unit) in [
         ("failover", &with_fan_out[..], " ms"),
         ("ping-new-nothing", &with_ovn_alone[..], " ms"),
@@ -246,14 +249,15 @@ fn readme_figures_match_committed_run() {
         ("vswitchd-cpu", &[variant::LEGACY][..], " s"),
         ("vswitchd-cpu", &[variant::DEFAULT][..], " s"),
     ] {
-        let cell = |variant: &&str| match median(chart, variant, &large) {
+        let cell = |variant: &&str| match median(chart, variant, &network_count) {
             Some(value) => format!("{value:.0}{unit}"),
             None => "over 10 s".to_owned(),
         };
         let cells: Vec<String> = variants.iter().map(cell).collect();
-        expect(chart, &cells);
+        expect_row(chart, &cells);
     }
 
+    // The table of idle costs has a column for each number of networks.
     let sizes = ["50", "500", "50 with services"].map(X::from);
     for (chart, variant, digits) in [
         ("rest-agent-memory", variant::DEFAULT, 0_usize),
@@ -264,7 +268,7 @@ fn readme_figures_match_committed_run() {
         ("rest-vswitchd", variant::LEGACY, 1),
     ] {
         let cell = |x: &X| format!("{:.digits$}", median(chart, variant, x).unwrap());
-        expect(chart, &sizes.each_ref().map(cell));
+        expect_row(chart, &sizes.each_ref().map(cell));
     }
     assert!(missing.is_empty(), "the README is missing {missing:#?}");
 }

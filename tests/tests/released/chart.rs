@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, io::ErrorKind, process::Command};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::fixtures::{self, missing_paths};
+use crate::fixtures::{self, missing_or_changed_paths, missing_paths};
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/neighsteer");
 
@@ -51,7 +51,9 @@ fn released_values_take_effect_or_warn() {
     struct Case {
         values: String,
         upgrade: bool,
+        /// Part of the expected warning. Empty if there must be no warning.
         warns: String,
+        /// Expected fields of the DaemonSet, keyed by JSON pointer.
         gives: BTreeMap<String, Value>,
     }
     let cases = fixtures::read("accepted-values.yaml").concat();
@@ -63,9 +65,9 @@ fn released_values_take_effect_or_warn() {
         let warnings_match =
             warnings.contains(&case.warns) && warnings.is_empty() == case.warns.is_empty();
         assert!(warnings_match, "{values}: {warnings}");
-        for (field, wanted) in &case.gives {
+        for (field, expected) in &case.gives {
             let found = daemon_set.pointer(field).unwrap_or(&Value::Null);
-            assert_eq!(found, wanted, "{values}: {field}");
+            assert_eq!(found, expected, "{values}: {field}");
         }
     }
 }
@@ -75,7 +77,7 @@ fn keys_added_since_release_accept_any_type() {
     let released: Value =
         serde_json::from_str(include_str!("5ecc4e67/values.schema.json")).unwrap();
     let known = schema("known-values.json");
-    let keys = known["properties"]
+    let added_keys = known["properties"]
         .as_object()
         .unwrap()
         .keys()
@@ -83,11 +85,13 @@ fn keys_added_since_release_accept_any_type() {
     let samples =
         json!([null, true, false, 1.5, "a\nb: c", ["a"], [null], [{ "a": 1 }], { "a\n": [] }]);
     for value in samples.as_array().unwrap() {
-        let values: Value = keys
+        let values: Value = added_keys
             .clone()
             .map(|key| (key.clone(), value.clone()))
             .collect();
-        render(&values.to_string(), false);
+        let is_upgrade = false;
+        // `render` panics if Helm rejects the values.
+        render(&values.to_string(), is_upgrade);
     }
 }
 
@@ -96,10 +100,7 @@ fn released_values_still_exist() {
     let read = |text: &str| serde_saphyr::from_str::<Value>(text).unwrap();
     let current = read(include_str!("../../../deploy/helm/neighsteer/values.yaml"));
     for old in fixtures::read("values.yaml") {
-        assert_eq!(
-            missing_paths(&read(&old), &current, |_| false),
-            Vec::<String>::new()
-        );
+        assert_eq!(missing_paths(&read(&old), &current), Vec::<String>::new());
     }
 }
 
@@ -114,8 +115,8 @@ fn schema_keeps_released_keys_types_and_choices() {
             .any(|suffix| path.ends_with(suffix))
     };
     for old in fixtures::read("values.schema.json") {
-        let unknown = missing_paths(&read(&old), &known, is_choice);
-        let mut missing = missing_paths(&read(&old), &enforced, is_choice);
+        let unknown = missing_or_changed_paths(&read(&old), &known, is_choice);
+        let mut missing = missing_or_changed_paths(&read(&old), &enforced, is_choice);
         // Dropping a `const` only allows more values, so it is not a breaking change.
         missing.retain(|key| unknown.contains(key) && !key.contains("Override.const"));
         assert_eq!(missing, Vec::<String>::new());

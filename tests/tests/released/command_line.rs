@@ -30,7 +30,16 @@ struct ReleasedFlag {
     /// The flag with its example value, such as `--mode=dpu`.
     flag: String,
     variable: Option<String>,
+    /// Subcommands are separated by a slash, as in `config/show`.
     commands: Vec<String>,
+}
+
+/// The result of `config show` for one setting.
+#[derive(Debug, PartialEq)]
+struct ShownSetting {
+    /// `None` if the setting is accepted but no longer listed.
+    value: Option<Value>,
+    warning_lines: usize,
 }
 
 fn released_flags() -> Vec<ReleasedFlag> {
@@ -50,7 +59,7 @@ fn released_flags() -> Vec<ReleasedFlag> {
 
 #[test]
 fn commands_accept_released_flags_and_values() {
-    if let Some(fixture_dir) = fixtures::recording() {
+    if let Some(fixture_dir) = fixtures::recording_dir() {
         return fixtures::write_lines(&fixture_dir.join("flags.txt"), flags_from_help());
     }
     for ReleasedFlag { flag, commands, .. } in released_flags() {
@@ -70,7 +79,7 @@ fn commands_accept_released_flags_and_values() {
 
 #[test]
 fn released_settings_work_as_flag_env_var_and_config_key() {
-    if fixtures::recording().is_some() {
+    if fixtures::recording_dir().is_some() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -81,6 +90,7 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
         commands,
     } in released_flags()
     {
+        // Split `--name=value`. A flag without a value is a boolean switch.
         let (name, value) = flag[2..].split_once('=').unwrap_or((&flag[2..], "true"));
         if !commands.contains(&"agent".to_owned())
             || ["config", "dry-run", "log", "output"].contains(&name)
@@ -88,9 +98,9 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
             continue;
         }
 
-        // Returns the value that `config show` prints, and the number of warning lines.
-        let show = |flag: Option<&str>, variable: Option<&str>, text: &str| {
-            fs::write(&file, text).unwrap();
+        // Runs `config show` with the setting given as a flag, a variable or a config file.
+        let show = |flag: Option<&str>, variable: Option<&str>, config: &str| {
+            fs::write(&file, config).unwrap();
             let mut command = neighsteer(["config", "show", "--output=json"]);
             command
                 .arg("--config")
@@ -114,22 +124,30 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
                     .is_none_or(|setting| setting["from"] != "default"),
                 "{name}"
             );
-            (
-                shown.map(|setting| setting["value"].clone()),
-                stderr(&output).lines().count(),
-            )
+            ShownSetting {
+                value: shown.map(|setting| setting["value"].clone()),
+                warning_lines: stderr(&output).lines().count(),
+            }
         };
 
+        let deprecated = |value| ShownSetting {
+            value,
+            warning_lines: 1,
+        };
         let expected = match (name, value) {
-            ("match" | "steering-mark" | "mirror-first-rows", _) => (None, 1),
-            ("node-bindings", "auto") => (Some("static".into()), 1),
-            ("node-bindings", "dynamic") => (Some("asked".into()), 1),
-            _ => (Some(value.into()), 0),
+            ("match" | "steering-mark" | "mirror-first-rows", _) => deprecated(None),
+            ("node-bindings", "auto") => deprecated(Some("static".into())),
+            ("node-bindings", "dynamic") => deprecated(Some("asked".into())),
+            _ => ShownSetting {
+                value: Some(value.into()),
+                warning_lines: 0,
+            },
         };
         let variable = variable
             .unwrap_or_else(|| format!("NEIGHSTEER_{}", name.to_uppercase().replace('-', "_")));
         assert_eq!(show(Some(&flag), None, ""), expected, "{flag}");
         assert_eq!(show(None, Some(&variable), ""), expected, "{variable}");
+        // TOML needs quotes around strings.
         let value = if value.parse::<u64>().is_ok() || value == "true" {
             value.to_owned()
         } else {
@@ -178,6 +196,7 @@ fn flags_from_help() -> Vec<String> {
         .take_while(|line| *line != "Options:")
         .filter_map(|line| line.strip_prefix("  ")?.split_whitespace().next())
         .filter(|name| *name != "help");
+    // Maps `--flag=value VARIABLE` to the commands that accept it.
     let mut flags = BTreeMap::<String, String>::new();
 
     for command in commands.map(|name| name.replace("config", "config/show")) {
@@ -185,6 +204,7 @@ fn flags_from_help() -> Vec<String> {
             // Stop at the next flag with a short name, such as `-o, --output`, to avoid picking up
             // its values.
             let entry = entry.split("\n  -").next().unwrap();
+            // Also stop at the next section heading, which is unindented and ends with a colon.
             let entry = entry.lines().take_while(|line| {
                 line.is_empty() || !line.ends_with(':') || line.starts_with(' ')
             });
@@ -196,21 +216,20 @@ fn flags_from_help() -> Vec<String> {
                 .collect::<Vec<_>>()
                 .join("|");
             let entry = lines.join(" ");
-            let note = |name: &str| {
-                entry
-                    .split_once(&format!("[{name}: "))?
-                    .1
-                    .split([']', '='])
-                    .next()
+
+            // Reads one of clap's annotations, such as `[env: NAME=]`.
+            let annotation = |name: &str| {
+                let (_, rest) = entry.split_once(&format!("[{name}: "))?;
+                rest.split([']', '=']).next()
             };
             let mut words = entry.split(' ');
             let name = words.next().unwrap();
-            let kind = words.next().unwrap_or_default();
+            let word_after_name = words.next().unwrap_or_default();
             let name = name.split('[').next().unwrap();
 
-            let values = match kind.strip_prefix('<') {
+            let values = match word_after_name.strip_prefix('<') {
                 Some(placeholder) => {
-                    let choices = match note("possible values") {
+                    let choices = match annotation("possible values") {
                         Some(choices) => choices,
                         None if !documented_values.is_empty() => &documented_values,
                         None => examples(placeholder.trim_end_matches('>')),
@@ -223,7 +242,7 @@ fn flags_from_help() -> Vec<String> {
                 None => vec![String::new()],
             };
             for value in values {
-                let line = format!("--{name}{value} {}", note("env").unwrap_or("-"));
+                let line = format!("--{name}{value} {}", annotation("env").unwrap_or("-"));
                 *flags.entry(line).or_default() += &format!(" {command}");
             }
         }

@@ -14,7 +14,7 @@ fn root() -> PathBuf {
 }
 
 /// Returns the output directory if the tests are recording fixtures from a released binary.
-pub fn recording() -> Option<PathBuf> {
+pub fn recording_dir() -> Option<PathBuf> {
     let directory = root().join(env::var_os("NEIGHSTEER_TEST_RECORD")?);
     fs::create_dir_all(&directory).unwrap();
     Some(directory)
@@ -48,7 +48,7 @@ pub fn write_lines(file: &Path, lines: impl IntoIterator<Item = String>) {
 
 /// Flattens a JSON document into `(path, value)` pairs, including the root. Paths look like
 /// `.groups[].bridge`.
-pub fn values(document: &Value) -> Vec<(String, &Value)> {
+pub fn flatten(document: &Value) -> Vec<(String, &Value)> {
     let children: Vec<(String, &Value)> = match document {
         Value::Object(fields) => fields
             .iter()
@@ -60,28 +60,33 @@ pub fn values(document: &Value) -> Vec<(String, &Value)> {
 
     let mut found = vec![(String::new(), document)];
     for (step, child) in children {
-        for (path, value) in values(child) {
+        for (path, value) in flatten(child) {
             found.push((format!("{step}{path}"), value));
         }
     }
     found
 }
 
-/// Returns the paths in `old` that are missing from `current`. Where `should_compare` returns true,
-/// a path whose value has changed is reported too.
-pub fn missing_paths(
+/// Returns the paths in `old` that are missing from `current`.
+pub fn missing_paths(old: &Value, current: &Value) -> Vec<String> {
+    missing_or_changed_paths(old, current, |_path| false)
+}
+
+/// Like [`missing_paths`], but also reports a changed value at any path that `should_compare`
+/// selects.
+pub fn missing_or_changed_paths(
     old: &Value,
     current: &Value,
     should_compare: impl Fn(&str) -> bool,
 ) -> Vec<String> {
-    let current = values(current);
+    let current = flatten(current);
     let is_kept = |path: &str, value: &Value| {
         let is_compared = should_compare(path) && !value.is_object() && !value.is_array();
         current
             .iter()
             .any(|(new_path, new_value)| new_path == path && (!is_compared || *new_value == value))
     };
-    values(old)
+    flatten(old)
         .into_iter()
         .filter(|(path, value)| !is_kept(path, value))
         .map(|(path, value)| format!("{path} = {value}"))

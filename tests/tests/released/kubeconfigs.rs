@@ -5,53 +5,56 @@ use std::{fs, net::TcpListener, process::Command};
 
 use tokio_rustls::rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
 
-use crate::network::{Network, SERVED, plugin};
+use crate::network::{MockNetwork, NO_ENV, SERVED, plugin};
 
 /// Starts a server with `ca.crt` and `ca.key`, and returns its port. `other.crt` is an unrelated
 /// certificate.
-fn network() -> (Network, u16) {
+fn start_tls_server() -> (MockNetwork, u16) {
     let names = ["127.0.0.1", "0.0.0.0"].map(str::to_owned);
-    let own = rcgen::generate_simple_self_signed(names.clone()).unwrap();
+    let server_identity = rcgen::generate_simple_self_signed(names.clone()).unwrap();
     let other = rcgen::generate_simple_self_signed(names).unwrap();
-    let mut network = Network::new();
-    network.write("ca.crt", &own.cert.pem());
-    network.write("ca.key", &own.signing_key.serialize_pem());
+    let mut network = MockNetwork::new();
+    network.write("ca.crt", &server_identity.cert.pem());
+    network.write("ca.key", &server_identity.signing_key.serialize_pem());
     network.write("other.crt", &other.cert.pem());
-    let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+    let key = PrivatePkcs8KeyDer::from(server_identity.signing_key.serialize_der());
     let tls = ServerConfig::builder()
         .with_no_client_auth()
-        .with_single_cert(vec![own.cert.der().clone()], key.into());
-    let port = network.server(Some(tls.unwrap()));
+        .with_single_cert(vec![server_identity.cert.der().clone()], key.into());
+    let port = network.start_server(Some(tls.unwrap()));
     (network, port)
 }
 
 /// Asserts that both the plugin and the agent send the expected requests, print `text` exactly once
-/// and do not leak secrets.
+/// and do not leak secrets, which contain the word "invented" in these tests.
+///
+/// `expected` is the mock network's log, where [`SERVED`] is a request with the kubeconfig's token.
 #[track_caller]
-fn assert_requests_and_warning(network: &Network, expected: &[&str], text: &str) {
+fn assert_requests_and_warning(network: &MockNetwork, expected: &[&str], text: &str) {
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
-        let errors = network.run(client, &[], expected);
-        assert_eq!(errors.matches(text).count(), 1, "{text}: {errors}");
-        assert!(!errors.contains("invented"), "{errors}");
+        let stderr = network.run(client, NO_ENV, expected);
+        assert_eq!(stderr.matches(text).count(), 1, "{text}: {stderr}");
+        assert!(!stderr.contains("invented"), "{stderr}");
     }
 }
 
 #[test]
 fn kubeconfigs_from_0_1_0_connect_with_warning() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     for (name, warning) in [
         (
             "insecure-with-ca",
             "insecure-skip-tls-verify and certificate-authority",
         ),
         ("token-and-username", "token with username"),
-        ("two-of-one-name", "two contexts of one name"),
+        ("two-of-one-name", "two contexts with the same name"),
     ] {
         let folder = concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/tests/released/5ecc4e67/kubeconfigs"
         );
         let text = fs::read_to_string(format!("{folder}/{name}.yaml")).unwrap();
+        // Replace the fixture's port and token with the mock server's.
         let text = text.replace("16443", &port.to_string());
         network.write("config", &text.replace("invented", "invented-token"));
         assert_requests_and_warning(&network, &[SERVED], warning);
@@ -60,7 +63,7 @@ fn kubeconfigs_from_0_1_0_connect_with_warning() {
 
 #[test]
 fn conflicting_settings_keep_0_1_0_precedence() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     let encode = |name: &str| {
         let output = Command::new("base64")
             .arg("-w0")
@@ -75,8 +78,8 @@ fn conflicting_settings_keep_0_1_0_precedence() {
     network.write("marked.crt", &format!("\u{feff}{pem}"));
     network.write("indented.crt", &format!("\n{pem}").replace('\n', "\r\n  "));
     network.write("header.crt", &pem.replacen('\n', "\nComment: a\n\n", 1));
-    let trusted = &*format!("certificate-authority-data: {certificate}");
-    let both = &*format!("{trusted}, certificate-authority: other.crt");
+    let inline_ca = &*format!("certificate-authority-data: {certificate}");
+    let inline_and_file_ca = &*format!("{inline_ca}, certificate-authority: other.crt");
     let identity = format!("client-certificate-data: {certificate}, client-key-data: {key}");
     let server = format!("server: 'https://127.0.0.1:{port}'");
 
@@ -95,14 +98,14 @@ fn conflicting_settings_keep_0_1_0_precedence() {
         ("certificate-authority: marked.crt", "", "byte order mark"),
         ("certificate-authority: indented.crt", "", "other text"),
         ("certificate-authority: header.crt", "", "header line"),
-        (both, "", "certificate-authority-data"),
+        (inline_and_file_ca, "", "certificate-authority-data"),
         (
-            trusted,
+            inline_ca,
             "client-certificate: gone",
             "client-certificate-data",
         ),
-        (trusted, "client-key: gone", "client-key-data"),
-        (trusted, "password: invented", "token is used"),
+        (inline_ca, "client-key: gone", "client-key-data"),
+        (inline_ca, "password: invented", "token is used"),
     ] {
         network.write_config(
             &format!("{server}, {cluster}"),
@@ -111,7 +114,10 @@ fn conflicting_settings_keep_0_1_0_precedence() {
         assert_requests_and_warning(&network, &[SERVED], warning);
     }
 
-    network.write_config(&format!("{server}, {trusted}"), "username: a, password: b");
+    network.write_config(
+        &format!("{server}, {inline_ca}"),
+        "username: a, password: b",
+    );
     assert_requests_and_warning(&network, &["login a:b"], "token is ignored");
     network.write_config(&format!("{server}, insecure-skip-tls-verify: 'false'"), "");
     assert_requests_and_warning(&network, &[], "in quotes");
@@ -119,11 +125,12 @@ fn conflicting_settings_keep_0_1_0_precedence() {
 
 #[test]
 fn credentials_match_0_1_0_or_warning_explains_fix() {
-    let (network, port) = network();
+    let (network, port) = start_tls_server();
     network.write("token", "invented-token");
     network.write("login", r#"{"status": {"token": "invented-token"}}"#);
     network.write("nothing", r#"{"status": {}}"#);
     for (user, expected, warning) in [
+        // The braces end the first user in the template below, and start a second one.
         (
             "token: invented-token}}, {name: u, user: {token: old",
             &[SERVED][..],
@@ -165,15 +172,15 @@ fn credentials_match_0_1_0_or_warning_explains_fix() {
         network.write("config", &text);
         assert_requests_and_warning(&network, expected, warning);
     }
-    network.expect_of_plugin_alone("--user gone --token invented-token", &[SERVED]);
+    network.expect_from_plugin("--user gone --token invented-token", &[SERVED]);
 }
 
 #[test]
 fn in_cluster_client_connects_directly_when_proxy_fails() {
-    let (mut network, port) = network();
+    let (mut network, port) = start_tls_server();
     network.write("token", "invented-token");
     network.write("namespace", "default");
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let unresponsive_proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let mount_service_account = "mount -t tmpfs none /var/run && mkdir -p /var/run/secrets/kubernetes.io && \
                    ln -s \"$PWD\" /var/run/secrets/kubernetes.io/serviceaccount && exec \"$@\"";
     for (scheme, proxy, expected) in [
@@ -183,7 +190,11 @@ fn in_cluster_client_connects_directly_when_proxy_fails() {
             &["CONNECT 0.0.0.0 -", SERVED][..],
         ),
         ("http", network.refusing_proxy(), &[SERVED]),
-        ("http", silent.local_addr().unwrap().port(), &[SERVED]),
+        (
+            "http",
+            unresponsive_proxy.local_addr().unwrap().port(),
+            &[SERVED],
+        ),
         ("socks4", port, &[SERVED]),
     ] {
         let agent = network.agent(&[]);
@@ -196,17 +207,17 @@ fn in_cluster_client_connects_directly_when_proxy_fails() {
             ("KUBERNETES_SERVICE_PORT", &port.to_string()),
             ("HTTPS_PROXY", &format!("{scheme}://127.0.0.1:{proxy}")),
         ];
-        let errors = network.run(pod, &variables, expected);
+        let stderr = network.run(pod, &variables, expected);
         assert!(
-            expected != [SERVED] || errors.contains("HTTPS_PROXY"),
-            "{errors}"
+            expected != [SERVED] || stderr.contains("HTTPS_PROXY"),
+            "{stderr}"
         );
     }
 }
 
 #[test]
 fn proxy_error_suggests_no_proxy_when_using_kubeconfig() {
-    let (mut network, port) = network();
+    let (mut network, port) = start_tls_server();
     let proxy = format!("http://a:invented@127.0.0.1:{}", network.refusing_proxy());
     network.write_config(
         &format!("server: 'https://0.0.0.0:{port}', certificate-authority: ca.crt"),
@@ -215,11 +226,11 @@ fn proxy_error_suggests_no_proxy_when_using_kubeconfig() {
     // NO_PROXY is compared with the server's address, as in 0.2.0. 0.1.0 used the proxy's address.
     let variables = [("HTTPS_PROXY", &*proxy), ("NO_PROXY", "127.0.0.1")];
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
-        let errors = network.run(client, &variables, &[]);
+        let stderr = network.run(client, &variables, &[]);
         assert!(
-            errors.contains("add the API server to NO_PROXY"),
-            "{errors}"
+            stderr.contains("add the API server to NO_PROXY"),
+            "{stderr}"
         );
-        assert!(!errors.contains("invented"), "{errors}");
+        assert!(!stderr.contains("invented"), "{stderr}");
     }
 }

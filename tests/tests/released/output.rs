@@ -17,7 +17,7 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     frames,
-    lab::{BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Network, wait_until},
+    lab::{BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, wait_until},
     monitoring::http_get,
 };
 use serde_json::Value;
@@ -28,6 +28,7 @@ use crate::{
 };
 
 const HTTP: &str = "127.0.0.1:9477";
+/// The address that two hosts claim, to raise an incident.
 const CONTESTED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
 const UNUSED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 
@@ -45,7 +46,7 @@ struct Steps<'a> {
 impl<'a> Steps<'a> {
     fn new(rig: &'a Rig) -> Self {
         let mut facts = BTreeMap::<String, Facts>::new();
-        if fixtures::recording().is_none() {
+        if fixtures::recording_dir().is_none() {
             let mut step = String::new();
             for line in fixtures::read("output.txt")
                 .iter()
@@ -71,8 +72,8 @@ impl<'a> Steps<'a> {
     }
 
     /// Polls `observe` until it returns every fact expected for `step`.
-    fn expect(&mut self, step: &str, observe: impl Fn() -> Facts) {
-        if fixtures::recording().is_some() {
+    fn expect_facts(&mut self, step: &str, observe: impl Fn() -> Facts) {
+        if fixtures::recording_dir().is_some() {
             // Skip non-empty objects and arrays, since their children imply that they exist.
             let observed = observe();
             let has_content = |fact: &String| {
@@ -101,6 +102,7 @@ impl<'a> Steps<'a> {
         };
         let result = wait_until(timeout, step, || {
             let current = observe();
+            // A field that was null in the recording may now have any type.
             let is_kept = |fact: &&String| match fact.strip_suffix("null") {
                 Some(path) => current.iter().any(|other| other.starts_with(path)),
                 None => current.contains(*fact),
@@ -119,13 +121,13 @@ impl<'a> Steps<'a> {
 
     /// Runs a command line and checks its output. `$UPLINK` and `$LAB` expand to the lab's uplink
     /// and directory.
-    fn command(&mut self, when: &str, line: &str) {
+    fn check_command(&mut self, phase: &str, line: &str) {
         let lab = &self.rig.lab;
         let expanded = line
             .replace("$UPLINK", &lab.uplink())
             .replace("$LAB", &lab.directory().to_string_lossy());
         let bpffs = self.rig.bpffs();
-        self.expect(&format!("{when}: {line}"), || {
+        self.expect_facts(&format!("{phase}: {line}"), || {
             let mut command = lab.neighsteer(&["--output=json"]).unwrap();
             command
                 .envs(lab.shell_environment())
@@ -140,9 +142,10 @@ impl<'a> Steps<'a> {
         });
     }
 
-    fn route(&mut self, path: &str) {
+    /// Fetches `path` from the agent and checks the status line, content type and body.
+    fn check_route(&mut self, path: &str) {
         let node = self.rig.lab.node_netns();
-        self.expect(&format!("GET {path}"), || {
+        self.expect_facts(&format!("GET {path}"), || {
             let response = http_get(node, HTTP, path).unwrap_or_default();
             let Some((head, body)) = response.split_once("\r\n\r\n") else {
                 return Facts::new();
@@ -159,8 +162,9 @@ impl<'a> Steps<'a> {
         });
     }
 
+    /// Writes the fixture when recording. Otherwise, asserts that every step ran and passed.
     fn finish(self) {
-        if let Some(fixture_dir) = fixtures::recording() {
+        if let Some(fixture_dir) = fixtures::recording_dir() {
             let lines = self
                 .facts
                 .into_iter()
@@ -194,7 +198,7 @@ fn json_facts(text: &str) -> Facts {
     };
     documents
         .iter()
-        .flat_map(fixtures::values)
+        .flat_map(fixtures::flatten)
         .map(fact)
         .collect()
 }
@@ -217,7 +221,7 @@ fn metric_facts(text: &str) -> Facts {
 
 #[test]
 fn commands_and_routes_keep_released_output() {
-    let rig = Rig::start(2, &[1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([1]));
     let lab = &rig.lab;
     let manifests = lab.manifests().unwrap();
     let peer = lab.add_peer_node(1).unwrap();
@@ -257,7 +261,7 @@ fn commands_and_routes_keep_released_output() {
         "doctor",
         "audit",
     ] {
-        steps.command("without an agent", line);
+        steps.check_command("without an agent", line);
     }
 
     let mut flags = [
@@ -301,13 +305,13 @@ fn commands_and_routes_keep_released_output() {
 
     rig.source_learns_next_hop("172.18.7.8");
     // While recording there are no expected facts to wait for, so wait a fixed time.
-    let settle = || {
-        if fixtures::recording().is_some() {
+    let wait_if_recording = || {
+        if fixtures::recording_dir().is_some() {
             thread::sleep(Duration::from_secs(10));
         }
     };
-    settle();
-    if let Some(fixture_dir) = fixtures::recording() {
+    wait_if_recording();
+    if let Some(fixture_dir) = fixtures::recording_dir() {
         fs::copy(
             lab.state_directory().join("state.json"),
             fixture_dir.join("state.json"),
@@ -324,23 +328,25 @@ fn commands_and_routes_keep_released_output() {
         trace,
         "why default 172.18.0.1 --passive",
     ] {
-        steps.command("with an agent", line);
+        steps.check_command("with an agent", line);
     }
 
     thread::scope(|scope| {
         // Keep two hosts claiming the same address until this closure returns.
-        let (_running, ended) = mpsc::channel::<()>();
+        let (_stop_on_drop, stop_signal) = mpsc::channel::<()>();
         scope.spawn(move || {
-            while ended.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
+            while stop_signal.recv_timeout(Duration::from_millis(200))
+                == Err(RecvTimeoutError::Timeout)
+            {
                 lab.send_from_outside(&claims, Duration::ZERO).unwrap();
             }
         });
-        settle();
+        wait_if_recording();
         for line in ["neighbors", "incidents", "events --recent"] {
-            steps.command("with an incident", line);
+            steps.check_command("with an incident", line);
         }
         // Run `doctor` during the incident, since it prints no advice on a healthy node.
-        steps.command("with an agent", "doctor");
+        steps.check_command("with an agent", "doctor");
         for path in [
             "/",
             "/metrics",
@@ -351,29 +357,29 @@ fn commands_and_routes_keep_released_output() {
             "/incidents",
             "/rates",
         ] {
-            steps.route(path);
+            steps.check_route(path);
         }
     });
-    steps.expect("with an agent: bindings --watch", || {
+    steps.expect_facts("with an agent: bindings --watch", || {
         json_facts(&watch.log())
     });
 
     for line in ["pause", "resume"] {
-        steps.command("with an agent", line);
+        steps.check_command("with an agent", line);
     }
     agent.terminate(TIMEOUT).unwrap();
     for line in ["cleanup", "attach $UPLINK", "detach $UPLINK"] {
-        steps.command("after the agent", line);
+        steps.check_command("after the agent", line);
     }
     steps.finish();
 }
 
 #[test]
 fn released_module_paths_still_work_as_log_filters() {
-    if fixtures::recording().is_some() {
+    if fixtures::recording_dir().is_some() {
         return;
     }
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let filter = "--log=neighsteer::agent::attachments=trace,neighsteer::ovsdb=trace";
     let mut agent = rig.agent(&[filter]);
     for target in ["neighsteer::agent::ebpf::attach", "neighsteer_ovsdb::"] {

@@ -26,9 +26,10 @@ use crate::{
 
 #[test]
 fn released_state_file_round_trips() {
-    if fixtures::recording().is_some() {
+    if fixtures::recording_dir().is_some() {
         return;
     }
+    // There is one state file per release. `|_| true` below compares the value at every path.
     for text in &fixtures::read("state.json") {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.json");
@@ -38,14 +39,14 @@ fn released_state_file_round_trips() {
         assert_eq!(file.damage(), None);
         let read = serde_json::to_value(file.state()).unwrap();
         assert_eq!(
-            fixtures::missing_paths(&released, &read, |_| true),
+            fixtures::missing_or_changed_paths(&released, &read, |_| true),
             Vec::<String>::new()
         );
 
         file.set_paused(true).unwrap();
         let written: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         assert_eq!(
-            fixtures::missing_paths(&released, &written, |_| true),
+            fixtures::missing_or_changed_paths(&released, &written, |_| true),
             [".paused = false"]
         );
         // We must not write new fields, because an older release would reject them after a
@@ -54,8 +55,7 @@ fn released_state_file_round_trips() {
             .iter()
             .map(|text| serde_json::from_str(text).unwrap())
             .collect();
-        let unknown =
-            fixtures::missing_paths(&vec![written].into(), &all_releases.into(), |_| false);
+        let unknown = fixtures::missing_paths(&vec![written].into(), &all_releases.into());
         assert_eq!(unknown, Vec::<String>::new());
     }
 }
@@ -69,13 +69,21 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
     entries
 }
 
-fn name(path: &Path) -> &str {
+fn file_name(path: &Path) -> &str {
     path.file_name().unwrap().to_str().unwrap()
 }
 
-/// Attaches to the uplink. Returns the command's output, the ABI version's pin directory and the
-/// interface's pin directory.
-fn attach(rig: &Rig) -> (Value, PathBuf, PathBuf) {
+/// The result of `neighsteer attach`.
+struct Attachment {
+    output: Value,
+    /// The pin directory for the ABI version.
+    version_dir: PathBuf,
+    /// The subdirectory of `version_dir` that holds the uplink's pins.
+    interface_dir: PathBuf,
+}
+
+/// Attaches the eBPF program to the uplink.
+fn attach(rig: &Rig) -> Attachment {
     let mac = BRIDGE_MAC.to_string();
     let output = rig.datapath(&[
         "attach",
@@ -85,20 +93,20 @@ fn attach(rig: &Rig) -> (Value, PathBuf, PathBuf) {
         "--output=json",
     ]);
     assert!(output.status.success(), "{output:?}");
-    let [version] = entries(&rig.bpffs().join("neighsteer")).try_into().unwrap();
-    let [interface] = entries(&version).try_into().unwrap();
-    (
-        serde_json::from_slice(&output.stdout).unwrap(),
-        version,
-        interface,
-    )
+    let [version_dir] = entries(&rig.bpffs().join("neighsteer")).try_into().unwrap();
+    let [interface_dir] = entries(&version_dir).try_into().unwrap();
+    Attachment {
+        output: serde_json::from_slice(&output.stdout).unwrap(),
+        version_dir,
+        interface_dir,
+    }
 }
 
 /// Returns a map's line in `pins.txt` without the version, or `None` if the pin is not a map.
 fn layout(pin: &Path) -> Option<String> {
     if ["link", "program"]
         .iter()
-        .any(|kind| name(pin).contains(kind))
+        .any(|kind| file_name(pin).contains(kind))
     {
         return None;
     }
@@ -108,22 +116,22 @@ fn layout(pin: &Path) -> Option<String> {
     let value = map.value_size();
     Some(format!(
         "{} {kind:?} {key} {value} {}",
-        name(pin),
+        file_name(pin),
         map.max_entries()
     ))
 }
 
 #[test]
 fn released_maps_keep_their_layout_and_counters() {
-    let rig = Rig::start(1, &[]);
-    if let Some(dir) = fixtures::recording() {
-        let (_, version, interface) = attach(&rig);
-        let maps = entries(&interface)
+    let rig = Rig::with_udns(1);
+    if let Some(dir) = fixtures::recording_dir() {
+        let attachment = attach(&rig);
+        let maps = entries(&attachment.interface_dir)
             .into_iter()
             .filter_map(|pin| layout(&pin));
         return fixtures::write_lines(
             &dir.join("pins.txt"),
-            maps.map(|line| format!("{} {line}", name(&version))),
+            maps.map(|line| format!("{} {line}", file_name(&attachment.version_dir))),
         );
     }
     let reply = [frames::arp_reply(
@@ -135,7 +143,7 @@ fn released_maps_keep_their_layout_and_counters() {
     let reply_count = || packets(&rig, "arp-reply", "steer-arp");
 
     for pins in fixtures::read("pins.txt") {
-        let (_, version, interface) = attach(&rig);
+        let attachment = attach(&rig);
         let before = reply_count();
         rig.lab.send_from_outside(&reply, Duration::ZERO).unwrap();
         wait_until(TIMEOUT, "a counted frame", || {
@@ -153,9 +161,11 @@ fn released_maps_keep_their_layout_and_counters() {
             .lines()
             .map(|line| line.split_once(' ').unwrap())
             .unzip();
-        for pin in entries(&interface) {
+        for pin in entries(&attachment.interface_dir) {
             let Some(layout) = layout(&pin) else { continue };
-            if released.extract_if(.., |line| *line == layout).count() == 0 {
+            // Remove the matching line, so that only changed or missing maps remain in `released`.
+            let was_released = released.extract_if(.., |line| *line == layout).count() > 0;
+            if !was_released {
                 fs::remove_file(pin).unwrap();
             }
         }
@@ -163,11 +173,16 @@ fn released_maps_keep_their_layout_and_counters() {
             released.is_empty(),
             "map layouts have changed: {released:?}"
         );
-        fs::rename(&version, version.with_file_name(version_dirs[0])).unwrap();
+        let released_dir = attachment.version_dir.with_file_name(version_dirs[0]);
+        fs::rename(&attachment.version_dir, released_dir).unwrap();
 
-        let (attached, version, _) = attach(&rig);
-        assert_eq!(name(&version), format!("v{}", abi::VERSION));
-        assert_eq!(attached["counters_kept"], true, "{attached}");
+        let Attachment {
+            output,
+            version_dir,
+            ..
+        } = attach(&rig);
+        assert_eq!(file_name(&version_dir), format!("v{}", abi::VERSION));
+        assert_eq!(output["counters_kept"], true, "{output}");
         assert!(reply_count() > before);
     }
 }

@@ -18,13 +18,18 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use super::{agent, query};
+use super::{query, start_steering_agent};
 
 /// Environment variable that sets how many seconds to send traffic for. The default is twice as
 /// long as a false incident would take to open.
 const DURATION_VARIABLE: &str = "NEIGHSTEER_LAB_SECONDS";
 /// Delay between rounds of traffic.
 const ROUND: Duration = Duration::from_secs(2);
+const DISCARD_PORT: u16 = 9;
+
+// Host numbers within each VLAN's subnet.
+const NODE_HOST: u8 = 1;
+const EXTERNAL_HOST: u8 = 2;
 
 fn ip(namespace: &Namespace, arguments: &str) -> String {
     let output = namespace
@@ -42,13 +47,13 @@ fn send_traffic(rig: &Rig) {
     let outside = rig.lab.external_netns();
     ip(outside, "neigh flush all");
     let addresses = HOST_VLANS
-        .map(|vlan| vlan_host(vlan, 1))
+        .map(|vlan| vlan_host(vlan, NODE_HOST))
         .into_iter()
         .chain([NODE_IPV4, SECOND_CARD_IPV4]);
     let send = || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         for address in addresses {
-            socket.send_to(b"", (address, 9)).unwrap();
+            socket.send_to(b"", (address, DISCARD_PORT)).unwrap();
         }
     };
     outside.enter(send).unwrap();
@@ -63,17 +68,23 @@ fn send_traffic(rig: &Rig) {
 }
 
 fn assert_no_incident(steers: bool, duration: Duration) {
-    let rig = Rig::build(Lab::builder().kernel_datapath(), 2, &[1]);
+    let rig = Rig::new(
+        Lab::builder()
+            .kernel_datapath()
+            .udns(2)
+            .pods_on_networks([1]),
+    );
     let lab = &rig.lab;
     lab.make_bare_metal(FlowSet::Legacy).unwrap();
     let _agent = if steers {
-        agent(&rig, &[])
+        start_steering_agent(&rig, &[])
     } else {
         rig.agent(&[])
     };
     eventually("the gateway's frames to be read", || {
         send_traffic(&rig);
         let neighbours = query(&rig, &["neighbors", &GATEWAY_IPV4.to_string()]);
+        // A claim records a MAC that was seen using the address.
         if neighbours[0]["claims"][0].is_object() {
             Ok(())
         } else {
@@ -83,7 +94,7 @@ fn assert_no_incident(steers: bool, duration: Duration) {
     let bond_details = || ip(lab.node_netns(), &format!("-d link show {}", lab.uplink()));
 
     for (failed, other) in [(MEMBERS[0], MEMBERS[1]), (MEMBERS[1], MEMBERS[0])] {
-        lab.plug_member(failed, false).unwrap();
+        lab.set_linux_bond_carrier(failed, false).unwrap();
         eventually("a failover", || {
             let bond_details = bond_details();
             if bond_details.contains(&format!("active_slave {other}")) {
@@ -92,7 +103,7 @@ fn assert_no_incident(steers: bool, duration: Duration) {
                 Err(bond_details)
             }
         });
-        lab.plug_member(failed, true).unwrap();
+        lab.set_linux_bond_carrier(failed, true).unwrap();
         let start = Instant::now();
         while start.elapsed() < duration / 2 {
             send_traffic(&rig);
@@ -103,12 +114,13 @@ fn assert_no_incident(steers: bool, duration: Duration) {
     for vlan in HOST_VLANS {
         let entries = ip(lab.node_netns(), &format!("neigh show dev vlan{vlan}"));
         assert!(
-            entries.contains(&format!("{} lladdr", vlan_host(vlan, 2))),
+            entries.contains(&format!("{} lladdr", vlan_host(vlan, EXTERNAL_HOST))),
             "{entries}"
         );
     }
 
     let incidents = query(&rig, &["incidents", "--all"]);
+    // `over` lists closed incidents, and `left_out` counts omitted ones.
     let no_incidents = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
     assert_eq!(incidents, no_incidents, "steers: {steers}");
     let neighbours = query(&rig, &["neighbors"]);
@@ -117,7 +129,7 @@ fn assert_no_incident(steers: bool, duration: Duration) {
             .as_array()
             .unwrap()
             .iter()
-            .all(|neighbor| neighbor["vlan"] == 0),
+            .all(|neighbour| neighbour["vlan"] == 0),
         "{neighbours}"
     );
     if !steers {
@@ -125,6 +137,8 @@ fn assert_no_incident(steers: bool, duration: Duration) {
     }
 }
 
+/// Lets the second NIC reply to ARP requests for the node's address. This is a real fault, so it
+/// must raise an incident.
 fn assert_second_nic_is_reported(rig: &Rig) {
     let lab = &rig.lab;
     let key = format!("net/ipv4/conf/{SECOND_CARD}/arp_ignore");

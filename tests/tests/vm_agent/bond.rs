@@ -9,7 +9,7 @@ use neighsteer_tests::{
 };
 use serde_json::json;
 
-use super::{agent, query, start};
+use super::{query, start_rig, start_steering_agent};
 
 const PING: Duration = Duration::from_secs(5);
 /// Number of ARP requests that each bond sends for this node.
@@ -17,25 +17,36 @@ const REQUESTS: u64 = 3;
 /// The MAC addresses of the bond's ports.
 const FIRST_MAC: &str = "02:aa:00:00:00:01";
 const SECOND_MAC: &str = "02:aa:00:00:00:02";
-/// Bonds under test, as `(address, mode, [valid MACs with the first port down, with the second port
-/// down])`.
-const MODES: [(Ipv4Addr, &str, [&[&str]; 2]); 3] = [
-    (
-        Ipv4Addr::new(172, 18, 3, 1),
-        "active-backup",
-        [&[FIRST_MAC], &[FIRST_MAC]],
-    ),
-    (
-        Ipv4Addr::new(172, 18, 3, 2),
-        "active-backup fail_over_mac active",
-        [&[SECOND_MAC], &[FIRST_MAC]],
-    ),
+
+/// A bonding mode under test.
+struct BondCase {
+    address: Ipv4Addr,
+    mode: &'static str,
+    /// The MACs that routers may have for the bond while its first port is down.
+    macs_without_first_port: &'static [&'static str],
+    macs_without_second_port: &'static [&'static str],
+}
+
+const CASES: [BondCase; 3] = [
+    BondCase {
+        address: Ipv4Addr::new(172, 18, 3, 1),
+        mode: "active-backup",
+        macs_without_first_port: &[FIRST_MAC],
+        macs_without_second_port: &[FIRST_MAC],
+    },
+    BondCase {
+        address: Ipv4Addr::new(172, 18, 3, 2),
+        mode: "active-backup fail_over_mac active",
+        macs_without_first_port: &[SECOND_MAC],
+        macs_without_second_port: &[FIRST_MAC],
+    },
     // In this mode, replies use the port's own MAC while requests use the bond's MAC.
-    (
-        Ipv4Addr::new(172, 18, 3, 3),
-        "balance-alb",
-        [&[FIRST_MAC, SECOND_MAC], &[FIRST_MAC, SECOND_MAC]],
-    ),
+    BondCase {
+        address: Ipv4Addr::new(172, 18, 3, 3),
+        mode: "balance-alb",
+        macs_without_first_port: &[FIRST_MAC, SECOND_MAC],
+        macs_without_second_port: &[FIRST_MAC, SECOND_MAC],
+    },
 ];
 
 /// Runs each line as an `ip` command in `namespace`.
@@ -58,14 +69,14 @@ fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
         .collect();
     routers.sort();
     eventually("a binding on every router", || {
-        let time = lab.ping(Network(1), bond.into(), PING).unwrap();
+        let round_trip = lab.ping(Network(1), bond.into(), PING).unwrap();
         let rows = lab.mac_bindings(bond.into()).unwrap();
         let ports_with_row: Vec<_> = rows.iter().map(|row| row.logical_port.clone()).collect();
         let is_in_all_rows = |mac: &&str| rows.iter().all(|row| row.mac == *mac);
-        if ports_with_row == routers && macs.iter().any(is_in_all_rows) && time.is_some() {
+        if ports_with_row == routers && macs.iter().any(is_in_all_rows) && round_trip.is_some() {
             Ok(())
         } else {
-            Err(format!("{time:?} {rows:?}"))
+            Err(format!("{round_trip:?} {rows:?}"))
         }
     });
 }
@@ -73,9 +84,9 @@ fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn bond_failover_updates_all_routers_without_incident() {
-    let Some(rig) = start() else { return };
+    let Some(rig) = start_rig() else { return };
     let lab = &rig.lab;
-    let _agent = agent(&rig, &["--mirror=all"]);
+    let _agent = start_steering_agent(&rig, &["--mirror=all"]);
     let outside = lab.external_netns().name();
 
     // Do not use `ip -n` here: its mounts disappear when it exits.
@@ -97,7 +108,9 @@ fn bond_failover_updates_all_routers_without_incident() {
         ),
     );
 
-    for (bond, mode, macs) in MODES {
+    for case in CASES {
+        let bond = case.address;
+        let mode = case.mode;
         ip(
             "bond",
             &format!(
@@ -111,7 +124,10 @@ fn bond_failover_updates_all_routers_without_incident() {
             ),
         );
         wait_for_bond(lab, bond, &[FIRST_MAC, SECOND_MAC]);
-        for (port, macs) in ["one", "two"].into_iter().zip(macs) {
+        for (port, macs) in [
+            ("one", case.macs_without_first_port),
+            ("two", case.macs_without_second_port),
+        ] {
             ip(outside, &format!("link set {port} down"));
             wait_for_bond(lab, bond, macs);
             ip(outside, &format!("link set {port} up"));
@@ -122,6 +138,7 @@ fn bond_failover_updates_all_routers_without_incident() {
         }
         eventually("the bond's last request to be read", || {
             let neighbours = query(&rig, &["neighbors", &bond.to_string()]);
+            // A claim records a MAC that was seen using the address.
             let requests: u64 = neighbours[0]["claims"]
                 .as_array()
                 .into_iter()
@@ -137,6 +154,7 @@ fn bond_failover_updates_all_routers_without_incident() {
         ip("bond", "link del bond0");
     }
     let incidents = query(&rig, &["incidents", "--all"]);
+    // `over` lists closed incidents, and `left_out` counts omitted ones.
     let none = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
     assert_eq!(incidents, none);
 }

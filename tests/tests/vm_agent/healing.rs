@@ -15,7 +15,12 @@ fn stale_macs_are_healed_behind_bond() {
     if vm::skip_outside_vm() {
         return;
     }
-    let rig = Rig::build(Lab::builder().kernel_datapath(), 1, &[0, 1]);
+    let rig = Rig::new(
+        Lab::builder()
+            .kernel_datapath()
+            .udns(1)
+            .pods_on_networks([0, 1]),
+    );
     rig.lab.make_bare_metal(FlowSet::Legacy).unwrap();
     let flag = if vm::kernel().as_deref() == Some("6.1") {
         "--heal"

@@ -24,18 +24,19 @@ use neighsteer_tests::{
 };
 use serde_json::Value;
 
-fn start() -> Option<Rig> {
+/// Starts a lab on the kernel datapath. Returns `None` outside a VM, where the test is skipped.
+fn start_rig() -> Option<Rig> {
     if vm::skip_outside_vm() {
         return None;
     }
-    // Disable the manager, because these tests read our flows' packet counters even while the agent
-    // is down.
+    // Disable the simulated ovnkube flow manager, which would delete our flows. These tests read
+    // the flows' packet counters even while the agent is down.
     let builder = Lab::builder().manager(false).kernel_datapath();
-    Some(Rig::build(builder, 3, &[1]))
+    Some(Rig::new(builder.udns(3).pods_on_networks([1])))
 }
 
 /// Starts an agent with `extra_flags` and waits until it is steering.
-fn agent(rig: &Rig, extra_flags: &[&str]) -> AgentProcess {
+fn start_steering_agent(rig: &Rig, extra_flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(&[&STEER, extra_flags].concat());
     eventually("steering flows and a program", || {
         let status = rig.status();
@@ -105,18 +106,20 @@ fn disable_accept_ra(lab: &Lab) {
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn steering_is_uninterrupted_by_crash_restart_and_detach() {
-    let Some(rig) = start() else { return };
+    let Some(rig) = start_rig() else { return };
     let lab = &rig.lab;
     disable_accept_ra(lab);
-    // Lasting flows would expire with the lease, and we would lose their counters.
+    // Lasting flows (those that survive ovnkube-node's flow sync) expire once the agent stops
+    // renewing its lease, so killing the agent would lose their counters.
     let flags = ["--no-lasting-flows"];
-    let mut first_agent = agent(&rig, &flags);
+    let mut first_agent = start_steering_agent(&rig, &flags);
     let (mut sent, ()) = during_stream(lab, &advertisement(), || first_agent.kill().unwrap());
     wait_until_steered(lab, sent);
     assert_eq!(steered_ra_count(&rig), sent);
 
     // The next agent takes over the existing flows and program.
-    let (more, mut second_agent) = during_stream(lab, &advertisement(), || agent(&rig, &flags));
+    let (more, mut second_agent) =
+        during_stream(lab, &advertisement(), || start_steering_agent(&rig, &flags));
     sent += more;
     wait_until_steered(lab, sent);
     assert_eq!(steered_ra_count(&rig), sent);
@@ -137,9 +140,11 @@ fn first_connections_succeed_during_flow_churn() {
     if vm::skip_outside_vm() {
         return;
     }
-    let builder = Lab::builder().release(Release::V1_3).pods([2, 3]);
-    let rig = Rig::on(builder.kernel_datapath().start().unwrap());
-    let _agent = agent(&rig, &[]);
+    let builder = Lab::builder()
+        .release(Release::V1_3)
+        .pods_on_networks([2, 3]);
+    let rig = Rig::from_lab(builder.kernel_datapath().start().unwrap());
+    let _agent = start_steering_agent(&rig, &[]);
     rig.connect_under_churn(&[Network(2), Network(3)], 100);
 }
 
@@ -147,7 +152,7 @@ fn first_connections_succeed_during_flow_churn() {
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn filter_removed_by_vswitchd_is_reattached() {
-    let Some(mut rig) = start() else { return };
+    let Some(mut rig) = start_rig() else { return };
     disable_accept_ra(&rig.lab);
     let offload = "other_config:hw-offload=true";
     rig.lab
@@ -157,8 +162,9 @@ fn filter_removed_by_vswitchd_is_reattached() {
 
     // The agent does not install its flows until the manager has.
     rig.lab.set_flows(FlowSet::Base).unwrap();
-    let mut agent = agent(&rig, &["--check-interval", "1"]);
+    let mut agent = start_steering_agent(&rig, &["--check-interval", "1"]);
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
+    // Only 6.1 uses a tc filter. Newer kernels attach through TCX, which needs no qdisc.
     if vm::kernel().as_deref() == Some("6.1") {
         agent
             .wait_for_log("the eBPF program is not attached any more", TIMEOUT)
@@ -182,23 +188,24 @@ fn filter_removed_by_vswitchd_is_reattached() {
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn full_kernel_neighbour_table_raises_incident() {
-    let Some(rig) = start() else { return };
+    let Some(rig) = start_rig() else { return };
     let lab = &rig.lab;
     // Use reachable entries: the kernel does not evict them, and permanent ones are exempt from the
     // limit.
-    let mut fill = "link add full type veth peer name other\n\
+    let mut ip_commands = "link add full type veth peer name other\n\
                     ntable change name arp_cache dev full base_reachable 3600000\n"
         .to_owned();
 
     for host in 1..=48 {
-        fill +=
+        ip_commands +=
             &format!("neigh add 192.0.2.{host} lladdr 02:00:00:00:00:01 dev full nud reachable\n");
     }
     let batch = lab.directory().join("neighbours");
-    fs::write(&batch, fill).unwrap();
+    fs::write(&batch, ip_commands).unwrap();
     let fill_status = Command::new("ip").arg("-b").arg(&batch).status().unwrap();
     assert!(fill_status.success());
 
+    // Lower the limit, so that the 48 entries almost fill the table.
     fs::write("/proc/sys/net/ipv4/neigh/default/gc_thresh3", "50").unwrap();
     let mut agent = Command::new(binary().unwrap())
         .args(["agent", "--datapath=none"])
@@ -207,7 +214,8 @@ fn full_kernel_neighbour_table_raises_incident() {
         .spawn()
         .unwrap();
 
-    let state = ["--state-dir", &lab.state_directory().display().to_string()].map(str::to_owned);
+    let state_flags =
+        ["--state-dir", &lab.state_directory().display().to_string()].map(str::to_owned);
     let wait_for = |command: &[&str], flags: &[String], expected: &str| {
         wait_until(TIMEOUT, expected, || {
             let mut command = lab.neighsteer(command).unwrap();
@@ -220,13 +228,15 @@ fn full_kernel_neighbour_table_raises_incident() {
             }
         })
     };
-    let table = "IPv4 neighbour table has";
+    let table_warning = "IPv4 neighbour table has";
     let gateway = GATEWAY_IPV4.to_string();
     let why = ["why", "default", &gateway];
-    let found = wait_for(&["incidents"], &state, table)
-        .and_then(|()| wait_for(&why, &lab.agent_flags(), table));
+    let found = wait_for(&["incidents"], &state_flags, table_warning)
+        .and_then(|()| wait_for(&why, &lab.agent_flags(), table_warning));
+
+    // Restore the default limit and stop the agent before reporting any failure.
     fs::write("/proc/sys/net/ipv4/neigh/default/gc_thresh3", "1024").unwrap();
-    let result = found.and_then(|()| wait_for(&["incidents"], &state, "no incident is open"));
+    let result = found.and_then(|()| wait_for(&["incidents"], &state_flags, "no incident is open"));
     agent.kill().unwrap();
     agent.wait().unwrap();
     result.unwrap();

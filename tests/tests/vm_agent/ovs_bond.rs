@@ -9,17 +9,18 @@ use neighsteer_tests::{
 };
 use serde_json::json;
 
-use super::{agent, query, start, status};
+use super::{query, start_rig, start_steering_agent, status};
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn steering_survives_failure_of_either_bond_member() {
-    let Some(rig) = start() else { return };
+    let Some(rig) = start_rig() else { return };
     let lab = &rig.lab;
-    let bond_location = BondOn::PhysicalBridge(Some(100));
+    let vlan = Some(100);
+    let bond_location = BondOn::PhysicalBridge(vlan);
     lab.bond_uplink(bond_location, FlowSet::Base).unwrap();
 
-    let _agent = agent(&rig, &["--mirror=all"]);
+    let _agent = start_steering_agent(&rig, &["--mirror=all"]);
     eventually("a program on each member", || {
         let datapath = status(lab)["datapath"].clone();
         if (0..MEMBERS.len()).all(|member| datapath[member]["mode"].is_string()) {
@@ -43,14 +44,14 @@ fn steering_survives_failure_of_either_bond_member() {
         let neighbour = IpAddr::from([172, 18, 5, host]);
         lab.add_external_host(neighbour).unwrap();
         eventually("an echo reply, and a row on every router", || {
-            let time = lab
+            let round_trip = lab
                 .ping(Network(1), neighbour, Duration::from_secs(5))
                 .unwrap();
             let rows = lab.mac_bindings(neighbour).unwrap();
-            if time.is_some() && rows.len() == lab.networks().count() {
+            if round_trip.is_some() && rows.len() == lab.networks().count() {
                 Ok(())
             } else {
-                Err(format!("{time:?} {rows:?}"))
+                Err(format!("{round_trip:?} {rows:?}"))
             }
         });
         eventually("the neighbour's reply to be counted", || {

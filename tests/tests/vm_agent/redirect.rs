@@ -1,5 +1,7 @@
 //! Tests that after a gateway failover, a redirect makes the kernel datapath send traffic to the
 //! new MAC before the routers have learnt it.
+//!
+//! A redirect is a temporary flow that rewrites a neighbour's old MAC to its new one.
 
 use std::net::IpAddr;
 
@@ -9,13 +11,13 @@ use neighsteer_tests::{
     redirects::{Failovers, REMOTE},
 };
 
-use crate::{agent, start};
+use crate::{start_rig, start_steering_agent};
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn traffic_is_redirected_before_routers_learn_new_mac() {
     const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
-    let Some(rig) = start() else { return };
+    let Some(rig) = start_rig() else { return };
     let lab = &rig.lab;
     let gateways: [IpAddr; 2] = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
     // Remove the external host's addresses so that it cannot re-announce the old MAC.
@@ -25,14 +27,16 @@ fn traffic_is_redirected_before_routers_learn_new_mac() {
     lab.clear_mac_bindings().unwrap();
     let unmoved_host = (IpAddr::from([172, 18, 7, 7]), GATEWAY_MAC);
     let before = [&gateways.map(|ip| (ip, GATEWAY_MAC))[..], &[unmoved_host]].concat();
-    let wire = Failovers::start(lab, None, &before).unwrap();
-    let _agent = agent(&rig, &[neighsteer_tests::rig::LONG_GRACE]);
+    let failovers = Failovers::start(lab, None, &before).unwrap();
+    let _agent = start_steering_agent(&rig, &[neighsteer_tests::rig::LONG_GRACE]);
     // Populate the datapath with cached flows for the old MAC.
-    wire.expect(&[], Network(1), &REMOTE.map(|ip| (ip, GATEWAY_MAC)))
+    failovers
+        .expect(&[], Network(1), &REMOTE.map(|ip| (ip, GATEWAY_MAC)))
         .unwrap();
 
-    wire.stop_controller().unwrap();
+    failovers.stop_controller().unwrap();
     let expected = [&REMOTE.map(|ip| (ip, NEW_MAC))[..], &[unmoved_host]].concat();
-    wire.expect(&gateways.map(|ip| (ip, NEW_MAC)), Network(1), &expected)
+    failovers
+        .expect(&gateways.map(|ip| (ip, NEW_MAC)), Network(1), &expected)
         .unwrap();
 }

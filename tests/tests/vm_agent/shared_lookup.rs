@@ -1,5 +1,8 @@
 //! Tests the shared lookup on the kernel datapath. A follower should immediately reach any host the
 //! source has resolved, and be given its own row if it keeps sending.
+//!
+//! The source is the one gateway router that receives ARP and NDP replies; the others are
+//! followers. The shared lookup lets a follower use the source's `MAC_Binding` rows.
 
 use std::{net::IpAddr, thread, time::Duration};
 
@@ -10,16 +13,16 @@ use neighsteer_tests::{
     vm,
 };
 
-use crate::{agent, start};
+use crate::{start_rig, start_steering_agent};
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn known_host_needs_no_retry_and_sustained_use_creates_row() {
-    let Some(rig) = start() else { return };
+    let Some(rig) = start_rig() else { return };
     let lab = &rig.lab;
-    let _agent = agent(&rig, &[]);
+    let _agent = start_steering_agent(&rig, &[]);
     // Warm up so that the pod has already resolved its router.
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
     rig.ping(Network(1), GATEWAY_IPV4.into());
     rig.ping(Network(1), GATEWAY_IPV6.into());
     let hosts: [IpAddr; 2] = ["172.18.7.7", "fd00:18::7:7"].map(|ip| ip.parse().unwrap());

@@ -1,5 +1,8 @@
 //! Test fixture that builds a kernel-datapath bridge with an uplink, a source and followers in a
 //! private network namespace.
+//!
+//! The source is the gateway router that receives steered ARP and NDP frames, and the followers are
+//! the other gateway routers. OVN does not run here: each router is just a patch port.
 
 use neighsteer::datapath::packet::PacketSocket;
 use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
@@ -52,9 +55,17 @@ pub struct BridgeConfig {
     pub gateway_vlan: Option<u16>,
 }
 
+/// The value of one eBPF counter.
+#[derive(Clone, Copy, Default)]
+pub struct Traffic {
+    pub packets: u64,
+    pub bytes: u64,
+}
+
 pub struct KernelBridge {
     pub switch: KernelSwitch,
     pub config: BridgeConfig,
+    /// The OpenFlow client.
     client: Switch,
     control: UnixCtlSession,
     ports: BTreeMap<String, OfPort>,
@@ -74,11 +85,11 @@ impl KernelBridge {
         }
         make_namespaces();
         // Only revalidate on changes, and stop slow or idle flows from being evicted.
-        let quiet = [
+        let keep_flows = [
             "other_config:max-revalidator=600000",
             "other_config:max-idle=600000",
         ];
-        let switch = KernelSwitch::start(&[&quiet, settings].concat()).unwrap();
+        let switch = KernelSwitch::start(&[&keep_flows, settings].concat()).unwrap();
         switch
             .add_bridge(BRIDGE, &config.mac.to_string(), &[UPLINK])
             .unwrap();
@@ -111,7 +122,7 @@ impl KernelBridge {
             }
         }
 
-        let control = UnixCtl::of_vswitchd(daemons.run_directory())
+        let control = UnixCtl::for_vswitchd(daemons.run_directory())
             .unwrap()
             .with_timeout(vm::scaled(TIMEOUT));
         let mut bridge = Self {
@@ -128,10 +139,11 @@ impl KernelBridge {
             markers_sent: 0,
         };
         bridge.add_sink_flows();
-        bridge.steer(config).await;
+        bridge.reset_flows(config).await;
         Some(bridge)
     }
 
+    /// Adds one flow per router, which counts its frames and outputs them to [`SINK`].
     fn add_sink_flows(&self) {
         let sink = self.ports[SINK];
         let flows: String = self
@@ -154,7 +166,7 @@ impl KernelBridge {
     }
 
     /// Resets the bridge to just the planned steering flows, no-flood flags and static FDB entry.
-    pub async fn steer(&mut self, config: BridgeConfig) {
+    pub async fn reset_flows(&mut self, config: BridgeConfig) {
         self.config = config;
         self.switch
             .daemons()
@@ -166,7 +178,10 @@ impl KernelBridge {
              actions=move:eth_src->xreg0[0..47]",
             self.ports[UPLINK]
         ));
-        let gates = Gates::new(true, true).unwrap();
+
+        let network_segmentation = true;
+        let disable_udn_flood = true;
+        let gates = Gates::new(network_segmentation, disable_udn_flood).unwrap();
         let plan = plan::plan(&self.group(), gates, Install::Complete);
         let changes = plan::diff(&plan.flows, &[]);
         self.client.change_flows(BRIDGE, &changes).await.unwrap();
@@ -230,8 +245,8 @@ impl KernelBridge {
 
     /// Sends frames to the uplink in order, and waits until the switch has processed them. Then
     /// purges the kernel's flows, so that ovs-vswitchd parses the next frame of each kind.
-    pub async fn receive(&mut self, frames: &[Vec<u8>]) {
-        self.receive_and_keep_flows(frames).await;
+    pub async fn inject(&mut self, frames: &[Vec<u8>]) {
+        self.inject_and_keep_flows(frames).await;
         let deadline = Instant::now() + vm::scaled(TIMEOUT);
         // Purging folds the kernel's counters into the OpenFlow flows. It skips flows held by
         // another thread, so retry.
@@ -249,11 +264,11 @@ impl KernelBridge {
         }
     }
 
-    /// Like [`KernelBridge::receive`], but does not purge the kernel flows. Frames that match them
-    /// only appear in the OpenFlow counters after the next [`KernelBridge::receive`].
+    /// Like [`KernelBridge::inject`], but does not purge the kernel flows. Frames that match them
+    /// only appear in the OpenFlow counters after the next [`KernelBridge::inject`].
     ///
     /// All frames are sent from one CPU, so one thread handles their upcalls and keeps their order.
-    pub async fn receive_and_keep_flows(&mut self, frames: &[Vec<u8>]) {
+    pub async fn inject_and_keep_flows(&mut self, frames: &[Vec<u8>]) {
         self.markers_sent += 1;
         let [high, low] = self.markers_sent.to_be_bytes();
         let source = Mac([0x02, 0, 0, 1, high, low]);
@@ -271,15 +286,15 @@ impl KernelBridge {
         }
     }
 
-    /// Sends `frame` until the kernel has a flow that contains `kind`.
+    /// Sends `frame` until the kernel has a flow that contains `pattern`.
     ///
     /// One frame may not be enough. While a revalidator still holds the record for the previous
     /// flow, ovs-vswitchd forwards frames without installing a new one.
-    pub async fn fill_cache(&mut self, frame: Vec<u8>, kind: &str) {
+    pub async fn fill_cache(&mut self, frame: Vec<u8>, pattern: &str) {
         let deadline = Instant::now() + vm::scaled(TIMEOUT);
-        while !self.kernel_flows().await.contains(kind) {
-            assert!(Instant::now() < deadline, "no flow matching {kind}");
-            self.receive_and_keep_flows(std::slice::from_ref(&frame))
+        while !self.kernel_flows().await.contains(pattern) {
+            assert!(Instant::now() < deadline, "no flow matching {pattern}");
+            self.inject_and_keep_flows(std::slice::from_ref(&frame))
                 .await;
         }
     }
@@ -360,11 +375,11 @@ impl KernelBridge {
 
     /// Attaches the program to the uplink.
     pub fn attach(&self, hook: Hook) -> Attached {
-        datapath::attach(&self.options(hook)).unwrap()
+        datapath::attach(&self.attach_options(hook)).unwrap()
     }
 
     /// Returns the default attach options, for tests that modify them.
-    pub fn options(&self, hook: Hook) -> AttachOptions {
+    pub fn attach_options(&self, hook: Hook) -> AttachOptions {
         AttachOptions {
             interface: UPLINK.to_owned(),
             direction: Direction::Ingress,
@@ -388,9 +403,9 @@ impl KernelBridge {
     }
 
     /// Returns the program's packet and byte counts.
-    pub fn counters(&self) -> BTreeMap<(Kind, Decision), (u64, u64)> {
+    pub fn counters(&self) -> BTreeMap<(Kind, Decision), Traffic> {
         let counters = datapath::counters(UPLINK, &self.bpffs()).unwrap();
-        let mut sums: BTreeMap<_, (u64, u64)> = BTreeMap::new();
+        let mut sums: BTreeMap<_, Traffic> = BTreeMap::new();
         for Counter {
             kind,
             decision,
@@ -399,9 +414,9 @@ impl KernelBridge {
             ..
         } in counters
         {
-            let (total_packets, total_bytes) = sums.entry((kind, decision)).or_default();
-            *total_packets += packets;
-            *total_bytes += bytes;
+            let total = sums.entry((kind, decision)).or_default();
+            total.packets += packets;
+            total.bytes += bytes;
         }
         sums
     }
@@ -418,7 +433,7 @@ pub fn flow_pattern(decision: Decision) -> &'static str {
 }
 
 /// Returns how much each counter increased, omitting unchanged counters.
-pub fn growth<K: Clone + Ord>(
+pub fn counter_deltas<K: Clone + Ord>(
     before: &BTreeMap<K, u64>,
     now: &BTreeMap<K, u64>,
 ) -> BTreeMap<K, u64> {
@@ -444,9 +459,9 @@ fn make_namespaces() {
     for interface in [OUTSIDE, UPLINK] {
         ip(&["link", "set", interface, "up"]);
     }
-    let mut first = CpuSet::new();
-    first.set(0).unwrap();
-    sched_setaffinity(Pid::from_raw(0), &first).unwrap();
+    let mut first_cpu = CpuSet::new();
+    first_cpu.set(0).unwrap();
+    sched_setaffinity(Pid::from_raw(0), &first_cpu).unwrap();
 }
 
 /// Returns whether the kernel supports TCX.

@@ -1,5 +1,8 @@
 //! Sends a corpus of unusual frames through the bridge and checks that our classifier agrees with
 //! the kernel's parser.
+//!
+//! Open vSwitch has two parsers, which disagree on some malformed frames. The kernel's decides if a
+//! cached flow matches, and ovs-vswitchd's decides otherwise.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +28,7 @@ fn is_steered(decision: Decision) -> bool {
 /// inner EtherType and two more bytes.
 fn reaches_switch(frame: &[u8]) -> bool {
     match frame.get(12..14) {
+        // The EtherTypes of 802.1Q and 802.1ad tags.
         Some([0x81, 0x00] | [0x88, 0xa8]) => frame.len() >= 20,
         Some(_) => true,
         None => false,
@@ -32,7 +36,7 @@ fn reaches_switch(frame: &[u8]) -> bool {
 }
 
 /// Groups the corpus by the bridge configuration that each entry needs.
-fn by_policy() -> Vec<(BridgeConfig, Vec<Entry>)> {
+fn corpus_by_config() -> Vec<(BridgeConfig, Vec<Entry>)> {
     let mut groups: BTreeMap<_, Vec<Entry>> = BTreeMap::new();
     for entry in corpus::load().unwrap() {
         // A packet socket rejects frames shorter than an Ethernet header.
@@ -57,14 +61,14 @@ fn packet_counts(bridge: &KernelBridge) -> BTreeMap<(Kind, Decision), u64> {
     bridge
         .counters()
         .into_iter()
-        .map(|(key, (packets, _))| (key, packets))
+        .map(|(key, traffic)| (key, traffic.packets))
         .collect()
 }
 
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
 async fn cache_miss_is_steered_by_vswitchd_parser() {
-    let groups = by_policy();
+    let groups = corpus_by_config();
     let (first_config, _) = groups[0];
     let Some(mut bridge) = KernelBridge::start(first_config, &[]).await else {
         return;
@@ -72,17 +76,18 @@ async fn cache_miss_is_steered_by_vswitchd_parser() {
     let mut mismatches = Vec::new();
     let mut steered = 0;
     for (config, entries) in groups {
-        bridge.steer(config).await;
+        bridge.reset_flows(config).await;
         bridge.attach(Hook::Tc);
         let mut flows_before = bridge.steered_frames().await;
         let mut counters_before = packet_counts(&bridge);
         for entry in entries {
             let frame = entry.case.on_the_wire();
             let verdict = entry.verdict;
+            // `userspace` is only set if ovs-vswitchd's parser disagrees with the kernel's.
             let userspace_decision = entry
                 .userspace
                 .as_ref()
-                .map_or(verdict.decision, |userspace| userspace.0);
+                .map_or(verdict.decision, |(decision, _)| *decision);
             let mut expected_flows = vec![];
             let mut expected_counters = vec![];
             if reaches_switch(&frame) {
@@ -94,11 +99,13 @@ async fn cache_miss_is_steered_by_vswitchd_parser() {
                 }
             }
 
-            bridge.receive(&[frame]).await;
+            bridge.inject(&[frame]).await;
             let flows_after = bridge.steered_frames().await;
             let counters_after = packet_counts(&bridge);
-            let flows: Vec<_> = growth(&flows_before, &flows_after).into_keys().collect();
-            let counters: Vec<_> = growth(&counters_before, &counters_after)
+            let flows: Vec<_> = counter_deltas(&flows_before, &flows_after)
+                .into_keys()
+                .collect();
+            let counters: Vec<_> = counter_deltas(&counters_before, &counters_after)
                 .into_keys()
                 .collect();
             flows_before = flows_after;
@@ -120,7 +127,7 @@ async fn cache_miss_is_steered_by_vswitchd_parser() {
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
 async fn cache_hit_is_steered_by_kernel_parser() {
-    let mut groups = by_policy();
+    let mut groups = corpus_by_config();
     for (_, entries) in &mut groups {
         // The test above covers the frames on which both parsers agree.
         entries.retain(|entry| entry.userspace.is_some() && is_steered(entry.verdict.decision));
@@ -132,7 +139,7 @@ async fn cache_hit_is_steered_by_kernel_parser() {
         return;
     };
     for (config, entries) in groups {
-        bridge.steer(config).await;
+        bridge.reset_flows(config).await;
         for entry in entries {
             let decision = entry.verdict.decision;
             let well_formed = match decision {
@@ -146,8 +153,8 @@ async fn cache_hit_is_steered_by_kernel_parser() {
             let steered_before = bridge.steered_frames().await;
             let delivered_before = KernelBridge::delivered_frames(SINK);
             let frames = vec![entry.case.on_the_wire(); 3];
-            bridge.receive(&frames).await;
-            let steered = growth(&steered_before, &bridge.steered_frames().await);
+            bridge.inject(&frames).await;
+            let steered = counter_deltas(&steered_before, &bridge.steered_frames().await);
             assert_eq!(steered, [(decision, 3)].into(), "{}", entry.name);
             assert_eq!(
                 KernelBridge::delivered_frames(SINK) - delivered_before,

@@ -27,7 +27,7 @@ fn reply() -> Vec<u8> {
 fn reply_count(bridge: &KernelBridge) -> u64 {
     let counters = bridge.counters();
     let key = (Kind::ArpReply, Decision::SteerArp);
-    counters.get(&key).map_or(0, |&(packets, _bytes)| packets)
+    counters.get(&key).map_or(0, |traffic| traffic.packets)
 }
 
 fn qdisc() -> String {
@@ -45,7 +45,7 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
     let mode = if has_tcx() { Mode::Tcx } else { Mode::Clsact };
     assert_eq!(attached.mode, mode);
 
-    bridge.receive(&vec![reply(); 5]).await;
+    bridge.inject(&vec![reply(); 5]).await;
     assert_eq!(reply_count(&bridge), 5);
     assert_eq!(
         bridge.steered_frames().await,

@@ -21,7 +21,7 @@ pub const CONFIG: BridgeConfig = BridgeConfig {
 };
 
 /// Returns the frames that a host sends to the shared MAC, each with its steering decision.
-pub fn unicast() -> [(Decision, Vec<u8>); 5] {
+pub fn unicast_frames() -> [(Decision, Vec<u8>); 5] {
     let ndp = |message: Ndp| {
         message
             .packet(HOST_IP6, NODE_IP6)
@@ -44,7 +44,7 @@ pub fn unicast() -> [(Decision, Vec<u8>); 5] {
         ),
         (
             Decision::SteerNa,
-            ndp(Ndp::advertisement(HOST_IP6, true, HOST_MAC)),
+            ndp(Ndp::solicited_advertisement(HOST_IP6, HOST_MAC)),
         ),
         (Decision::SteerRa, ndp(Ndp::router_advertisement(HOST_MAC))),
     ]
@@ -57,10 +57,10 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
         return;
     };
     bridge.attach(Hook::Tc);
-    bridge.receive(&[]).await;
+    bridge.inject(&[]).await;
     let frame_count = FRAMES as u64;
     let announcement = arp_announcement(HOST_MAC, HOST_IP);
-    let frames = unicast()
+    let frames = unicast_frames()
         .into_iter()
         .chain([(Decision::Flood, announcement)]);
 
@@ -69,7 +69,7 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
         let received_before = bridge.received_frames().await;
         let ebpf_counts_before = ebpf_counts(&bridge);
         let delivered = [BRIDGE, SINK].map(KernelBridge::delivered_frames);
-        bridge.receive_and_keep_flows(&vec![frame; FRAMES]).await;
+        bridge.inject_and_keep_flows(&vec![frame; FRAMES]).await;
         if decision != Decision::Flood {
             assert_eq!(
                 outputs(&mut bridge, decision).await,
@@ -77,14 +77,15 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
                 "{decision}"
             );
         }
-        bridge.receive(&[]).await;
-        let steered = growth(&steered_before, &bridge.steered_frames().await);
+        // Purge the kernel's flows, which brings the OpenFlow counters up to date.
+        bridge.inject(&[]).await;
+        let steered = counter_deltas(&steered_before, &bridge.steered_frames().await);
         match decision {
             Decision::Flood => assert_eq!(steered, BTreeMap::new()),
             _ => assert_eq!(steered, [(decision, frame_count)].into()),
         }
         assert_eq!(
-            growth(&received_before, &bridge.received_frames().await),
+            counter_deltas(&received_before, &bridge.received_frames().await),
             [(SOURCE.to_owned(), frame_count)].into(),
             "routers, {decision}"
         );
@@ -96,7 +97,7 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
         );
         // The eBPF program should have counted the same frames.
         assert_eq!(
-            growth(&ebpf_counts_before, &ebpf_counts(&bridge)),
+            counter_deltas(&ebpf_counts_before, &ebpf_counts(&bridge)),
             [(decision, frame_count)].into()
         );
     }
@@ -124,7 +125,7 @@ async fn outputs(bridge: &mut KernelBridge, decision: Decision) -> Vec<String> {
 /// Returns the eBPF program's packet counts by decision.
 fn ebpf_counts(bridge: &KernelBridge) -> BTreeMap<Decision, u64> {
     let mut ebpf_counts = BTreeMap::new();
-    for ((_, decision), (packets, _)) in bridge.counters() {
+    for ((_, decision), Traffic { packets, .. }) in bridge.counters() {
         *ebpf_counts.entry(decision).or_default() += packets;
     }
     ebpf_counts

@@ -5,7 +5,7 @@ use neighsteer::datapath::{self, AttachOptions, Hook};
 
 use crate::{
     bridge::*,
-    steering::{CONFIG, unicast},
+    steering::{CONFIG, unicast_frames},
 };
 
 const TAG: u32 = 0x5200;
@@ -17,23 +17,23 @@ async fn packets_are_marked_with_decision_only_when_tag_is_set() {
     let Some(mut bridge) = KernelBridge::start(CONFIG, &[]).await else {
         return;
     };
-    for (decision, _) in unicast() {
+    for (decision, _) in unicast_frames() {
         let mark = TAG + decision as u32;
         bridge.add_flow(&format!("priority=200,pkt_mark={mark},actions=drop"));
     }
 
     for tag in [None, Some(TAG)] {
-        let options = bridge.options(Hook::Tc);
+        let options = bridge.attach_options(Hook::Tc);
         datapath::attach(&AttachOptions { tag, ..options }).unwrap();
-        for (decision, frame) in unicast() {
+        for (decision, frame) in unicast_frames() {
             let before = bridge.marked_frames().await;
-            bridge.receive(&vec![frame; FRAMES]).await;
+            bridge.inject(&vec![frame; FRAMES]).await;
             let expected = tag
                 .map(|tag| (tag + decision as u32, FRAMES as u64))
                 .into_iter()
                 .collect();
             assert_eq!(
-                growth(&before, &bridge.marked_frames().await),
+                counter_deltas(&before, &bridge.marked_frames().await),
                 expected,
                 "{decision}"
             );

@@ -47,22 +47,21 @@ async fn offloaded_vlan_tag_is_treated_like_inline_tag() {
     // Each round sends three tagged frames and one untagged frame. `expected` is how many should be
     // steered.
     for (gateway_vlan, expected) in [(None, 4), (Some(5), 2)] {
-        bridge.steer(config(gateway_vlan)).await;
+        bridge.reset_flows(config(gateway_vlan)).await;
         bridge.attach(Hook::Tc);
         let before = bridge.counters();
         for socket in &sockets {
             socket.send(&reply()).unwrap();
         }
-        bridge.receive(&[reply()]).await;
+        bridge.inject(&[reply()]).await;
         let steered = [(Decision::SteerArp, expected)].into();
         assert_eq!(bridge.steered_frames().await, steered, "{gateway_vlan:?}");
         let mut packets = BTreeMap::new();
         let mut bytes = 0;
-        for ((kind, decision), (frames, length)) in bridge.counters() {
-            let (frames_before, length_before) =
-                before.get(&(kind, decision)).copied().unwrap_or_default();
-            packets.insert(decision, frames - frames_before);
-            bytes += length - length_before;
+        for ((kind, decision), traffic) in bridge.counters() {
+            let earlier = before.get(&(kind, decision)).copied().unwrap_or_default();
+            packets.insert(decision, traffic.packets - earlier.packets);
+            bytes += traffic.bytes - earlier.bytes;
         }
         packets.retain(|_, frames| *frames > 0);
         let mut expected_packets = BTreeMap::from([(Decision::SteerArp, expected)]);

@@ -42,7 +42,7 @@ async fn invalid_solicitation_is_steered_unless_validation_drops_it() {
             (Validate::Drop, VALID_HOP_LIMIT, true),
             (Validate::Off, INVALID_HOP_LIMIT, true),
         ] {
-            let options = bridge.options(hook);
+            let options = bridge.attach_options(hook);
             datapath::attach(&AttachOptions {
                 validate,
                 ..options
@@ -51,7 +51,7 @@ async fn invalid_solicitation_is_steered_unless_validation_drops_it() {
             let case = format!("{hook} {validate} {hop_limit}");
             let steered = bridge.steered_frames().await;
             let received = bridge.received_frames().await;
-            bridge.receive(&[solicitation(hop_limit)]).await;
+            bridge.inject(&[solicitation(hop_limit)]).await;
             let mut expected_steered = BTreeMap::new();
             let mut expected_received = BTreeMap::new();
             if arrives {
@@ -59,11 +59,11 @@ async fn invalid_solicitation_is_steered_unless_validation_drops_it() {
                 expected_received.insert(SOURCE.to_owned(), 1);
             }
             assert_eq!(
-                growth(&steered, &bridge.steered_frames().await),
+                counter_deltas(&steered, &bridge.steered_frames().await),
                 expected_steered,
                 "{case}"
             );
-            let routers = growth(&received, &bridge.received_frames().await);
+            let routers = counter_deltas(&received, &bridge.received_frames().await);
             assert_eq!(routers, expected_received, "{case}");
         }
     }

@@ -12,7 +12,7 @@ use crate::{
 
 /// Points the user to the subcommand for files that are not bundles.
 const CHECK_HINT: &str =
-    "`kubectl neighsteer check --from` judges a must-gather, a sosreport or OVN's database files";
+    "`kubectl neighsteer check --from` analyses a must-gather, a sosreport or OVN's database files";
 
 /// An error finding or reading a support bundle. Messages are meant to be printed after the file
 /// name.
@@ -22,11 +22,11 @@ pub enum Error {
     #[error(transparent)]
     Io(io::Error),
     #[error(
-        "it is no folder and no tar or zip archive; give the file that `neighsteer bundle` \
+        "it is not a folder or a tar or zip archive; pass the file that `neighsteer bundle` \
          wrote. {CHECK_HINT}"
     )]
     NoArchive,
-    #[error("it is packed with {0}; unpack it, and give the folder")]
+    #[error("it is packed with {0}; unpack it and pass the folder")]
     Unsupported(&'static str),
     #[error("it is damaged or cut off; copy it again")]
     Damaged,
@@ -47,11 +47,11 @@ pub enum Error {
     NoBundle,
     #[error("the archive has no entry {0}")]
     NoEntry(String),
-    #[error("it has no bundle: {} is damaged, or another program's. {CHECK_HINT}", .0.display())]
+    #[error("it has no bundle: {} is damaged, or belongs to another program. {CHECK_HINT}", .0.display())]
     OtherManifest(PathBuf),
-    #[error("it has more than {} MiB; give it as a file", MAX_PACKED_BYTES >> 20)]
+    #[error("it has more than {} MiB; pass it as a file", MAX_PACKED_BYTES >> 20)]
     LongInput,
-    #[error("it is a zip file of more than {} MiB inside an archive; unpack that, and give the folder", MAX_PACKED_BYTES >> 20)]
+    #[error("it is a zip file of more than {} MiB inside an archive; unpack the archive and pass the folder", MAX_PACKED_BYTES >> 20)]
     LargeZip,
     #[error("unpacked, it has more than {} MiB", MAX_UNPACKED_BYTES >> 20)]
     LargeBundle,
@@ -73,7 +73,7 @@ pub enum Error {
     LongPath,
     #[error("its entry {0} is not a regular file")]
     NoFile(String),
-    #[error("it has a second entry like {0}; give the bundle of one node")]
+    #[error("it has a second entry named {0}; pass the bundle of one node")]
     Twice(String),
     #[error("{}: {}", .0.display(), .1)]
     Inside(PathBuf, Box<Self>),
@@ -81,7 +81,7 @@ pub enum Error {
 
 impl Error {
     /// Returns `true` if the input is corrupt rather than merely unsupported.
-    pub(crate) const fn is_damage(&self) -> bool {
+    pub(crate) const fn is_corruption(&self) -> bool {
         matches!(
             self,
             Self::NoArchive
@@ -94,7 +94,7 @@ impl Error {
     }
 
     /// Returns `true` if the archive is only truncated, so the entries read so far can be trusted.
-    pub(crate) const fn spares_earlier_entries(&self) -> bool {
+    pub(crate) const fn is_truncation(&self) -> bool {
         matches!(self, Self::CutOff | Self::NoEndMarker)
     }
 }

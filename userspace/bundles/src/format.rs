@@ -15,7 +15,7 @@ const TYPICAL_PARTS: [&str; 2] = ["agent/status.json", "rows/open-vswitch.jsonl"
 ///
 /// If `place` ends in one of [`TYPICAL_PARTS`], strips that suffix. If its last component looks
 /// like `neighsteer-NODE-20260101T000000Z`, returns it unchanged. Otherwise returns `None`.
-pub(crate) fn presumed_bundle(place: &str) -> Option<&str> {
+pub(crate) fn guess_bundle_directory(place: &str) -> Option<&str> {
     match TYPICAL_PARTS
         .iter()
         .find_map(|part| place.strip_suffix(part))

@@ -17,7 +17,7 @@ pub struct Input {
     /// Buffered contents if the input is a pipe, since it can only be read once.
     pub(crate) bytes: Option<Vec<u8>>,
     /// The remainder of the path if it points inside an archive.
-    pub(crate) within: String,
+    pub(crate) inner_path: String,
 }
 
 impl Input {
@@ -30,6 +30,7 @@ impl Input {
         let root = if path.starts_with(stdin) {
             stdin
         } else if let Err(error) = path.metadata() {
+            // The path may point inside an archive, so look for an ancestor that is a file.
             path.ancestors()
                 .find(|ancestor| ancestor.exists() && !ancestor.is_dir())
                 .ok_or(Error::Io(error))?
@@ -37,12 +38,12 @@ impl Input {
             path
         };
 
-        let inner_path = path.strip_prefix(root).unwrap_or(path);
-        let components: Vec<_> = inner_path
+        let remainder = path.strip_prefix(root).unwrap_or(path);
+        let components: Vec<_> = remainder
             .iter()
             .map(|name| name.to_string_lossy())
             .collect();
-        let within = components.join("/");
+        let inner_path = components.join("/");
 
         let bytes = if root == stdin {
             Some(read_pipe(io::stdin())?)
@@ -54,7 +55,7 @@ impl Input {
         Ok(Self {
             root: root.to_owned(),
             bytes,
-            within,
+            inner_path,
         })
     }
 
@@ -64,7 +65,7 @@ impl Input {
         Self {
             root: PathBuf::from("-"),
             bytes: Some(bytes),
-            within: String::new(),
+            inner_path: String::new(),
         }
     }
 
@@ -75,15 +76,15 @@ impl Input {
         self.bytes.as_deref()
     }
 
-    /// The input's path joined with `place`, a path inside the input. Any pipe, even `<(…)`, is
-    /// written as `-`.
-    pub(crate) fn path(&self, place: &str) -> PathBuf {
+    /// The input's path joined with `entry_path`, which is relative to it. Any pipe, even `<(…)`,
+    /// is written as `-`.
+    pub(crate) fn path(&self, entry_path: &str) -> PathBuf {
         let mut path = if self.bytes.is_some() {
             PathBuf::from("-")
         } else {
             self.root.clone()
         };
-        path.extend(place.split('/').filter(|name| !name.is_empty()));
+        path.extend(entry_path.split('/').filter(|name| !name.is_empty()));
         path
     }
 }

@@ -16,12 +16,16 @@ mod limits;
 mod place;
 mod plain_files;
 mod read;
+#[cfg(not(without_released))]
+mod released;
 mod search;
 mod streams;
 #[cfg(test)]
 mod tests;
 mod walk;
 
+#[cfg(not(without_released))]
+pub use self::released::*;
 pub use self::{
     error::Error,
     format::{FORMAT, MANIFEST},
@@ -29,5 +33,5 @@ pub use self::{
     limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES},
     plain_files::PlainFiles,
     read::Files,
-    search::{Found, Search},
+    search::{BundleInfo, Search},
 };

@@ -2,7 +2,7 @@
 //! as directories. The root is `""`.
 
 /// Returns `place` relative to `directory`, or `None` if it is outside that directory.
-pub(crate) fn below<'a>(place: &'a str, directory: &str) -> Option<&'a str> {
+pub(crate) fn relative_to<'a>(place: &'a str, directory: &str) -> Option<&'a str> {
     let rest = place.strip_prefix(directory)?;
     if directory.is_empty() || rest.is_empty() {
         return Some(rest);
@@ -10,8 +10,8 @@ pub(crate) fn below<'a>(place: &'a str, directory: &str) -> Option<&'a str> {
     rest.strip_prefix('/')
 }
 
-pub(crate) fn is_below(place: &str, directory: &str) -> bool {
-    below(place, directory).is_some()
+pub(crate) fn is_within(place: &str, directory: &str) -> bool {
+    relative_to(place, directory).is_some()
 }
 
 pub(crate) fn join(directory: &str, name: &str) -> String {

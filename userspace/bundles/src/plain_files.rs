@@ -1,4 +1,6 @@
 //! Streams every file in an input to a callback in a single pass, unpacking archives along the way.
+//!
+//! A `place` is the path of an entry relative to the input, with archives treated as directories.
 
 use std::{io::Read, path::Path};
 
@@ -6,8 +8,8 @@ use crate::{
     error::Error,
     format::is_macos_metadata,
     input::Input,
-    place::is_below,
-    walk::{Kind, Step, Visitor, walk},
+    place::is_within,
+    walk::{EntryKind, VisitAction, Visitor, walk},
 };
 
 /// Callbacks for [`Input::each_file`]. Archives appear as directories in the paths.
@@ -33,18 +35,20 @@ struct PlainFileVisitor<'a> {
 }
 
 impl Visitor for PlainFileVisitor<'_> {
-    fn visit(&mut self, place: &str, kind: Kind) -> Step {
-        let within = &self.input.within;
-        if is_macos_metadata(place) || !(is_below(place, within) || is_below(within, place)) {
-            return Step::Skip;
+    fn visit(&mut self, place: &str, kind: EntryKind) -> VisitAction {
+        let inner_path = &self.input.inner_path;
+        if is_macos_metadata(place)
+            || !(is_within(place, inner_path) || is_within(inner_path, place))
+        {
+            return VisitAction::Skip;
         }
         match kind {
-            Kind::File(_) | Kind::Folder => return Step::Enter,
-            Kind::LinkOut | Kind::BrokenLink => self.on_error(place, Error::Link),
-            Kind::LongPath => self.on_error(place, Error::LongPath),
-            Kind::Other => {}
+            EntryKind::File(_) | EntryKind::Directory => return VisitAction::Enter,
+            EntryKind::ExternalLink | EntryKind::BrokenLink => self.on_error(place, Error::Link),
+            EntryKind::LongPath => self.on_error(place, Error::LongPath),
+            EntryKind::Other => {}
         }
-        Step::Skip
+        VisitAction::Skip
     }
 
     fn read(&mut self, _: &str, _: u64, _: &mut dyn Read) -> Result<(), Error> {
@@ -52,7 +56,7 @@ impl Visitor for PlainFileVisitor<'_> {
     }
 
     fn read_plain(&mut self, place: &str, content: &mut dyn Read) -> Result<(), Error> {
-        if is_below(place, &self.input.within) {
+        if is_within(place, &self.input.inner_path) {
             self.files.read(&self.input.path(place), content);
         }
         Ok(())

@@ -1,4 +1,7 @@
 //! Loads the contents of the bundles returned by a search, enforcing the size and entry limits.
+//!
+//! An entry's path is relative to the input, with archives treated as directories. A bundle's
+//! `place` field is the path of its root, and a "part" is one file of a bundle.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,9 +13,9 @@ use crate::{
     error::Error,
     input::Input,
     limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES},
-    place::{ancestors, below, is_below, join},
-    search::{Found, fingerprint},
-    walk::{Kind, Step, Visitor, walk},
+    place::{ancestors, is_within, join, relative_to},
+    search::{BundleInfo, fingerprint},
+    walk::{EntryKind, VisitAction, Visitor, walk},
 };
 
 /// File contents, keyed by path relative to the bundle root.
@@ -25,13 +28,13 @@ impl Input {
     /// # Errors
     /// If the bundle is damaged, exceeds a limit, or contains anything other than regular files and
     /// directories.
-    pub fn read(&self, bundle: &Found) -> Result<Files, Error> {
+    pub fn read(&self, bundle: &BundleInfo) -> Result<Files, Error> {
         let mut reader = BundleReader {
-            tally: Tally::new(bundle),
+            usage: BundleUsage::new(bundle),
             files: Files::new(),
         };
         walk(self, &mut reader);
-        match reader.tally.refusal {
+        match reader.usage.rejection {
             Some(error) => Err(error),
             None => Ok(reader.files),
         }
@@ -44,34 +47,41 @@ impl Input {
     /// `name` are skipped.
     pub fn read_part<'a>(
         &self,
-        bundles: impl IntoIterator<Item = &'a Found>,
+        bundles: impl IntoIterator<Item = &'a BundleInfo>,
         name: &str,
-        mut on_part: impl FnMut(&Found, Result<Vec<u8>, Error>),
+        mut on_part: impl FnMut(&BundleInfo, Result<Vec<u8>, Error>),
     ) {
         // Check the limits in a separate pass, since the offending entry may come after the file we
         // want.
-        let tallies = bundles
+        let usages = bundles
             .into_iter()
-            .map(|found| (found.place.clone(), Tally::new(found)));
-        let mut check = LimitCheck(tallies.collect());
+            .map(|bundle| (bundle.place.clone(), BundleUsage::new(bundle)));
+        let mut check = LimitCheck {
+            usages: usages.collect(),
+        };
         walk(self, &mut check);
 
-        let mut wanted = BTreeMap::new();
-        for tally in check.0.into_values() {
-            let found = tally.bundle;
-            if let Some(error) = tally.refusal {
-                on_part(found, Err(error));
-            } else if !found.parts.iter().all(|part| tally.names.contains(part)) {
-                on_part(found, Err(Error::Incomplete));
-            } else if tally.names.contains(&fingerprint(name)) {
-                wanted.insert(join(&found.place, name), found);
+        let mut unread = BTreeMap::new();
+        for usage in check.usages.into_values() {
+            let bundle = usage.bundle;
+            if let Some(error) = usage.rejection {
+                on_part(bundle, Err(error));
+            } else if !bundle
+                .parts
+                .iter()
+                .all(|part_hash| usage.name_hashes.contains(part_hash))
+            {
+                on_part(bundle, Err(Error::Incomplete));
+            } else if usage.name_hashes.contains(&fingerprint(name)) {
+                unread.insert(join(&bundle.place, name), bundle);
             }
         }
 
-        let mut part = PartReader { wanted, on_part };
-        walk(self, &mut part);
-        for found in part.wanted.into_values() {
-            (part.on_part)(found, Err(Error::Damaged));
+        let mut reader = PartReader { unread, on_part };
+        walk(self, &mut reader);
+        // The first pass saw these files, but the second could not reach them.
+        for bundle in reader.unread.into_values() {
+            (reader.on_part)(bundle, Err(Error::Damaged));
         }
     }
 }
@@ -89,54 +99,57 @@ fn read_exactly(size: u64, content: &mut dyn Read) -> Result<Vec<u8>, Error> {
     }
 }
 
-/// Whether `places` has a key at or below `place`.
-fn has_key_at_or_below<T>(place: &str, places: &BTreeMap<String, T>) -> bool {
-    let directory = format!("{place}/");
-    let mut later = places.range::<str, _>((Bound::Included(&*directory), Bound::Unbounded));
-    places.contains_key(place)
+/// Whether `by_path` has a key at or below `entry_path`.
+fn has_key_at_or_below<T>(entry_path: &str, by_path: &BTreeMap<String, T>) -> bool {
+    let directory = format!("{entry_path}/");
+    // Keys are sorted, so only the first one from `directory` onwards needs checking.
+    let mut later = by_path.range::<str, _>((Bound::Included(&*directory), Bound::Unbounded));
+    by_path.contains_key(entry_path)
         || later
             .next()
             .is_some_and(|(next, _)| next.starts_with(&directory))
 }
 
 /// Counts the entries of one bundle against the limits.
-struct Tally<'a> {
-    bundle: &'a Found,
+struct BundleUsage<'a> {
+    bundle: &'a BundleInfo,
     entries: usize,
     bytes: u64,
     /// Hashes of the file names seen so far.
-    names: BTreeSet<u64>,
+    name_hashes: BTreeSet<u64>,
     /// The first error that disqualified the bundle.
-    refusal: Option<Error>,
+    rejection: Option<Error>,
 }
 
-impl<'a> Tally<'a> {
-    const fn new(bundle: &'a Found) -> Self {
+impl<'a> BundleUsage<'a> {
+    const fn new(bundle: &'a BundleInfo) -> Self {
         Self {
             bundle,
             entries: 0,
             bytes: 0,
-            names: BTreeSet::new(),
-            refusal: None,
+            name_hashes: BTreeSet::new(),
+            rejection: None,
         }
     }
 
-    /// Adds an entry to the tally, unless the bundle has already been rejected. Sets `refusal` if a
-    /// limit is exceeded, a file name is duplicated, or the entry is not a file or directory.
-    fn count_entry(&mut self, place: &str, kind: Kind) {
-        if self.refusal.is_some() {
+    /// Adds an entry to the totals, unless the bundle has already been rejected. Sets `rejection`
+    /// if a limit is exceeded, a file name is duplicated, or the entry is not a file or directory.
+    fn count_entry(&mut self, entry_path: &str, kind: EntryKind) {
+        if self.rejection.is_some() {
             return;
         }
-        let name = below(place, &self.bundle.place).unwrap_or(place);
+        let name = relative_to(entry_path, &self.bundle.place).unwrap_or(entry_path);
         self.entries += 1;
-        self.refusal = match kind {
+        self.rejection = match kind {
             _ if self.entries > MAX_ENTRIES => Some(Error::ManyEntries),
-            Kind::Folder => None,
-            Kind::LongPath => Some(Error::LongPath),
-            Kind::LinkOut | Kind::BrokenLink | Kind::Other => Some(Error::NoFile(name.to_owned())),
-            Kind::File(size) => {
+            EntryKind::Directory => None,
+            EntryKind::LongPath => Some(Error::LongPath),
+            EntryKind::ExternalLink | EntryKind::BrokenLink | EntryKind::Other => {
+                Some(Error::NoFile(name.to_owned()))
+            }
+            EntryKind::File(size) => {
                 self.bytes = self.bytes.saturating_add(size);
-                if !self.names.insert(fingerprint(name)) {
+                if !self.name_hashes.insert(fingerprint(name)) {
                     Some(Error::Twice(name.to_owned()))
                 } else if self.bytes > MAX_UNPACKED_BYTES {
                     Some(Error::LargeBundle)
@@ -150,72 +163,79 @@ impl<'a> Tally<'a> {
 
 /// A visitor that reads every file in one bundle.
 struct BundleReader<'a> {
-    tally: Tally<'a>,
+    usage: BundleUsage<'a>,
     files: Files,
 }
 
 impl Visitor for BundleReader<'_> {
-    fn visit(&mut self, place: &str, kind: Kind) -> Step {
-        let directory = &self.tally.bundle.place;
-        if is_below(directory, place) {
-            return Step::Enter;
+    fn visit(&mut self, entry_path: &str, kind: EntryKind) -> VisitAction {
+        let directory = &self.usage.bundle.place;
+        // Descend through the directories and archives that lead to the bundle.
+        if is_within(directory, entry_path) {
+            return VisitAction::Enter;
         }
-        if !is_below(place, directory) {
-            return Step::Skip;
+        if !is_within(entry_path, directory) {
+            return VisitAction::Skip;
         }
-        self.tally.count_entry(place, kind);
+        self.usage.count_entry(entry_path, kind);
         match kind {
-            _ if self.is_done() => Step::Skip,
-            Kind::Folder => Step::Enter,
-            _ => Step::Read,
+            _ if self.is_done() => VisitAction::Skip,
+            EntryKind::Directory => VisitAction::Enter,
+            _ => VisitAction::Read,
         }
     }
 
-    fn read(&mut self, place: &str, size: u64, content: &mut dyn Read) -> Result<(), Error> {
-        let name = below(place, &self.tally.bundle.place).unwrap_or(place);
+    fn read(&mut self, entry_path: &str, size: u64, content: &mut dyn Read) -> Result<(), Error> {
+        let name = relative_to(entry_path, &self.usage.bundle.place).unwrap_or(entry_path);
         self.files
             .insert(name.to_owned(), read_exactly(size, content)?);
         Ok(())
     }
 
-    fn on_error(&mut self, place: &str, error: Error) {
-        let bundle = self.tally.bundle;
-        let concerns_bundle = if is_below(&bundle.place, place) {
-            bundle.is_damaged || !error.spares_earlier_entries()
+    fn on_error(&mut self, entry_path: &str, error: Error) {
+        let bundle = self.usage.bundle;
+        let concerns_bundle = if is_within(&bundle.place, entry_path) {
+            // An enclosing archive failed. Truncation after the bundle is harmless.
+            bundle.is_damaged || !error.is_truncation()
         } else {
-            is_below(place, &bundle.place)
+            is_within(entry_path, &bundle.place)
         };
         if concerns_bundle {
-            self.tally.refusal.get_or_insert(error);
+            self.usage.rejection.get_or_insert(error);
         }
     }
 
     fn is_done(&self) -> bool {
-        self.tally.refusal.is_some()
+        self.usage.rejection.is_some()
     }
 }
 
 /// A visitor that checks several bundles against the limits without reading any files. Keyed by
 /// bundle path.
-struct LimitCheck<'a>(BTreeMap<String, Tally<'a>>);
+struct LimitCheck<'a> {
+    usages: BTreeMap<String, BundleUsage<'a>>,
+}
 
 impl<'a> LimitCheck<'a> {
-    fn enclosing_tally(&mut self, place: &str) -> Option<&mut Tally<'a>> {
-        let directory = ancestors(place).find(|directory| self.0.contains_key(*directory))?;
-        self.0.get_mut(directory)
+    fn enclosing_usage(&mut self, entry_path: &str) -> Option<&mut BundleUsage<'a>> {
+        let directory =
+            ancestors(entry_path).find(|directory| self.usages.contains_key(*directory))?;
+        self.usages.get_mut(directory)
     }
 }
 
 impl Visitor for LimitCheck<'_> {
-    fn visit(&mut self, place: &str, kind: Kind) -> Step {
-        let is_in_valid_bundle = self.enclosing_tally(place).is_some_and(|tally| {
-            tally.count_entry(place, kind);
-            tally.refusal.is_none()
+    fn visit(&mut self, entry_path: &str, kind: EntryKind) -> VisitAction {
+        let is_in_valid_bundle = self.enclosing_usage(entry_path).is_some_and(|usage| {
+            usage.count_entry(entry_path, kind);
+            usage.rejection.is_none()
         });
-        if (is_in_valid_bundle && kind == Kind::Folder) || has_key_at_or_below(place, &self.0) {
-            Step::Enter
+        if (is_in_valid_bundle && kind == EntryKind::Directory)
+            || has_key_at_or_below(entry_path, &self.usages)
+        {
+            VisitAction::Enter
         } else {
-            Step::Skip
+            VisitAction::Skip
         }
     }
 
@@ -235,36 +255,36 @@ impl Visitor for LimitCheck<'_> {
 /// A visitor that reads the same file from several bundles.
 struct PartReader<'a, F> {
     /// The files still to be read, mapped to their bundles.
-    wanted: BTreeMap<String, &'a Found>,
+    unread: BTreeMap<String, &'a BundleInfo>,
     on_part: F,
 }
 
-impl<F: FnMut(&Found, Result<Vec<u8>, Error>)> Visitor for PartReader<'_, F> {
-    fn visit(&mut self, place: &str, _: Kind) -> Step {
-        if self.wanted.contains_key(place) {
-            Step::Read
-        } else if has_key_at_or_below(place, &self.wanted) {
-            Step::Enter
+impl<F: FnMut(&BundleInfo, Result<Vec<u8>, Error>)> Visitor for PartReader<'_, F> {
+    fn visit(&mut self, entry_path: &str, _: EntryKind) -> VisitAction {
+        if self.unread.contains_key(entry_path) {
+            VisitAction::Read
+        } else if has_key_at_or_below(entry_path, &self.unread) {
+            VisitAction::Enter
         } else {
-            Step::Skip
+            VisitAction::Skip
         }
     }
 
-    fn read(&mut self, place: &str, size: u64, content: &mut dyn Read) -> Result<(), Error> {
+    fn read(&mut self, entry_path: &str, size: u64, content: &mut dyn Read) -> Result<(), Error> {
         let bytes = read_exactly(size, content)?;
-        if let Some(found) = self.wanted.remove(place) {
-            (self.on_part)(found, Ok(bytes));
+        if let Some(bundle) = self.unread.remove(entry_path) {
+            (self.on_part)(bundle, Ok(bytes));
         }
         Ok(())
     }
 
-    fn on_error(&mut self, place: &str, error: Error) {
-        if let Some(found) = self.wanted.remove(place) {
-            (self.on_part)(found, Err(error));
+    fn on_error(&mut self, entry_path: &str, error: Error) {
+        if let Some(bundle) = self.unread.remove(entry_path) {
+            (self.on_part)(bundle, Err(error));
         }
     }
 
     fn is_done(&self) -> bool {
-        self.wanted.is_empty()
+        self.unread.is_empty()
     }
 }

@@ -1,4 +1,7 @@
 //! Scans an input for bundles, and reports anything that looks like a bundle but cannot be read.
+//!
+//! An entry's path is relative to the input, with archives treated as directories. A bundle's
+//! `place` field is the path of its root, and a "part" is one file of a bundle.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,11 +16,11 @@ use serde::{Deserialize, de::IgnoredAny};
 
 use crate::{
     error::Error,
-    format::{MANIFEST, is_macos_metadata, is_named_like_bundle, presumed_bundle},
+    format::{MANIFEST, guess_bundle_directory, is_macos_metadata, is_named_like_bundle},
     input::Input,
     limits::{MAX_BUNDLES, MAX_ENTRIES},
-    place::{ancestors, file_name, is_below, split},
-    walk::{Kind, Step, Visitor, walk},
+    place::{ancestors, file_name, is_within, split},
+    walk::{EntryKind, VisitAction, Visitor, walk},
 };
 
 const MAX_MANIFEST_BYTES: u64 = 8 << 20;
@@ -28,7 +31,7 @@ const MAX_NODE_NAME_CHARS: usize = 253;
 
 /// A bundle found by a search, with metadata from its manifest.
 #[derive(Debug)]
-pub struct Found {
+pub struct BundleInfo {
     /// The path that the user can pass to select this bundle.
     pub path: PathBuf,
     /// The bundle's format, which may be newer than [`FORMAT`](crate::FORMAT).
@@ -39,6 +42,7 @@ pub struct Found {
     pub at_ms: i64,
     /// Whether an enclosing archive is corrupt, or truncated partway through this bundle.
     pub is_damaged: bool,
+    /// The path of the bundle's root, relative to the input.
     pub(crate) place: String,
     /// The hashes of the file paths that the manifest lists, to detect missing files.
     pub(crate) parts: Vec<u64>,
@@ -51,7 +55,7 @@ pub struct Found {
 #[derive(Debug)]
 pub struct Search {
     /// The bundles found, deduplicated and sorted by node and time. Never empty.
-    pub bundles: Vec<Found>,
+    pub bundles: Vec<BundleInfo>,
     /// Errors for unreadable files and directories that might contain more bundles. Capped at
     /// about 100.
     pub failures: Vec<Error>,
@@ -70,7 +74,7 @@ struct Signature {
 
 /// The names of the parts that a manifest lists.
 #[derive(Default, Deserialize)]
-struct Listing {
+struct PartList {
     parts: BTreeMap<String, IgnoredAny>,
 }
 
@@ -82,7 +86,7 @@ pub(crate) fn fingerprint(value: impl Hash) -> u64 {
 
 struct Searcher<'a> {
     input: &'a Input,
-    bundles: Vec<Found>,
+    bundles: Vec<BundleInfo>,
     /// Failures and their paths, in traversal order.
     failures: Vec<(String, Error)>,
     /// Directories whose name or contents suggest a bundle, whether or not they have a manifest.
@@ -90,9 +94,9 @@ struct Searcher<'a> {
     /// The path of the most recently visited entry.
     last_visited: String,
     /// Whether the path that the user requested exists in the input.
-    has_entry: bool,
+    inner_path_exists: bool,
     /// A `manifest.json` that is not ours.
-    other_manifest: Option<PathBuf>,
+    foreign_manifest: Option<PathBuf>,
     /// An error that affects the entire input.
     fatal_error: Option<Error>,
 }
@@ -109,8 +113,8 @@ impl Input {
             failures: Vec::new(),
             candidates: BTreeSet::new(),
             last_visited: String::new(),
-            has_entry: self.within.is_empty(),
-            other_manifest: None,
+            inner_path_exists: self.inner_path.is_empty(),
+            foreign_manifest: None,
             fatal_error: None,
         };
         walk(self, &mut searcher);
@@ -119,151 +123,166 @@ impl Input {
 }
 
 impl Searcher<'_> {
-    /// Returns `true` if `place` is inside the requested path or is one of its ancestors.
-    fn is_wanted(&self, place: &str) -> bool {
-        is_below(place, &self.input.within) || is_below(&self.input.within, place)
+    /// Returns `true` if `entry_path` is inside the requested path or is one of its ancestors.
+    fn is_on_requested_path(&self, entry_path: &str) -> bool {
+        is_within(entry_path, &self.input.inner_path)
+            || is_within(&self.input.inner_path, entry_path)
     }
 
-    fn add_failure(&mut self, place: &str, error: Error) {
+    fn add_failure(&mut self, entry_path: &str, error: Error) {
         if self.failures.len() < MAX_FAILURES {
-            self.failures.push((place.to_owned(), error));
+            self.failures.push((entry_path.to_owned(), error));
         }
     }
 
     fn finish(mut self) -> Result<Search, Error> {
         if let Some(error) = self.fatal_error.take() {
-            if !error.spares_earlier_entries() || self.bundles.iter().all(|found| found.is_damaged)
-            {
+            // A truncated input is still usable if it holds an intact bundle.
+            if !error.is_truncation() || self.bundles.iter().all(|bundle| bundle.is_damaged) {
                 return Err(error);
             }
             self.failures.push((String::new(), error));
         }
         self.report_missing_manifests();
 
-        let sort_key = |found: &Found| {
-            let Found { node, place, .. } = found;
-            (node.clone(), found.at_ms, found.is_damaged, place.clone())
+        // Sort intact copies first, so that deduplication keeps them.
+        let sort_key = |bundle: &BundleInfo| {
+            (
+                bundle.node.clone(),
+                bundle.at_ms,
+                bundle.is_damaged,
+                bundle.place.clone(),
+            )
         };
         self.bundles.sort_by_cached_key(sort_key);
         self.remove_path_conflicts();
-        let mut recordings = BTreeSet::new();
+        let mut seen_manifests = BTreeSet::new();
         self.bundles
-            .retain(|found| recordings.insert(found.manifest_hash));
+            .retain(|bundle| seen_manifests.insert(bundle.manifest_hash));
 
-        let lost = self.lost_bundles();
-        let locate =
-            |(place, error): (String, Error)| Error::Inside(self.input.path(&place), error.into());
-        let mut failures = self.failures.into_iter().map(locate);
+        let unreadable_bundles = self.unreadable_bundles();
+        let with_path = |(entry_path, error): (String, Error)| {
+            Error::Inside(self.input.path(&entry_path), error.into())
+        };
+        let mut failures = self.failures.into_iter().map(with_path);
         if self.bundles.is_empty() {
             if let Some(failure) = failures.next() {
                 return Err(failure);
             }
-            if let Some(path) = self.other_manifest {
+            if let Some(path) = self.foreign_manifest {
                 return Err(Error::OtherManifest(path));
             }
-            if !self.has_entry {
-                return Err(Error::NoEntry(self.input.within.clone()));
+            if !self.inner_path_exists {
+                return Err(Error::NoEntry(self.input.inner_path.clone()));
             }
             return Err(Error::NoBundle);
         }
         Ok(Search {
             failures: failures.collect(),
-            lost,
+            lost: unreadable_bundles,
             bundles: self.bundles,
         })
     }
 
     /// Lists damaged archives and bundle directories that are not already reported as a damaged
-    /// [`Found`].
-    fn lost_bundles(&self) -> Vec<(PathBuf, String)> {
-        let is_lost = |(place, error): &&(String, Error)| {
-            let is_bundle = place.is_empty()
-                || is_named_like_bundle(place)
+    /// [`BundleInfo`].
+    fn unreadable_bundles(&self) -> Vec<(PathBuf, String)> {
+        let is_unreadable_bundle = |(entry_path, error): &&(String, Error)| {
+            // The empty path is the input itself.
+            let is_bundle = entry_path.is_empty()
+                || is_named_like_bundle(entry_path)
                 || matches!(error, Error::NoManifest | Error::SamePlace);
-            let mut damaged = self.bundles.iter().filter(|found| found.is_damaged);
-            is_bundle && error.is_damage() && !damaged.any(|found| is_below(&found.place, place))
+            let mut damaged = self.bundles.iter().filter(|bundle| bundle.is_damaged);
+            is_bundle
+                && error.is_corruption()
+                && !damaged.any(|bundle| is_within(&bundle.place, entry_path))
         };
         self.failures
             .iter()
-            .filter(is_lost)
-            .map(|(place, error)| (self.input.path(place), error.to_string()))
+            .filter(is_unreadable_bundle)
+            .map(|(entry_path, error)| (self.input.path(entry_path), error.to_string()))
             .collect()
     }
 
+    /// Records a failure for each candidate directory that yielded neither a bundle nor an error.
     fn report_missing_manifests(&mut self) {
         let mut candidates = std::mem::take(&mut self.candidates);
-        candidates.retain(|place| {
+        candidates.retain(|entry_path| {
             !self
                 .failures
                 .iter()
-                .any(|(failed, _)| is_below(failed, place))
+                .any(|(failed, _)| is_within(failed, entry_path))
         });
         // A bundle may have been extracted into a directory named after its archive.
-        for found in &self.bundles {
-            for place in ancestors(&found.place).chain([&*found.place]) {
-                candidates.remove(place);
+        for bundle in &self.bundles {
+            for entry_path in ancestors(&bundle.place).chain([&*bundle.place]) {
+                candidates.remove(entry_path);
             }
         }
-        for place in candidates {
-            self.add_failure(&place, Error::NoManifest);
+        for entry_path in candidates {
+            self.add_failure(&entry_path, Error::NoManifest);
         }
     }
 
     /// Drops distinct bundles that have the same path, and records a failure for it. Files are
     /// looked up by path, so data from different nodes would otherwise be mixed up.
     fn remove_path_conflicts(&mut self) {
-        let mut recordings = BTreeMap::new();
-        let mut shared = BTreeSet::new();
-        for found in &self.bundles {
-            if *recordings
-                .entry(&found.place)
-                .or_insert(found.manifest_hash)
-                != found.manifest_hash
-            {
-                shared.insert(found.place.clone());
+        let mut hash_by_path = BTreeMap::new();
+        let mut conflicting = BTreeSet::new();
+        for bundle in &self.bundles {
+            let first_hash = *hash_by_path
+                .entry(&bundle.place)
+                .or_insert(bundle.manifest_hash);
+            if first_hash != bundle.manifest_hash {
+                conflicting.insert(bundle.place.clone());
             }
         }
-        self.bundles.retain(|found| !shared.contains(&found.place));
-        for place in shared {
-            self.add_failure(&place, Error::SamePlace);
+        self.bundles
+            .retain(|bundle| !conflicting.contains(&bundle.place));
+        for entry_path in conflicting {
+            self.add_failure(&entry_path, Error::SamePlace);
         }
     }
 }
 
 impl Visitor for Searcher<'_> {
-    fn visit(&mut self, place: &str, kind: Kind) -> Step {
-        place.clone_into(&mut self.last_visited);
-        self.has_entry |= is_below(place, &self.input.within);
-        if !self.is_wanted(place) || is_macos_metadata(place) {
-            return Step::Skip;
+    fn visit(&mut self, entry_path: &str, kind: EntryKind) -> VisitAction {
+        entry_path.clone_into(&mut self.last_visited);
+        self.inner_path_exists |= is_within(entry_path, &self.input.inner_path);
+        if !self.is_on_requested_path(entry_path) || is_macos_metadata(entry_path) {
+            return VisitAction::Skip;
         }
 
-        if let Some(directory) = presumed_bundle(place)
-            && is_below(directory, &self.input.within)
+        if let Some(directory) = guess_bundle_directory(entry_path)
+            && is_within(directory, &self.input.inner_path)
             && self.candidates.len() < MAX_BUNDLES
         {
             self.candidates.insert(directory.to_owned());
         }
 
         match kind {
-            Kind::File(_) if file_name(place) == MANIFEST => return Step::Read,
-            Kind::File(_) | Kind::Folder => return Step::Enter,
-            Kind::LongPath => self.add_failure(place, Error::LongPath),
-            Kind::BrokenLink | Kind::Other if !is_named_like_bundle(place) => {}
-            Kind::LinkOut | Kind::BrokenLink | Kind::Other => self.add_failure(place, Error::Link),
+            EntryKind::File(_) if file_name(entry_path) == MANIFEST => return VisitAction::Read,
+            EntryKind::File(_) | EntryKind::Directory => return VisitAction::Enter,
+            EntryKind::LongPath => self.add_failure(entry_path, Error::LongPath),
+            EntryKind::BrokenLink | EntryKind::Other if !is_named_like_bundle(entry_path) => {}
+            EntryKind::ExternalLink | EntryKind::BrokenLink | EntryKind::Other => {
+                self.add_failure(entry_path, Error::Link)
+            }
         }
-        Step::Skip
+        VisitAction::Skip
     }
 
-    fn read(&mut self, place: &str, _: u64, content: &mut dyn Read) -> Result<(), Error> {
+    /// Parses a manifest, and records its directory as a bundle if the manifest is ours.
+    fn read(&mut self, entry_path: &str, _: u64, content: &mut dyn Read) -> Result<(), Error> {
         let mut bytes = Vec::new();
         let mut content = content.take(MAX_MANIFEST_BYTES);
         content.read_to_end(&mut bytes)?;
         let signature = match serde_json::from_slice::<Signature>(&bytes) {
-            Ok(signature) if signature.node.or(signature.parts).is_some() => signature,
+            Ok(signature) if signature.node.is_some() || signature.parts.is_some() => signature,
+            // The JSON ends early, and not because of our size limit.
             Err(error) if error.is_eof() && content.limit() > 0 => return Err(Error::Damaged),
             _ => {
-                self.other_manifest = Some(self.input.path(place));
+                self.foreign_manifest = Some(self.input.path(entry_path));
                 return Ok(());
             }
         };
@@ -273,10 +292,10 @@ impl Visitor for Searcher<'_> {
         }
 
         let recording: Recording = serde_json::from_slice(&bytes).unwrap_or_default();
-        let (directory, _) = split(place);
-        let listing: Listing = serde_json::from_slice(&bytes).unwrap_or_default();
+        let (directory, _) = split(entry_path);
+        let listing: PartList = serde_json::from_slice(&bytes).unwrap_or_default();
         let parts = listing.parts.keys().take(MAX_ENTRIES);
-        self.bundles.push(Found {
+        self.bundles.push(BundleInfo {
             path: self.input.path(directory),
             format: signature.format,
             node: recording.node.chars().take(MAX_NODE_NAME_CHARS).collect(),
@@ -289,22 +308,25 @@ impl Visitor for Searcher<'_> {
         Ok(())
     }
 
-    fn on_error(&mut self, place: &str, error: Error) {
+    fn on_error(&mut self, entry_path: &str, error: Error) {
+        // The bundles inside the failed entry are the ones that were found last.
         let bundles = self.bundles.iter_mut().rev();
-        for found in bundles.take_while(|found| is_below(&found.place, place)) {
-            found.is_damaged |= match error {
+        for bundle in bundles.take_while(|bundle| is_within(&bundle.place, entry_path)) {
+            bundle.is_damaged |= match error {
                 Error::NoArchive | Error::NoEndMarker => false,
-                Error::CutOff => is_below(&self.last_visited, &found.place),
+                // Truncation only damages the bundle that was being read.
+                Error::CutOff => is_within(&self.last_visited, &bundle.place),
                 _ => true,
             };
         }
         // Most files around a bundle are not archives. That is an error only if the name suggests
         // an archive.
-        let is_expected = matches!(error, Error::NoArchive) && !is_named_like_bundle(place);
-        if place.is_empty() {
+        let is_ordinary_file =
+            matches!(error, Error::NoArchive) && !is_named_like_bundle(entry_path);
+        if entry_path.is_empty() {
             self.fatal_error.get_or_insert(error);
-        } else if !is_expected && self.is_wanted(place) {
-            self.add_failure(place, error);
+        } else if !is_ordinary_file && self.is_on_requested_path(entry_path) {
+            self.add_failure(entry_path, error);
         }
     }
 

@@ -17,7 +17,14 @@ use crate::limits::{MAX_ENTRIES, MAX_LAYERS, MAX_PACKED_BYTES};
 
 type Entries<'a> = &'a [(&'a str, &'a [u8])];
 
+/// The file that the test bundles contain besides their manifest.
 const PART: &str = "agent/status.json";
+
+// Lengths in bytes.
+const TAR_BLOCK: usize = 512;
+const TAR_END_MARKER: usize = 2 * TAR_BLOCK;
+const GZIP_HEADER: usize = 10;
+const GZIP_TRAILER: usize = 8;
 
 fn manifest(node: &str) -> Vec<u8> {
     format!(r#"{{"format":1,"node":"{node}","at_ms":7}}"#).into_bytes()
@@ -38,9 +45,9 @@ fn tar(entries: Entries<'_>) -> Vec<u8> {
     for (path, bytes) in entries {
         tar.extend(header(path, EntryType::Regular, bytes.len() as u64));
         tar.extend(*bytes);
-        tar.resize(tar.len().next_multiple_of(512), 0);
+        tar.resize(tar.len().next_multiple_of(TAR_BLOCK), 0);
     }
-    [tar, vec![0; 1_024]].concat()
+    [tar, vec![0; TAR_END_MARKER]].concat()
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
@@ -74,45 +81,48 @@ fn bundle(node: &str) -> Vec<u8> {
 }
 
 /// Returns the archive both unchanged and nested in various container formats.
-fn nested_variants(packed: &[u8]) -> [Vec<u8>; 5] {
-    let case = gzip(&tar(&[("case/node.tar.gz", packed)]));
-    let zip_archive = zip(&[("node.tar.gz", packed)]);
-    let both = tar(&[("mailed.zip", &zip(&[("case.tgz", &case)]))]);
-    [packed.to_vec(), gzip(packed), case, zip_archive, both]
+fn nested_variants(archive_bytes: &[u8]) -> [Vec<u8>; 5] {
+    let in_tar_gz = gzip(&tar(&[("case/node.tar.gz", archive_bytes)]));
+    let zip_archive = zip(&[("node.tar.gz", archive_bytes)]);
+    let deeply_nested = tar(&[("mailed.zip", &zip(&[("case.tgz", &in_tar_gz)]))]);
+    [
+        archive_bytes.to_vec(),
+        gzip(archive_bytes),
+        in_tar_gz,
+        zip_archive,
+        deeply_nested,
+    ]
 }
 
 /// Reads an input that is expected to contain exactly one bundle.
 fn read_one(input: &Input) -> Result<Files, Error> {
     let search = input.search()?;
     assert_eq!(search.bundles.len(), 1, "{search:?}");
-    let whole = input.read(&search.bundles[0]);
+    let files = input.read(&search.bundles[0]);
     // `read_part` must enforce the same limits as `read`.
-    let mut refusal = None;
-    input.read_part(&search.bundles, PART, |_, part| refusal = part.err());
+    let mut error = None;
+    input.read_part(&search.bundles, PART, |_, part| error = part.err());
     if !search.bundles[0].is_damaged
-        && !matches!(whole, Err(Error::Damaged | Error::Unsupported(_)))
+        && !matches!(files, Err(Error::Damaged | Error::Unsupported(_)))
     {
-        assert_eq!(
-            format!("{refusal:?}"),
-            format!("{:?}", whole.as_ref().err())
-        );
+        assert_eq!(format!("{error:?}"), format!("{:?}", files.as_ref().err()));
     }
-    whole
+    files
 }
 
 #[track_caller]
-fn assert_rejected(packed: Vec<u8>, expected: &str) {
-    let refusal = read_one(&Input::from_bytes(packed)).unwrap_err();
-    assert!(refusal.to_string().contains(expected), "{refusal}");
+fn assert_rejected(archive_bytes: Vec<u8>, expected: &str) {
+    let error = read_one(&Input::from_bytes(archive_bytes)).unwrap_err();
+    assert!(error.to_string().contains(expected), "{error}");
 }
 
 #[test]
 fn bundle_is_read_from_nested_archives() {
     let files: Entries<'_> = &[(PART, b"a"), (MANIFEST, &manifest("a"))];
     let padded = [bundle("a"), vec![0; 100]].concat();
-    for packed in [bundle("a"), padded, tar(files), zip(files)] {
-        for packed in nested_variants(&packed) {
-            let files = read_one(&Input::from_bytes(packed)).unwrap();
+    for archive_bytes in [bundle("a"), padded, tar(files), zip(files)] {
+        for archive_bytes in nested_variants(&archive_bytes) {
+            let files = read_one(&Input::from_bytes(archive_bytes)).unwrap();
             assert_eq!(files.keys().collect::<Vec<_>>(), [PART, MANIFEST]);
             assert_eq!(files[PART], b"a");
         }
@@ -145,15 +155,15 @@ fn each_bundle_can_be_opened_by_its_listed_path() {
     fs::write(dir.path().join("joined"), joined).unwrap();
     let input = Input::open(dir.path()).unwrap();
     let bundles = input.search().unwrap().bundles;
-    let names: Vec<_> = bundles.iter().map(|found| &*found.node).collect();
+    let names: Vec<_> = bundles.iter().map(|info| &*info.node).collect();
     assert_eq!(names, ["a", "b", "c", "d"]);
-    for found in &bundles {
-        let files = read_one(&Input::open(&found.path).unwrap()).unwrap();
-        assert_eq!(files[PART], found.node.as_bytes());
+    for info in &bundles {
+        let files = read_one(&Input::open(&info.path).unwrap()).unwrap();
+        assert_eq!(files[PART], info.node.as_bytes());
     }
     let mut parts = 0;
-    let check_part = |found: &Found, part: Result<Vec<u8>, Error>| {
-        assert_eq!(part.unwrap(), found.node.as_bytes());
+    let check_part = |info: &BundleInfo, part: Result<Vec<u8>, Error>| {
+        assert_eq!(part.unwrap(), info.node.as_bytes());
         parts += 1;
     };
     input.read_part(&bundles[1..], PART, check_part);
@@ -162,34 +172,35 @@ fn each_bundle_can_be_opened_by_its_listed_path() {
 
 #[test]
 fn unreadable_sibling_archives_are_reported() {
-    let whole = bundle("a");
+    let intact = bundle("a");
     let other = bundle("b");
     let input = Input::from_bytes(tar(&[
-        ("a.tar.gz", &whole),
+        ("a.tar.gz", &intact),
         ("b.tar.gz", &other[..other.len() - 1]),
         ("c.tar.bz2", b"BZh9"),
     ]));
     let Search {
         bundles, failures, ..
     } = input.search().unwrap();
-    let damaged: Vec<_> = bundles.iter().map(|found| found.is_damaged).collect();
+    let damaged: Vec<_> = bundles.iter().map(|info| info.is_damaged).collect();
     assert_eq!(damaged, [false, true]);
     assert!(matches!(input.read(&bundles[1]), Err(Error::CutOff)));
     assert_eq!(
         failures.iter().map(ToString::to_string).collect::<Vec<_>>(),
         [
             "-/b.tar.gz: it is damaged or cut off; copy it again",
-            "-/c.tar.bz2: it is packed with bzip2; unpack it, and give the folder"
+            "-/c.tar.bz2: it is packed with bzip2; unpack it and pass the folder"
         ]
     );
 }
 
 #[test]
 fn corrupt_zip_never_yields_wrong_content() {
-    let whole = zip(&[(PART, b"content"), (MANIFEST, &manifest("a"))]);
-    for position in 0..whole.len() {
-        read_one(&Input::from_bytes(whole[..position].to_vec())).unwrap_err();
-        let mut changed = whole.clone();
+    let intact = zip(&[(PART, b"content"), (MANIFEST, &manifest("a"))]);
+    // At each position, first truncate the archive, then flip one bit.
+    for position in 0..intact.len() {
+        read_one(&Input::from_bytes(intact[..position].to_vec())).unwrap_err();
+        let mut changed = intact.clone();
         changed[position] ^= 0x10;
         let files = read_one(&Input::from_bytes(changed)).unwrap_or_default();
         assert!(files.get(PART).is_none_or(|part| part == b"content"));
@@ -207,9 +218,9 @@ fn invalid_or_excess_entries_are_rejected_at_any_depth() {
         (entry("a/b", EntryType::Regular).repeat(2), "a second entry"),
         (directories, "it has more than 4096 entries"),
     ] {
-        let packed = [entries, tar(&[("a/manifest.json", &manifest("a"))])].concat();
-        for packed in nested_variants(&gzip(&packed)) {
-            assert_rejected(packed, expected);
+        let archive_bytes = [entries, tar(&[("a/manifest.json", &manifest("a"))])].concat();
+        for archive_bytes in nested_variants(&gzip(&archive_bytes)) {
+            assert_rejected(archive_bytes, expected);
         }
     }
 }
@@ -248,7 +259,7 @@ fn oversized_bundle_is_rejected_before_reading() {
     .concat();
     file.write_all(&start).unwrap();
     file.as_file()
-        .set_len(start.len() as u64 + size + 1_024)
+        .set_len(start.len() as u64 + size + TAR_END_MARKER as u64)
         .unwrap();
     let read = read_one(&Input::open(file.path()).unwrap());
     assert!(matches!(read, Err(Error::LargeBundle)), "{read:?}");
@@ -256,9 +267,10 @@ fn oversized_bundle_is_rejected_before_reading() {
 
 #[test]
 fn decompression_bomb_is_rejected() {
+    // 140 gzip members of 1 MiB each.
     let zeros = gzip(&vec![0; 1 << 20]).repeat(140);
-    let packed = [gzip(&header("zeros", EntryType::Regular, 1 << 32)), zeros].concat();
-    let zip_archive = zip(&[("a.tar.gz", &bundle("a")), ("zeros.tar.gz", &packed)]);
+    let archive_bytes = [gzip(&header("zeros", EntryType::Regular, 1 << 32)), zeros].concat();
+    let zip_archive = zip(&[("a.tar.gz", &bundle("a")), ("zeros.tar.gz", &archive_bytes)]);
     assert_rejected(
         zip_archive,
         "more than 128 MiB and more than 200 times its size",
@@ -268,18 +280,21 @@ fn decompression_bomb_is_rejected() {
 #[test]
 fn oversized_gnu_long_name_is_rejected() {
     let name = header("././@LongLink", EntryType::GNULongName, 6 << 20);
-    let packed = [name, vec![b'a'; 6 << 20], tar(&[("a", b"")])].concat();
-    assert_rejected(packed, "damaged");
+    let archive_bytes = [name, vec![b'a'; 6 << 20], tar(&[("a", b"")])].concat();
+    assert_rejected(archive_bytes, "damaged");
 }
 
 #[test]
 fn oversized_nested_zip_is_rejected() {
     let mut large = vec![0; usize::try_from(MAX_PACKED_BYTES).unwrap() + 1];
     large[..4].copy_from_slice(b"PK\x03\x04");
-    let mut packed = header("a.zip", EntryType::Regular, large.len() as u64);
-    packed.append(&mut large);
-    packed.resize(packed.len().next_multiple_of(512) + 1_024, 0);
-    assert_rejected(packed, "a zip file of more than 64 MiB");
+    let mut archive_bytes = header("a.zip", EntryType::Regular, large.len() as u64);
+    archive_bytes.append(&mut large);
+    archive_bytes.resize(
+        archive_bytes.len().next_multiple_of(TAR_BLOCK) + TAR_END_MARKER,
+        0,
+    );
+    assert_rejected(archive_bytes, "a zip file of more than 64 MiB");
 }
 
 #[test]
@@ -297,11 +312,12 @@ fn nesting_limit_applies_to_gzip_tar_and_zip() {
     type Layer = fn(&[u8]) -> Vec<u8>;
     let layers: [Layer; 3] = [
         gzip,
-        |packed| tar(&[("a", packed)]),
-        |packed| zip(&[("a", packed)]),
+        |archive_bytes| tar(&[("a", archive_bytes)]),
+        |archive_bytes| zip(&[("a", archive_bytes)]),
     ];
     for layer in layers {
-        let deepest = (2..MAX_LAYERS).fold(bundle("a"), |packed, _| layer(&packed));
+        // The bundle itself, a `.tar.gz`, already has two layers.
+        let deepest = (2..MAX_LAYERS).fold(bundle("a"), |archive_bytes, _| layer(&archive_bytes));
         assert_rejected(layer(&deepest), "more than 8 layers");
         read_one(&Input::from_bytes(deepest)).unwrap();
     }
@@ -335,6 +351,7 @@ fn macos_metadata_is_ignored() {
 #[test]
 fn zip_created_from_pipe_is_readable() {
     let mut archive = ZipArchiveWriter::new(Vec::new());
+    // `zip` marks piped data with the FIFO file type.
     let file = archive.new_file("-").unix_permissions(0o010_600);
     let (mut entry, config) = file.start().unwrap();
     let mut writer = config.wrap(&mut entry);
@@ -348,25 +365,29 @@ fn zip_created_from_pipe_is_readable() {
 #[test]
 fn partial_bundles_are_reported() {
     let other = bundle("b");
-    let whole = manifest("b");
+    let intact = manifest("b");
     for (name, content, expected) in [
-        ("b.tar.gz", &b""[..], "b.tar.gz: it is no folder and no tar"),
-        ("b.tgz", &other[..1], "b.tgz: it is no folder and no tar"),
+        (
+            "b.tar.gz",
+            &b""[..],
+            "b.tar.gz: it is not a folder or a tar",
+        ),
+        ("b.tgz", &other[..1], "b.tgz: it is not a folder or a tar"),
         ("b.tgz", &other[..30], "b.tgz: it is damaged or cut off"),
         (
             "b.TAR.gz",
             &gzip(b""),
-            "b.TAR.gz: it is no folder and no tar",
+            "b.TAR.gz: it is not a folder or a tar",
         ),
         (
             "b.zip",
             b"<html>Not found",
-            "b.zip: it is no folder and no tar",
+            "b.zip: it is not a folder or a tar",
         ),
         ("b/manifest.json", b"", "b/manifest.json: it is damaged"),
         (
             "b/manifest.json",
-            &whole[..20],
+            &intact[..20],
             "b/manifest.json: it is damaged",
         ),
         ("b/agent/status.json", b"{}", "b: it looks like a bundle"),
@@ -399,8 +420,8 @@ fn partial_bundles_are_reported() {
 fn symlink_to_possible_bundle_is_reported() {
     use std::os::unix::fs::symlink;
     let link = header("b.tar.gz", EntryType::Symlink, 0);
-    let packed = [link, tar(&[("a.tgz", &bundle("a"))])].concat();
-    assert!(search_failures(&Input::from_bytes(packed)).contains("b.tar.gz: it is a link"));
+    let archive_bytes = [link, tar(&[("a.tgz", &bundle("a"))])].concat();
+    assert!(search_failures(&Input::from_bytes(archive_bytes)).contains("b.tar.gz: it is a link"));
 
     let dir = tempfile::tempdir().unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
@@ -427,20 +448,24 @@ fn symlink_to_possible_bundle_is_reported() {
 
 #[test]
 fn truncated_archive_still_yields_earlier_bundle() {
-    let whole = tar(&[
+    let intact = tar(&[
         ("a/manifest.json", &manifest("a")),
         ("a/agent/status.json", b"a"),
         ("b/manifest.json", &manifest("b")),
         ("b/agent/status.json", b"b"),
     ]);
-    for length in (2_048..=4_096).step_by(128) {
-        let truncated_gzip = gzip(&whole[..length]);
-        let truncated_gzip = truncated_gzip[..truncated_gzip.len() - 8].to_vec();
-        for (packed, is_plain) in [(whole[..length].to_vec(), true), (truncated_gzip, false)] {
-            let input = Input::from_bytes(packed);
+    // Each bundle has two files, and each file takes a header block and a data block.
+    let bundle_len = 4 * TAR_BLOCK;
+    for length in (bundle_len..=2 * bundle_len).step_by(128) {
+        let truncated_gzip = gzip(&intact[..length]);
+        let truncated_gzip = truncated_gzip[..truncated_gzip.len() - GZIP_TRAILER].to_vec();
+        for (archive_bytes, is_uncompressed) in
+            [(intact[..length].to_vec(), true), (truncated_gzip, false)]
+        {
+            let input = Input::from_bytes(archive_bytes);
             // The first bundle is not known to be complete until the next header has been read in
-            // full.
-            if length < 2_560 && !(is_plain && length == 2_048) {
+            // full, unless an uncompressed archive ends exactly after that bundle.
+            if length < bundle_len + TAR_BLOCK && !(is_uncompressed && length == bundle_len) {
                 assert!(matches!(input.search(), Err(Error::CutOff)), "{length}");
                 continue;
             }
@@ -456,14 +481,17 @@ fn truncated_archive_still_yields_earlier_bundle() {
 #[test]
 fn unreadable_entry_does_not_affect_sibling_bundle() {
     let long = "d/".repeat(600);
-    let packed = zip(&[(&format!("{long}x"), b""), ("a.tgz", &bundle("a"))]);
-    assert!(search_failures(&Input::from_bytes(packed)).contains("a path of more than"));
+    let archive_bytes = zip(&[(&format!("{long}x"), b""), ("a.tgz", &bundle("a"))]);
+    assert!(search_failures(&Input::from_bytes(archive_bytes)).contains("a path of more than"));
     // Patch the flags (offset 8) or compression method (offset 10) in the central directory record.
+    // Flag 1 means encrypted, and method 12 is bzip2.
     for (offset, value, expected) in [(8, 1, "a password"), (10, 12, "another method")] {
-        let mut packed = zip(&[("notes.txt", b"notes"), ("a.tgz", &bundle("a"))]);
-        let record = packed.windows(4).position(|bytes| bytes == b"PK\x01\x02");
-        packed[record.unwrap() + offset] = value;
-        let failures = search_failures(&Input::from_bytes(packed));
+        let mut archive_bytes = zip(&[("notes.txt", b"notes"), ("a.tgz", &bundle("a"))]);
+        let record = archive_bytes
+            .windows(4)
+            .position(|bytes| bytes == b"PK\x01\x02");
+        archive_bytes[record.unwrap() + offset] = value;
+        let failures = search_failures(&Input::from_bytes(archive_bytes));
         assert!(
             failures.contains(&format!("notes.txt: it is packed with {expected}")),
             "{failures}"
@@ -486,15 +514,21 @@ fn excess_empty_streams_and_blocks_are_rejected() {
     let empty = gzip(b"").repeat(100_000);
     let start = gzip(&header("a", EntryType::Regular, 1 << 20));
     let tiny = [start, gzip(b"a").repeat(100_000)].concat();
-    let stored_blocks = [&gzip(b"")[..10], &b"\0\0\0\xff\xff".repeat(100_000)].concat();
-    for packed in [gzip(&empty), empty, gzip(&tiny), stored_blocks] {
-        assert_rejected(packed, EXPECTED);
+    // A gzip header, followed by empty uncompressed deflate blocks.
+    let stored_blocks = [
+        &gzip(b"")[..GZIP_HEADER],
+        &b"\0\0\0\xff\xff".repeat(100_000),
+    ]
+    .concat();
+    for archive_bytes in [gzip(&empty), empty, gzip(&tiny), stored_blocks] {
+        assert_rejected(archive_bytes, EXPECTED);
     }
 }
 
 #[test]
 fn exhausted_shared_budget_does_not_starve_bundle() {
     let dir = tempfile::tempdir().unwrap();
+    // Each file unpacks to 70 MiB, so only one of the three fits in the shared 128 MiB budget.
     let start = gzip(&header("zeros", EntryType::Regular, 70 << 20));
     let zeros = gzip(&[start, gzip(&vec![0; 1 << 20]).repeat(71)].concat());
     for name in ["1", "2", "3"] {
@@ -526,10 +560,14 @@ fn unusual_paths_and_trailing_text_are_tolerated() {
             (&format!("{dir}{PART}"), b"a"),
             (&format!("{dir}{MANIFEST}"), &manifest("a")),
         ];
-        for packed in [tar(files), gzip(&tar(files)), zip(files)] {
+        for archive_bytes in [tar(files), gzip(&tar(files)), zip(files)] {
             for lines in [0, 1, 40] {
-                let packed = [packed.clone(), b"Removing debug pod ...\n".repeat(lines)].concat();
-                assert_eq!(search_failures(&Input::from_bytes(packed)), "");
+                let archive_bytes = [
+                    archive_bytes.clone(),
+                    b"Removing debug pod ...\n".repeat(lines),
+                ]
+                .concat();
+                assert_eq!(search_failures(&Input::from_bytes(archive_bytes)), "");
             }
         }
     }

@@ -1,5 +1,7 @@
 //! Recursively walks a directory or archive, including nested archives, and passes each entry to a
 //! [`Visitor`]. Archives are streamed.
+//!
+//! An `entry_path` is relative to the input, with archives treated as directories.
 
 use std::{
     fs::{self, File},
@@ -11,12 +13,12 @@ use rawzip::{CompressionMethod, ZipArchive};
 use tar::{Archive, EntryType, Header};
 
 use crate::{
-    end_marker::EndMarker,
+    end_marker::EndMarkerReader,
     error::Error,
     input::Input,
     limits::{MAX_LAYERS, MAX_PACKED_BYTES, MAX_PATH_BYTES},
     place::join,
-    streams::{Allowance, Budget, GZIP_MAGIC, XZ_MAGIC},
+    streams::{Budget, GZIP_MAGIC, Quota, XZ_MAGIC},
 };
 
 /// Limit on the headers and padding between two tar entries. Needed because `tar` buffers long
@@ -36,12 +38,12 @@ const UNSUPPORTED: [(&[u8], &str); 4] = [
 
 /// The type of a directory or archive entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum EntryKind {
     /// A regular file and its declared size in bytes.
     File(u64),
-    Folder,
+    Directory,
     /// An on-disk symlink that points outside the input.
-    LinkOut,
+    ExternalLink,
     /// A dangling on-disk symlink.
     BrokenLink,
     /// Any other link, a device or the like.
@@ -52,7 +54,7 @@ pub(crate) enum Kind {
 
 /// What a visitor wants done with an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum VisitAction {
     Skip,
     /// Descend into the entry if it is a directory or archive.
     Enter,
@@ -62,19 +64,18 @@ pub(crate) enum Step {
 
 pub(crate) trait Visitor {
     /// Called for each entry to decide how to handle it.
-    fn visit(&mut self, place: &str, kind: Kind) -> Step;
+    fn visit(&mut self, entry_path: &str, kind: EntryKind) -> VisitAction;
 
     /// Called with the contents of a file and its declared `size`.
-    fn read(&mut self, place: &str, size: u64, content: &mut dyn Read) -> Result<(), Error>;
+    fn read(&mut self, entry_path: &str, size: u64, content: &mut dyn Read) -> Result<(), Error>;
 
     /// Called with the decompressed contents when an entered file turns out not to be an archive.
-    fn read_plain(&mut self, _place: &str, _content: &mut dyn Read) -> Result<(), Error> {
+    fn read_plain(&mut self, _entry_path: &str, _content: &mut dyn Read) -> Result<(), Error> {
         Err(Error::NoArchive)
     }
 
-    /// Called when the entry at `place` cannot be read completely. The walk continues with the next
-    /// entry.
-    fn on_error(&mut self, place: &str, error: Error);
+    /// Called when an entry cannot be read completely. The walk continues with the next entry.
+    fn on_error(&mut self, entry_path: &str, error: Error);
 
     /// Whether the walk can end early.
     fn is_done(&self) -> bool;
@@ -121,9 +122,9 @@ impl NestingLimits {
 }
 
 impl Walk<'_> {
-    fn report_if_failed(&mut self, place: &str, result: Result<(), Error>) {
+    fn report_if_failed(&mut self, entry_path: &str, result: Result<(), Error>) {
         if let Err(error) = result {
-            self.visitor.on_error(place, error);
+            self.visitor.on_error(entry_path, error);
         }
     }
 
@@ -131,9 +132,9 @@ impl Walk<'_> {
     fn visit_directory(&mut self, directory: &str, path: &Path) -> Result<(), Error> {
         for entry in fs::read_dir(path)? {
             let entry = entry?;
-            let place = join(directory, &entry.file_name().to_string_lossy());
-            let result = self.visit_disk_entry(&place, &entry);
-            self.report_if_failed(&place, result);
+            let entry_path = join(directory, &entry.file_name().to_string_lossy());
+            let result = self.visit_disk_entry(&entry_path, &entry);
+            self.report_if_failed(&entry_path, result);
             if self.visitor.is_done() {
                 break;
             }
@@ -141,44 +142,44 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn visit_disk_entry(&mut self, place: &str, entry: &fs::DirEntry) -> Result<(), Error> {
+    fn visit_disk_entry(&mut self, entry_path: &str, entry: &fs::DirEntry) -> Result<(), Error> {
         let path = entry.path();
         let metadata = entry.metadata()?;
         let is_outside = |target: PathBuf| {
             !target.starts_with(&self.root) && (target.is_file() || target.is_dir())
         };
-        let kind = if place.len() > MAX_PATH_BYTES {
-            Kind::LongPath
+        let kind = if entry_path.len() > MAX_PATH_BYTES {
+            EntryKind::LongPath
         } else if metadata.is_dir() {
-            Kind::Folder
+            EntryKind::Directory
         } else if metadata.is_file() {
-            Kind::File(metadata.len())
+            EntryKind::File(metadata.len())
         } else if path.canonicalize().is_ok_and(is_outside) {
-            Kind::LinkOut
+            EntryKind::ExternalLink
         } else if !path.exists() {
-            Kind::BrokenLink
+            EntryKind::BrokenLink
         } else {
-            Kind::Other
+            EntryKind::Other
         };
-        match (self.visitor.visit(place, kind), kind) {
-            (Step::Enter, Kind::Folder) => self.visit_directory(place, &path),
-            (Step::Enter, Kind::File(_)) => self.visit_disk_archive(place, &path),
-            (Step::Read, Kind::File(size)) => {
-                self.visitor.read(place, size, &mut File::open(path)?)
+        match (self.visitor.visit(entry_path, kind), kind) {
+            (VisitAction::Enter, EntryKind::Directory) => self.visit_directory(entry_path, &path),
+            (VisitAction::Enter, EntryKind::File(_)) => self.visit_disk_archive(entry_path, &path),
+            (VisitAction::Read, EntryKind::File(size)) => {
+                self.visitor.read(entry_path, size, &mut File::open(path)?)
             }
             _ => Ok(()),
         }
     }
 
-    fn visit_disk_archive(&mut self, place: &str, path: &Path) -> Result<(), Error> {
+    fn visit_disk_archive(&mut self, entry_path: &str, path: &Path) -> Result<(), Error> {
         let file = File::open(path)?;
-        self.visit_seekable(place, file.metadata()?.len(), file)
+        self.visit_seekable(entry_path, file.metadata()?.len(), file)
     }
 
     /// Walks a top-level archive of `size` bytes.
     fn visit_seekable(
         &mut self,
-        place: &str,
+        entry_path: &str,
         size: u64,
         mut file: impl Read + Seek,
     ) -> Result<(), Error> {
@@ -190,9 +191,9 @@ impl Walk<'_> {
         file.rewind()?;
         self.budget.with_file_budget(size, || {
             if is_zip {
-                self.visit_zip(place, file, limits.descend()?)
+                self.visit_zip(entry_path, file, limits.descend()?)
             } else {
-                self.visit_stream(place, &mut BufReader::new(file), limits)
+                self.visit_stream(entry_path, &mut BufReader::new(file), limits)
             }
         })
     }
@@ -201,20 +202,20 @@ impl Walk<'_> {
     /// and browsers rename files.
     fn visit_stream(
         &mut self,
-        place: &str,
+        entry_path: &str,
         stream: &mut dyn Read,
         limits: NestingLimits,
     ) -> Result<(), Error> {
         let head = read_head(stream)?;
         let mut stream = head.as_slice().chain(stream);
         if is_tar(&head) {
-            self.visit_tar(place, &mut stream, limits.descend()?)
+            self.visit_tar(entry_path, &mut stream, limits.descend()?)
         } else if head.starts_with(GZIP_MAGIC) {
             let limits = limits.descend()?;
-            self.visit_stream(place, &mut self.budget.gunzip(stream)?, limits)
+            self.visit_stream(entry_path, &mut self.budget.gunzip(stream)?, limits)
         } else if head.starts_with(XZ_MAGIC) {
             let limits = limits.descend()?;
-            self.visit_stream(place, &mut self.budget.unxz(&mut stream)?, limits)
+            self.visit_stream(entry_path, &mut self.budget.unxz(&mut stream)?, limits)
         } else if head.starts_with(ZIP_MAGIC) {
             let mut limits = limits.descend()?;
             let mut bytes = Vec::new();
@@ -223,14 +224,14 @@ impl Walk<'_> {
                 .memory
                 .checked_sub(length as u64)
                 .ok_or(Error::LargeZip)?;
-            self.visit_zip(place, Cursor::new(bytes), limits)
+            self.visit_zip(entry_path, Cursor::new(bytes), limits)
         } else {
             match UNSUPPORTED
                 .iter()
                 .find(|(magic, _)| head.starts_with(magic))
             {
                 Some((_, name)) => Err(Error::Unsupported(name)),
-                None => self.visitor.read_plain(place, &mut stream),
+                None => self.visitor.read_plain(entry_path, &mut stream),
             }
         }
     }
@@ -241,32 +242,37 @@ impl Walk<'_> {
         stream: &mut dyn Read,
         limits: NestingLimits,
     ) -> Result<(), Error> {
-        let entry_allowance = Allowance::new(MAX_HEADER_BYTES);
-        let mut stream = entry_allowance.limit(stream);
-        let mut end = 0;
-        let mut marker_reader = EndMarker::new(&mut stream);
+        // Limits the bytes read for one entry. `visit_tar_entries` resets it at each header.
+        let entry_quota = Quota::new(MAX_HEADER_BYTES);
+        let mut stream = entry_quota.limit(stream);
+        let mut entries_end = 0;
+        let mut marker_reader = EndMarkerReader::new(&mut stream);
         let result = self.visit_tar_entries(
             directory,
             &mut marker_reader,
-            &entry_allowance,
-            &mut end,
+            &entry_quota,
+            &mut entries_end,
             limits,
         );
         match result {
-            Err(Error::Damaged) if marker_reader.has_only_text_after(end) => Ok(()),
+            // Tolerate text after the archive, such as a message from `oc debug`.
+            Err(Error::Damaged) if marker_reader.has_only_text_after(entries_end) => Ok(()),
             Err(Error::Damaged) if stream.is_at_end() => Err(Error::CutOff),
-            Ok(()) if stream.position <= end && !self.visitor.is_done() => Err(Error::NoEndMarker),
+            // Nothing followed the last entry, although the walk did not stop early.
+            Ok(()) if stream.position <= entries_end && !self.visitor.is_done() => {
+                Err(Error::NoEndMarker)
+            }
             result => result,
         }
     }
 
-    /// Visits the entries of a tar file, and sets `end` to the position at which the last one ends.
+    /// Visits the entries of a tar file, and sets `entries_end` to the offset after the last one.
     fn visit_tar_entries(
         &mut self,
         directory: &str,
         stream: &mut dyn Read,
-        entry_allowance: &Allowance,
-        end: &mut u64,
+        entry_quota: &Quota,
+        entries_end: &mut u64,
         limits: NestingLimits,
     ) -> Result<(), Error> {
         let mut archive = Archive::new(stream);
@@ -276,37 +282,39 @@ impl Walk<'_> {
             let mut entry = entry?;
             let (kind, stored_size) = match entry.header().entry_type() {
                 EntryType::Regular | EntryType::Continuous => {
-                    (Some(Kind::File(entry.size())), entry.size())
+                    (Some(EntryKind::File(entry.size())), entry.size())
                 }
-                EntryType::Directory => (Some(Kind::Folder), entry.size()),
+                EntryType::Directory => (Some(EntryKind::Directory), entry.size()),
                 EntryType::GNUSparse => {
-                    // Holes take time to read, but do not count against the budget.
+                    // Holes take time to read, but do not count against the budget, so require
+                    // at least a quarter of the file to be stored data.
                     let stored_size = entry.header().entry_size()?;
                     let is_dense = entry.size() / 4 <= stored_size;
                     let kind = if is_dense {
-                        Kind::File(entry.size())
+                        EntryKind::File(entry.size())
                     } else {
-                        Kind::Other
+                        EntryKind::Other
                     };
                     (Some(kind), stored_size)
                 }
+                // Archive-wide metadata, which the visitor does not see.
                 EntryType::XGlobalHeader => (None, entry.size()),
-                _ => (Some(Kind::Other), entry.size()),
+                _ => (Some(EntryKind::Other), entry.size()),
             };
 
-            entry_allowance.set(stored_size.saturating_add(MAX_HEADER_BYTES));
+            entry_quota.set(stored_size.saturating_add(MAX_HEADER_BYTES));
             let data_end = entry.raw_file_position().saturating_add(stored_size);
-            *end = data_end
+            *entries_end = data_end
                 .checked_next_multiple_of(BLOCK as u64)
                 .unwrap_or(data_end);
 
             let Some(kind) = kind else { continue };
-            let (place, kind) = locate_entry(
+            let (entry_path, kind) = normalise_entry(
                 directory,
                 &String::from_utf8_lossy(&entry.path_bytes()),
                 kind,
             );
-            self.visit_archive_entry(&place, kind, limits, || Ok(&mut entry))?;
+            self.visit_archive_entry(&entry_path, kind, limits, || Ok(&mut entry))?;
             if self.visitor.is_done() {
                 break;
             }
@@ -321,6 +329,7 @@ impl Walk<'_> {
         limits: NestingLimits,
     ) -> Result<(), Error> {
         const FILE_TYPE_MASK: u32 = 0o170_000;
+        const UNSPECIFIED: u32 = 0;
         const REGULAR: u32 = 0o100_000;
         // `zip` uses this file type for data that it read from a pipe.
         const FIFO: u32 = 0o010_000;
@@ -333,23 +342,25 @@ impl Walk<'_> {
         while let Some(record) = records.next_entry()? {
             let name = String::from_utf8_lossy(record.file_path().as_bytes()).into_owned();
             let kind = if name.ends_with(SEPARATORS) {
-                Kind::Folder
-            } else if [0, REGULAR, FIFO].contains(&(record.mode().value() & FILE_TYPE_MASK)) {
-                Kind::File(record.uncompressed_size_hint())
+                EntryKind::Directory
+            } else if [UNSPECIFIED, REGULAR, FIFO]
+                .contains(&(record.mode().value() & FILE_TYPE_MASK))
+            {
+                EntryKind::File(record.uncompressed_size_hint())
             } else {
-                Kind::Other
+                EntryKind::Other
             };
-            let (place, kind) = locate_entry(directory, &name, kind);
-            self.visit_archive_entry(&place, kind, limits, || {
+            let (entry_path, kind) = normalise_entry(directory, &name, kind);
+            self.visit_archive_entry(&entry_path, kind, limits, || {
                 if record.flags().is_encrypted() {
                     return Err(Error::Unsupported("a password"));
                 }
                 let entry = archive.get_entry(record.wayfinder())?;
                 // Charge for compressed bytes too, since many entries can point at the same data.
-                let packed = budget.bytes.limit(entry.reader());
+                let compressed = budget.bytes.limit(entry.reader());
                 let content: Box<dyn Read> = match record.compression_method() {
-                    CompressionMethod::STORE => Box::new(packed),
-                    CompressionMethod::DEFLATE => Box::new(budget.inflate(packed)?),
+                    CompressionMethod::STORE => Box::new(compressed),
+                    CompressionMethod::DEFLATE => Box::new(budget.inflate(compressed)?),
                     _ => {
                         return Err(Error::Unsupported(
                             "another method of zip compression (not deflate)",
@@ -369,22 +380,22 @@ impl Walk<'_> {
     /// used up the budget.
     fn visit_archive_entry<R: Read>(
         &mut self,
-        place: &str,
-        kind: Kind,
+        entry_path: &str,
+        kind: EntryKind,
         limits: NestingLimits,
         open: impl FnOnce() -> Result<R, Error>,
     ) -> Result<(), Error> {
-        let result = match (self.visitor.visit(place, kind), kind) {
-            (Step::Enter, Kind::File(_)) => {
-                open().and_then(|mut content| self.visit_stream(place, &mut content, limits))
+        let result = match (self.visitor.visit(entry_path, kind), kind) {
+            (VisitAction::Enter, EntryKind::File(_)) => {
+                open().and_then(|mut content| self.visit_stream(entry_path, &mut content, limits))
             }
-            (Step::Read, Kind::File(size)) => {
-                open().and_then(|mut content| self.visitor.read(place, size, &mut content))
+            (VisitAction::Read, EntryKind::File(size)) => {
+                open().and_then(|mut content| self.visitor.read(entry_path, size, &mut content))
             }
             _ => Ok(()),
         };
         self.budget.check()?;
-        self.report_if_failed(place, result);
+        self.report_if_failed(entry_path, result);
         Ok(())
     }
 }
@@ -408,7 +419,7 @@ fn is_tar(head: &[u8]) -> bool {
 
 /// Normalises the path of an archive entry, and changes its kind if the path is too long. Nothing
 /// is extracted to disk, so a leading `/` and any `..` components are simply dropped.
-fn locate_entry(archive: &str, path: &str, kind: Kind) -> (String, Kind) {
+fn normalise_entry(archive: &str, path: &str, kind: EntryKind) -> (String, EntryKind) {
     let (start, rest) = path.split_at(path.floor_char_boundary(MAX_PATH_BYTES));
     let names: Vec<_> = start
         .split(SEPARATORS)
@@ -417,7 +428,7 @@ fn locate_entry(archive: &str, path: &str, kind: Kind) -> (String, Kind) {
     let kind = if rest.is_empty() {
         kind
     } else {
-        Kind::LongPath
+        EntryKind::LongPath
     };
     (join(archive, &names.join("/")), kind)
 }

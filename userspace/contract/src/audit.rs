@@ -1,10 +1,14 @@
 //! JSON output of `neighsteer audit`, which checks each bridge and measures how many resubmits an
 //! incoming frame takes. The command prints one [`Audit`] per bridge.
+//!
+//! A resubmit is one flow table lookup in Open vSwitch, which is why some JSON keys say `lookups`.
+//! Steering flows stop fan-out, the copying of one frame to every gateway router. The resolver is
+//! the part of the agent that answers the routers' ARP requests and NS.
 
 use serde::{Deserialize, Serialize};
 
 pub use crate::resubmits::{Limit, RESUBMIT_LIMIT};
-use crate::{First, List, Text, need::Need};
+use crate::{List, Text, TruncatedList, need::Need};
 
 /// Audit results for one bridge.
 #[derive(Debug, Serialize, Deserialize)]
@@ -15,15 +19,16 @@ pub struct Audit<T = Text, F = Finding> {
     pub steered: bool,
     /// Problems found on the bridge, such as fan-out.
     #[serde(default)]
-    pub findings: First<F>,
+    pub findings: TruncatedList<F>,
+    /// The resubmit cost of each traced frame.
     pub lookups: List<Lookups<T>>,
     /// Whether an agent holds the resolver's lease; `None` if the bridge has no flows for the
     /// resolver.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolver_lease: Option<bool>,
     /// A description of each finding. Not reported by 0.1.0 and earlier.
-    pub descriptions: Option<First<T>>,
-    /// Not reported by 0.2.0 and earlier.
+    pub descriptions: Option<TruncatedList<T>>,
+    /// Whether the bridge needs steering. Not reported by 0.2.0 and earlier.
     pub verdict: Option<Verdict<T>>,
 }
 
@@ -34,6 +39,7 @@ pub struct Audit<T = Text, F = Finding> {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "T: Deserialize<'de> + Default"))]
 pub struct Verdict<T = Text> {
+    /// How close the most expensive frame is to the resubmit limit.
     pub limit: Limit,
     /// Resubmit count for the most expensive frame, capped at the limit. `None` if no frame was
     /// traced.
@@ -66,7 +72,7 @@ pub struct Lookups<T = Text> {
     pub over_limit: bool,
     /// Number of gateway routers that receive the frame.
     pub routers: u32,
-    /// Whether the source router receives the frame.
+    /// Whether the source router, which learns neighbours for the others, receives the frame.
     #[serde(default)]
     pub source: bool,
 }

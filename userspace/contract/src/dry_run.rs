@@ -2,10 +2,12 @@
 //!
 //! Some fields are marked `skip_deserializing` because they can be large and none of our tools read
 //! them.
+//!
+//! The type parameters let the agent write full lists, while the plugin reads only their lengths.
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Count, First, List, Text, status::MirrorMode};
+use crate::{Count, List, Text, TruncatedList, status::MirrorMode};
 
 /// The changes an agent would make.
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,7 +67,7 @@ pub struct BridgeChanges<T = Text, Flows = Count> {
     pub static_fdb: Vec<String>,
     /// Number of neighbours that would not be mirrored because of the `--mirror-neighbours` limit.
     pub neighbours_left_out: usize,
-    /// The mirror's mode (`all` or `asked`) and the reason for it; `None` if nothing would be
+    /// Which gateway routers would get copies of MAC bindings, and why. `None` if nothing would be
     /// mirrored.
     pub mirror: Option<MirrorMode<T>>,
 }
@@ -75,7 +77,7 @@ pub struct BridgeChanges<T = Text, Flows = Count> {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct NodeChanges<T = Text, Rows = Count> {
     /// Problems with Node objects or with static bindings written by other programs.
-    pub warnings: First<T>,
+    pub warnings: TruncatedList<T>,
     /// The `Static_MAC_Binding` rows that would be written or deleted.
     pub static_rows: Rows,
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{First, List, Mac, Text};
+use crate::{List, Mac, Text, TruncatedList};
 
 /// All incidents reported by one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -39,6 +39,7 @@ pub struct Incident {
     pub effect: Text,
     /// Suggested fix.
     pub advice: Text,
+    /// The measurements behind the description, if any.
     pub figures: Option<Figures>,
     /// When the fault was first detected, in ms since the epoch.
     pub since_ms: i64,
@@ -46,6 +47,7 @@ pub struct Incident {
     pub changed_ms: Option<i64>,
     /// When the fault was last detected, in ms since the epoch.
     pub last_ms: i64,
+    /// Whether the fault has cleared.
     pub is_over: bool,
     /// URL of the runbook for this cause. Empty for older agents.
     pub runbook: Text,
@@ -71,7 +73,7 @@ pub struct Figures {
     pub macs: Vec<Mac>,
     /// Kubernetes names of the networks known to be involved.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub networks: Option<First<Text>>,
+    pub networks: Option<TruncatedList<Text>>,
     /// Whether the gateway routers use the subject as a next hop.
     pub is_next_hop: bool,
     /// The affected addresses, for incidents that cover many. Truncated to 1,000.

@@ -6,8 +6,8 @@
 //! omitting it could make a broken node look healthy.
 //!
 //! The default type parameters suit the plugin, which collects responses from many nodes and prints
-//! them to a terminal: [`Text`] escapes control characters, [`First`] truncates a list, and
-//! [`Count`] keeps only its length. The agent uses plain strings and full lists instead.
+//! them to a terminal: [`Text`] escapes control characters, [`TruncatedList`] truncates a list,
+//! and [`Count`] keeps only its length. The agent uses plain strings and full lists instead.
 //!
 //! This crate is internal to `neighsteer` and `kubectl neighsteer`. The JSON format is a public
 //! interface, but the Rust types are not.
@@ -24,6 +24,8 @@ pub mod manifest;
 pub mod need;
 pub mod neighbors;
 pub mod pause;
+#[cfg(not(without_released))]
+mod released;
 mod resubmits;
 pub mod status;
 mod text;
@@ -31,7 +33,9 @@ pub mod why;
 
 pub use neighsteer_common::ids::Mac;
 
+#[cfg(not(without_released))]
+pub use self::released::root::*;
 pub use self::{
-    lists::{Count, First, List},
+    lists::{Count, List, TruncatedList},
     text::Text,
 };

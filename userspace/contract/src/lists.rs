@@ -12,7 +12,7 @@ use serde::{
 };
 
 /// Number of entries to keep from lists that grow with the number of networks and nodes.
-const FIRST_ENTRIES: usize = 50;
+const TRUNCATED_ENTRIES: usize = 50;
 /// Maximum length of a [`List`]. For comparison, an agent has at most 200 open incidents.
 const MAX_ENTRIES: usize = 1_000;
 
@@ -77,20 +77,20 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
     }
 }
 
-/// A list that is truncated to 50 entries when deserialised or collected. Use `whole` to avoid
-/// truncation.
+/// A list that is truncated to 50 entries when deserialised or collected. Use `untruncated` to
+/// keep all entries.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-pub struct First<T> {
+pub struct TruncatedList<T> {
     pub kept: Vec<T>,
     /// Number of entries dropped by truncation.
     #[serde(skip)]
     pub left_out: usize,
 }
 
-impl<T> First<T> {
+impl<T> TruncatedList<T> {
     /// Creates an untruncated list for serialisation.
-    pub fn whole(items: impl IntoIterator<Item = T>) -> Self {
+    pub fn untruncated(items: impl IntoIterator<Item = T>) -> Self {
         Self {
             kept: items.into_iter().collect(),
             left_out: 0,
@@ -98,7 +98,7 @@ impl<T> First<T> {
     }
 }
 
-impl<T> Default for First<T> {
+impl<T> Default for TruncatedList<T> {
     fn default() -> Self {
         Self {
             kept: Vec::new(),
@@ -107,28 +107,31 @@ impl<T> Default for First<T> {
     }
 }
 
-impl<T> FromIterator<T> for First<T> {
+impl<T> FromIterator<T> for TruncatedList<T> {
     fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
         let mut items = items.into_iter().fuse();
         Self {
-            kept: items.by_ref().take(FIRST_ENTRIES).collect(),
+            kept: items.by_ref().take(TRUNCATED_ENTRIES).collect(),
             left_out: items.count(),
         }
     }
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for First<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for TruncatedList<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Visitor<T>(PhantomData<T>);
 
         impl<'de, T: Deserialize<'de>> de::Visitor<'de> for Visitor<T> {
-            type Value = First<T>;
+            type Value = TruncatedList<T>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a list")
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<First<T>, A::Error> {
+            fn visit_seq<A: SeqAccess<'de>>(
+                self,
+                mut items: A,
+            ) -> Result<TruncatedList<T>, A::Error> {
                 std::iter::from_fn(|| items.next_element::<T>().transpose()).collect()
             }
         }
@@ -177,8 +180,8 @@ mod tests {
 
     #[test]
     fn long_list_is_truncated_only_when_deserialised() {
-        let json = serde_json::to_string(&First::whole(0..70)).unwrap();
-        let parsed: First<u8> = serde_json::from_str(&json).unwrap();
+        let json = serde_json::to_string(&TruncatedList::untruncated(0..70)).unwrap();
+        let parsed: TruncatedList<u8> = serde_json::from_str(&json).unwrap();
         assert_eq!(
             (parsed.kept, parsed.left_out),
             ((0..50).collect::<Vec<_>>(), 20)

@@ -1,17 +1,23 @@
 //! JSON returned by `neighsteer neighbors` and the `/neighbors` endpoint. Each [`Neighbor`]
 //! describes the node's view of one external address.
+//!
+//! The "source" is the gateway router that learns neighbours for a bridge, and the "followers" are
+//! the other gateway routers, to which its MAC bindings are mirrored. The "shared lookup" lets a
+//! follower without its own `MAC_Binding` row use the source's.
 
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{First, List, Mac, Text, text::known_variant};
+#[cfg(not(without_released))]
+pub use crate::released::neighbors::*;
+use crate::{List, Mac, Text, TruncatedList, text::known_variant};
 
 /// An address on the external network, along with the hosts that claim it and the MACs this node
 /// resolves it to.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "T: Deserialize<'de>, Networks: Deserialize<'de> + Default"))]
-pub struct Neighbor<T = Text, Networks = First<Text>> {
+pub struct Neighbor<T = Text, Networks = TruncatedList<Text>> {
     pub bridge: T,
     /// The VLAN ID, or 0 if untagged.
     pub vlan: u16,
@@ -43,6 +49,7 @@ pub struct Neighbor<T = Text, Networks = First<Text>> {
     /// read their rows.
     #[serde(default)]
     pub routers_not_read: usize,
+    /// Evidence of whether the neighbour is reachable, and at which MAC.
     #[serde(default)]
     pub record: Record,
 }
@@ -119,15 +126,15 @@ pub struct Record {
 /// A user-supplied filter that selects neighbours by IP address or MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(untagged)]
-pub enum Wanted {
+pub enum AddressOrMac {
     Address(IpAddr),
     Mac(Mac),
 }
 
-impl Wanted {
+impl AddressOrMac {
     /// Returns `true` if `neighbor` matches. A MAC is matched against both the claims and the
     /// source's binding.
-    pub fn is<T, Networks>(self, neighbor: &Neighbor<T, Networks>) -> bool {
+    pub fn matches<T, Networks>(self, neighbor: &Neighbor<T, Networks>) -> bool {
         match self {
             Self::Address(address) => neighbor.address == address,
             Self::Mac(mac) => {
@@ -137,7 +144,7 @@ impl Wanted {
     }
 }
 
-impl fmt::Display for Wanted {
+impl fmt::Display for AddressOrMac {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Address(address) => address.fmt(f),

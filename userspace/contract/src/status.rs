@@ -1,11 +1,15 @@
 //! JSON returned by `neighsteer status` and the `/status` endpoint. Only the fields used by
 //! off-node clients are modelled here.
+//!
+//! The "source" is the gateway router that learns neighbours for a bridge, and the "followers" are
+//! the other gateway routers, to which its MAC bindings are mirrored. Steering flows keep ARP and
+//! NDP frames from being copied to every router, and healing repairs stale MAC bindings.
 
 use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Count, First, List, Text, incidents::Incident};
+use crate::{Count, List, Text, TruncatedList, incidents::Incident};
 
 /// An agent's status, as seen by off-node clients.
 #[derive(Debug, Serialize, Deserialize)]
@@ -26,7 +30,7 @@ pub struct Status {
     #[serde(default)]
     pub incidents: List<Incident>,
     /// Problems on the node. Not reported by 0.1.0 and earlier.
-    pub problems: Option<First<Problem>>,
+    pub problems: Option<TruncatedList<Problem>>,
     /// Mirror status for each bridge.
     #[serde(default)]
     pub mirror: BTreeMap<Text, Mirror>,
@@ -46,7 +50,7 @@ pub struct Status {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Group {
     pub bridge: Text,
-    /// Gateway routers that the source's bindings are mirrored to.
+    /// Number of gateway routers that the source's bindings are mirrored to.
     pub followers: Count,
     /// Why the uplink topology prevents eBPF programs from counting frames on this bridge. `None`
     /// does not imply that a program is attached.
@@ -58,7 +62,8 @@ impl Group {
     /// Returns the number of networks on the bridge: one per follower, plus one for the source.
     #[must_use]
     pub const fn networks(&self) -> usize {
-        self.followers.0 + 1
+        let Count(followers) = self.followers;
+        followers + 1
     }
 }
 
@@ -100,8 +105,8 @@ pub struct SharedLookup {
 #[must_use]
 pub fn shared_lookup_warning(reason: Option<&str>) -> String {
     format!(
-        "the shared lookup is unavailable: {}; connections that start together to a neighbour \
-         that their network has not used may wait a second",
+        "the shared lookup is unavailable: {}; simultaneous connections to a neighbour \
+         that their network has not used yet may wait a second",
         reason.unwrap_or("see the agent's log")
     )
 }
@@ -112,7 +117,7 @@ pub fn shared_lookup_warning(reason: Option<&str>) -> String {
 pub struct MirrorMode<T = Text> {
     /// The value of `--mirror`.
     pub setting: T,
-    /// The mode in use: `all` or `asked`.
+    /// The mode in use: `all` (every follower) or `asked` (followers that request the neighbour).
     pub in_use: T,
     /// Why this mode was chosen.
     pub why: T,
@@ -140,9 +145,9 @@ pub struct Problem<T = Text> {
 
 impl Problem<String> {
     /// Creates a problem with no advice and no associated incident.
-    pub fn new(found: impl Into<String>) -> Self {
+    pub fn new(description: impl Into<String>) -> Self {
         Self {
-            found: found.into(),
+            found: description.into(),
             advice: None,
             is_incident: false,
         }
@@ -150,8 +155,11 @@ impl Problem<String> {
 
     /// Creates a problem, appending `error` to the description if present.
     #[must_use]
-    pub fn caused(found: &str, error: Option<&String>) -> Self {
-        Self::new(error.map_or_else(|| found.to_owned(), |error| format!("{found}: {error}")))
+    pub fn with_cause(description: &str, error: Option<&String>) -> Self {
+        match error {
+            Some(error) => Self::new(format!("{description}: {error}")),
+            None => Self::new(description),
+        }
     }
 
     #[must_use]

@@ -49,5 +49,6 @@ pub enum Outcome {
     Ok,
     /// The check could not be run.
     Unknown,
+    /// The check failed.
     Wrong,
 }

@@ -29,7 +29,7 @@ pub fn ensure(path: &Path) -> Result<(), DatapathError> {
     // mounting.
     mount_result.map_err(|source| DatapathError::Refused {
         action: format!(
-            "mount bpffs on {} (mount it on the node, or name another path)",
+            "mount bpffs on {} (mount it on the node, or specify another path)",
             path.display()
         ),
         source: source.into(),

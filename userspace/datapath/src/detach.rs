@@ -26,6 +26,7 @@ use super::{
 pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
     crate::requirements::check_capabilities()?;
     let interface_index = if_nametoindex(interface).ok();
+    // One result for each cleanup step: whether it removed anything.
     let mut results = Vec::new();
     if let Some(index) = interface_index {
         for attach_type in TC_HOOKS {
@@ -33,9 +34,11 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
         }
     }
 
+    // Open the links before unpinning them, so that we can wait for them to detach.
     let mut links = Vec::new();
+    let any_abi_version = |_: &str| true;
     let lock = renamed::lock(bpffs);
-    match owners::pins_of_interface(bpffs, interface, |_| true) {
+    match owners::pins_of_interface(bpffs, interface, any_abi_version) {
         Ok(directories) => {
             for pins in directories {
                 let open = |attach_type| links::open(&pins.link(attach_type)).ok().flatten();
@@ -49,7 +52,7 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
 
     if let Some(interface_index) = interface_index {
         for link in links {
-            results.push(if link.wait_until_gone(interface_index) {
+            results.push(if link.wait_until_detached(interface_index) {
                 Ok(true)
             } else {
                 Err(DatapathError::Held {
@@ -60,11 +63,11 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
     }
     Pins::new(bpffs, interface).remove_empty_directories();
 
-    let mut found = false;
+    let mut removed_any = false;
     let mut first_error = None;
     for result in results {
         match result {
-            Ok(was_there) => found |= was_there,
+            Ok(was_removed) => removed_any |= was_removed,
             Err(error) if first_error.is_none() => first_error = Some(error),
             Err(error) => {
                 tracing::warn!(%error, "another part of the attachment could not be removed")
@@ -73,7 +76,7 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
     }
     match first_error {
         Some(error) => Err(error),
-        None => Ok(found),
+        None => Ok(removed_any),
     }
 }
 

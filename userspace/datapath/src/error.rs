@@ -64,7 +64,7 @@ pub enum DatapathError {
     NoBtf,
     /// The object and this binary were built from different sources.
     #[error(
-        "the eBPF object has no ABI version {}: rebuild it with `cargo xtask build-ebpf`",
+        "the eBPF object was not built for ABI version {}: rebuild it with `cargo xtask build-ebpf`",
         abi::VERSION
     )]
     ObjectAbi,
@@ -86,7 +86,7 @@ pub enum DatapathError {
     },
     /// The BPF link in an interface's pin directory is attached to a different interface.
     #[error(
-        "{} is attached to another interface (index {interface_index}): detach it first, or name \
+        "{} is attached to another interface (index {interface_index}): detach it first, or specify \
          another bpffs",
         path.display()
     )]

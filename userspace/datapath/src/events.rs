@@ -76,8 +76,10 @@ pub(crate) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
 pub fn events(interface: &str, bpffs: &Path) -> Result<Vec<Event>, DatapathError> {
     let mut ring = read::open(interface, bpffs, abi::EVENTS, RingBuf::try_from)?;
     let mut events = Vec::new();
-    while let Some(event) = ring.next() {
-        events.extend(Event::decode(&event));
+    while let Some(entry) = ring.next() {
+        if let Some(event) = Event::decode(&entry) {
+            events.push(event);
+        }
     }
     Ok(events)
 }
@@ -119,6 +121,7 @@ mod tests {
             bytes: vec![9; 4],
         };
         assert_eq!(Event::decode(&event), Some(expected));
+        // Decoding needs only the 32-byte header and the 4 captured bytes.
         assert_eq!(
             Event::decode(&event[..40]).map(|event| event.bytes.len()),
             Some(4)

@@ -8,10 +8,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Hook {
-    /// tc ingress, for Open vSwitch's kernel datapath; and tc egress, where frames are counted and
-    /// no more.
+    /// tc ingress and egress, for Open vSwitch's kernel datapath. Outgoing frames are only counted.
     Tc,
-    /// XDP, for userspace datapaths, which take frames before tc. What leaves is not seen.
+    /// XDP, for userspace datapaths, which take frames before tc. Outgoing frames are not seen.
     Xdp,
 }
 

@@ -15,7 +15,7 @@
 //! | `mac_changes` | Unread frames whose sender is new or has changed its MAC |
 //! | `mac_losses` | The number of such frames that did not fit into `mac_changes` |
 //! | `last_macs` | Each address's last reported MAC, and whether it was announced. A re-attach clears it |
-//! | `paths`, `path_scope`, `path_reports`, `probed` | The evidence for healing. A re-attach clears it |
+//! | `paths`, `path_scope`, `path_reports`, `probed` | Unanswered traffic and probe replies, used to detect stale MACs. A re-attach clears them |
 //! | `program` | The attached program |
 //! | `link` | The TCX or XDP link. The program stays attached while this file exists |
 //!
@@ -55,6 +55,8 @@ pub mod paths;
 pub mod pins;
 pub mod read;
 mod refusal;
+#[cfg(not(without_released))]
+mod released;
 mod renamed;
 mod requirements;
 

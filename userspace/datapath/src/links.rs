@@ -40,8 +40,13 @@ pub(crate) fn open(pin: &Path) -> Result<Option<OpenLink>, LinkError> {
         Err(error) => return Err(error),
     };
     let info = link.info()?;
-    let (interface_index, attach_type) =
-        attach_point(info.id()).unwrap_or((None, TcAttachType::Ingress));
+    let AttachPoint {
+        interface_index,
+        attach_type,
+    } = attach_point(info.id()).unwrap_or(AttachPoint {
+        interface_index: None,
+        attach_type: TcAttachType::Ingress,
+    });
     Ok(Some(OpenLink {
         link_type: info.link_type().ok(),
         program_id: info.program_id(),
@@ -59,7 +64,7 @@ pub(crate) fn open_ingress(pins: &Pins) -> Option<OpenLink> {
 impl OpenLink {
     /// Whether the link is attached to the interface with `interface_index` in our network
     /// namespace. Without the permission to list TCX programs, only the index is compared.
-    pub(crate) fn is_on(&self, interface_index: u32) -> bool {
+    pub(crate) fn is_attached_to(&self, interface_index: u32) -> bool {
         self.interface_index == Some(interface_index)
             && self.runs_on(interface_index) != Some(false)
     }
@@ -80,7 +85,7 @@ impl OpenLink {
     ///
     /// Returns `false` if the program still runs after `DETACH_TIMEOUT`: another process may hold
     /// the link. Without the permission to list TCX programs, returns `true` at once.
-    pub(crate) fn wait_until_gone(self, interface_index: u32) -> bool {
+    pub(crate) fn wait_until_detached(self, interface_index: u32) -> bool {
         drop(self.link);
         let deadline = Instant::now() + DETACH_TIMEOUT;
         loop {
@@ -140,9 +145,16 @@ pub(crate) fn interface_name(interface_index: u32) -> Option<String> {
     if_indextoname(interface_index).ok()?.into_string().ok()
 }
 
+/// Where a link is attached.
+struct AttachPoint {
+    /// `None` if the interface is gone.
+    interface_index: Option<u32>,
+    attach_type: TcAttachType,
+}
+
 /// The interface index and tc direction of a link that this process has open, from
 /// `/proc/self/fdinfo`.
-fn attach_point(link_id: u32) -> Option<(Option<u32>, TcAttachType)> {
+fn attach_point(link_id: u32) -> Option<AttachPoint> {
     for entry in fs::read_dir("/proc/self/fdinfo").ok()? {
         // Another thread may have closed the descriptor in the meantime.
         let Ok(fdinfo) = fs::read_to_string(entry.ok()?.path()) else {
@@ -154,8 +166,11 @@ fn attach_point(link_id: u32) -> Option<(Option<u32>, TcAttachType)> {
             } else {
                 TcAttachType::Ingress
             };
-            let index = field(&fdinfo, "ifindex:").filter(|index| *index != 0);
-            return Some((index, attach_type));
+            let interface_index = field(&fdinfo, "ifindex:").filter(|index| *index != 0);
+            return Some(AttachPoint {
+                interface_index,
+                attach_type,
+            });
         }
     }
     None

@@ -72,8 +72,10 @@ pub(crate) fn load(
 ) -> Result<Ebpf, DatapathError> {
     check_abi(object)?;
     let mut loader = EbpfLoader::new();
-    loader.override_global(abi::SETTINGS, settings, true);
-    if settings.policy_set == 0 {
+    let must_exist = true;
+    loader.override_global(abi::SETTINGS, settings, must_exist);
+    let is_uplink = settings.policy_set != 0;
+    if !is_uplink {
         // Only uplinks report MACs and paths, so shrink these maps to avoid wasting 3 MiB per VM
         // port. aya rounds ring buffers up to one page.
         for name in [
@@ -96,8 +98,12 @@ pub(crate) fn load(
 /// Checks the object's ABI version by looking for our versioned settings symbol.
 fn check_abi(object: &[u8]) -> Result<(), DatapathError> {
     let settings = [0; size_of::<Settings>()];
+    let must_exist = true;
     parse(object)?
-        .patch_map_data(HashMap::from([(abi::SETTINGS, (&settings[..], true))]))
+        .patch_map_data(HashMap::from([(
+            abi::SETTINGS,
+            (&settings[..], must_exist),
+        )]))
         .map_err(|_| DatapathError::ObjectAbi)
 }
 
@@ -146,6 +152,7 @@ fn check_pinned_shape(
     match shapes.get(name) {
         None => Err(DatapathError::Missing { name }),
         Some(wanted) if *wanted == pinned => Ok(()),
+        // Despite its name, this variant is used for every map.
         Some(wanted) => Err(DatapathError::CountersShape {
             path: pin.to_owned(),
             pinned,
@@ -197,7 +204,7 @@ pub(crate) fn load_with_retries(
             verifier_log,
         } if errno_of(&io_error) != Some(Errno::EPERM) => {
             let log = verifier_log.to_string();
-            tracing::debug!(log, "the verifier refuses the program");
+            tracing::debug!(log, "the verifier rejected the program");
             DatapathError::Refused {
                 action: "load the program".to_owned(),
                 source: refusal::explain(hook, &kernel_release(), &io_error, &log).into(),
@@ -294,12 +301,13 @@ mod tests {
     fn mismatched_abi_version_is_rejected() {
         let name = abi::SETTINGS.as_bytes();
         let mut object = OBJECT.to_vec();
+        // Corrupt the name of the versioned symbol wherever it occurs.
         let starts = 0..object.len() - name.len();
-        let found: Vec<_> = starts
+        let name_offsets: Vec<_> = starts
             .filter(|start| object[*start..].starts_with(name))
             .collect();
-        assert!(!found.is_empty());
-        for start in found {
+        assert!(!name_offsets.is_empty());
+        for start in name_offsets {
             object[start] = b'X';
         }
         let error = load(&object, &Settings::default(), &[]).unwrap_err();

@@ -12,7 +12,7 @@ use std::{
 };
 
 use aya::maps::{Array, HashMap, Map, MapData, MapInfo, RingBuf};
-use neighsteer_common::{Bytes, Recognised, abi, reachability};
+use neighsteer_common::{Bytes, ParsedHeaders, abi, reachability};
 use nix::time::{ClockId, clock_gettime};
 
 use crate::{
@@ -108,11 +108,11 @@ impl MacChanges {
 
     /// Forgets the sender's MAC so that its next frame is always reported. Call this when
     /// discarding a report. Returns `None` if no MAC was stored for the sender.
-    pub fn report_again(&mut self, change: &MacChange) -> Option<()> {
+    pub fn forget_sender(&mut self, change: &MacChange) -> Option<()> {
         let frame = Bytes::from(&*change.frame);
-        let recognised = Recognised::in_frame(&frame);
-        let address = recognised.sender(&frame)?.address;
-        let vlan = recognised.vlan(&frame);
+        let headers = ParsedHeaders::parse(&frame);
+        let address = headers.sender(&frame)?.address;
+        let vlan = headers.vlan(&frame);
         let key = [&address[..], &vlan.to_ne_bytes()].concat();
         let key: [u8; size_of::<abi::AddressKey>()] = key.try_into().ok()?;
 
@@ -125,12 +125,12 @@ impl MacChanges {
 
     /// The number of lost frames that no reader has seen yet. Marks them as seen.
     fn take_losses(&mut self) -> Option<u32> {
-        let all = self.losses.get(&abi::MAC_LOSSES_ALL, 0).ok()?;
-        let new = all.saturating_sub(self.losses.get(&abi::MAC_LOSSES_READ, 0).ok()?);
-        if new > 0 {
-            self.losses.set(abi::MAC_LOSSES_READ, all, 0).ok()?;
+        let total = self.losses.get(&abi::MAC_LOSSES_ALL, 0).ok()?;
+        let unseen = total.saturating_sub(self.losses.get(&abi::MAC_LOSSES_READ, 0).ok()?);
+        if unseen > 0 {
+            self.losses.set(abi::MAC_LOSSES_READ, total, 0).ok()?;
         }
-        Some(u32::try_from(new).unwrap_or(u32::MAX))
+        Some(u32::try_from(unseen).unwrap_or(u32::MAX))
     }
 }
 
@@ -159,7 +159,7 @@ pub struct MacChangeMaps {
 impl MacChangeMaps {
     /// Reads the IDs from an interface's pins; `None` if a pin is missing.
     #[must_use]
-    pub fn of(interface: &str, bpffs: &Path) -> Option<Self> {
+    pub fn for_interface(interface: &str, bpffs: &Path) -> Option<Self> {
         let pins = Pins::new(bpffs, interface);
         let id = |name| MapInfo::from_pin(pins.map(name)).ok().map(|info| info.id());
         Some(Self {
@@ -182,7 +182,7 @@ pub(crate) fn reusable_maps(
     bond: &[String],
 ) -> Vec<(&'static str, PathBuf)> {
     let first_member = bond.first().map_or(interface, String::as_str);
-    let Some(maps) = MacChangeMaps::of(first_member, bpffs) else {
+    let Some(maps) = MacChangeMaps::for_interface(first_member, bpffs) else {
         return Vec::new();
     };
 
@@ -190,12 +190,13 @@ pub(crate) fn reusable_maps(
     let is_former_member = |other: &String| {
         other != interface
             && !bond.contains(other)
-            && MacChangeMaps::of(other, bpffs)
+            && MacChangeMaps::for_interface(other, bpffs)
                 .is_some_and(|other_maps| other_maps.ring == maps.ring)
     };
     let interfaces = pins::interfaces_of_every_version(bpffs).unwrap_or_default();
 
     let names: &[_] = if first_member != interface {
+        // Later members share all of the first member's maps.
         &MAPS
     } else if interfaces.iter().any(is_former_member) {
         &[]
@@ -204,9 +205,9 @@ pub(crate) fn reusable_maps(
     };
     let pins = Pins::new(bpffs, first_member);
     let candidates: Vec<_> = names.iter().map(|name| (*name, pins.map(name))).collect();
-    let has_shape =
+    let is_compatible =
         |(name, pin): &(&'static str, PathBuf)| load::check_shape(object, name, pin).is_ok();
-    if candidates.iter().all(has_shape) {
+    if candidates.iter().all(is_compatible) {
         candidates
     } else {
         Vec::new()

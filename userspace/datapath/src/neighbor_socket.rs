@@ -26,13 +26,13 @@ const TAG_OFFSET: usize = 12;
 /// A classic BPF filter that accepts only ARP and ICMPv6. Otherwise a busy uplink's traffic would
 /// push the replies out of the socket's buffer.
 const FILTER: [SockFilter; 7] = [
-    SockFilter::new(0x28, 0, 0, 12),     // ldh: the EtherType
-    SockFilter::new(0x15, 3, 0, 0x0806), // jeq: ARP, accept
-    SockFilter::new(0x15, 0, 3, 0x86dd), // jeq: IPv6, or drop
-    SockFilter::new(0x30, 0, 0, 20),     // ldb: the next header
-    SockFilter::new(0x15, 0, 1, 58),     // jeq: ICMPv6, or drop
-    SockFilter::new(0x06, 0, 0, MAX_BYTES as u32),
-    SockFilter::new(0x06, 0, 0, 0),
+    SockFilter::new(0x28, 0, 0, 12),               // ldh: the EtherType
+    SockFilter::new(0x15, 3, 0, 0x0806),           // jeq: ARP, accept
+    SockFilter::new(0x15, 0, 3, 0x86dd),           // jeq: IPv6, or drop
+    SockFilter::new(0x30, 0, 0, 20),               // ldb: the next header
+    SockFilter::new(0x15, 0, 1, 58),               // jeq: ICMPv6, or drop
+    SockFilter::new(0x06, 0, 0, MAX_BYTES as u32), // ret: accept
+    SockFilter::new(0x06, 0, 0, 0),                // ret: drop
 ];
 
 /// The `PACKET_AUXDATA` socket option. The kernel strips the VLAN tag before delivering a frame,
@@ -46,6 +46,18 @@ setsockopt_impl!(
     bool,
     nix::sys::socket::sockopt::SetBool
 );
+
+/// A frame captured by a [`NeighborSocket`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct CapturedFrame {
+    /// The interface that received or sent the frame.
+    pub interface_index: usize,
+    /// Whether the interface sent the frame.
+    pub is_outgoing: bool,
+    /// The start of the frame, including any VLAN tag.
+    pub bytes: Vec<u8>,
+}
 
 /// A packet socket for ARP and ICMPv6 on all interfaces, in the network namespace of the thread
 /// that opened it.
@@ -72,21 +84,20 @@ impl NeighborSocket {
     /// # Errors
     /// If the socket fails.
     pub fn next_until(&self, deadline: Instant) -> io::Result<Option<(usize, Vec<u8>)>> {
-        while let Some((index, is_outgoing, frame)) = self.next_either_way(deadline)? {
-            if !is_outgoing {
-                return Ok(Some((index, frame)));
+        while let Some(frame) = self.next_frame(deadline)? {
+            if !frame.is_outgoing {
+                return Ok(Some((frame.interface_index, frame.bytes)));
             }
         }
         Ok(None)
     }
 
-    /// The next frame in either direction: its interface's index, whether it is outgoing, and its
-    /// bytes. `None` once `deadline` has passed.
+    /// Returns the next incoming or outgoing frame, or `None` once `deadline` has passed.
     ///
     /// # Errors
     /// If the socket fails.
     #[doc(hidden)]
-    pub fn next_either_way(&self, deadline: Instant) -> io::Result<Option<(usize, bool, Vec<u8>)>> {
+    pub fn next_frame(&self, deadline: Instant) -> io::Result<Option<CapturedFrame>> {
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
             if remaining < Duration::from_millis(1) {
@@ -101,7 +112,7 @@ impl NeighborSocket {
         }
     }
 
-    fn receive(&self) -> nix::Result<Option<(usize, bool, Vec<u8>)>> {
+    fn receive(&self) -> nix::Result<Option<CapturedFrame>> {
         let mut frame = vec![0; MAX_BYTES.into()];
         let mut control = vec![0; 64];
         let mut buffers = [IoSliceMut::new(&mut frame)];
@@ -122,8 +133,11 @@ impl NeighborSocket {
             // Put the 802.1Q tag back after the two MACs.
             frame.splice(TAG_OFFSET..TAG_OFFSET, [0x81, 0, high, low]);
         }
-        let is_outgoing = |address: LinkAddr| address.pkttype() == libc::PACKET_OUTGOING;
-        Ok(address.map(|address| (address.ifindex(), is_outgoing(address), frame)))
+        Ok(address.map(|address| CapturedFrame {
+            interface_index: address.ifindex(),
+            is_outgoing: address.pkttype() == libc::PACKET_OUTGOING,
+            bytes: frame,
+        }))
     }
 }
 

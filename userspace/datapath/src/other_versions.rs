@@ -22,8 +22,8 @@ use crate::{
 pub fn interfaces_of_every_version(bpffs: &Path) -> io::Result<BTreeSet<String>> {
     let mut interfaces = BTreeSet::new();
     for version in pins::version_names(bpffs)? {
-        let found = owners::list_directories(bpffs, &version)?;
-        interfaces.extend(found.iter().map(|entry| entry.owner().to_owned()));
+        let directories = owners::list_directories(bpffs, &version)?;
+        interfaces.extend(directories.iter().map(|entry| entry.owner().to_owned()));
     }
     Ok(interfaces)
 }
@@ -41,7 +41,9 @@ pub fn other_version(bpffs: &Path, interface: &str) -> io::Result<Option<PathBuf
 
 /// Finds the pins that other ABI versions created for `interface`.
 pub(crate) fn find(bpffs: &Path, interface: &str) -> io::Result<Vec<Pins>> {
-    owners::pins_of_interface(bpffs, interface, |version| version != pins::own_version())
+    owners::pins_of_interface(bpffs, interface, |version| {
+        version != pins::current_version()
+    })
 }
 
 /// Selects the pinned maps to reuse. Prefers our own, and falls back to another version's map if
@@ -51,17 +53,20 @@ pub(crate) fn reusable_maps(
     pins: &Pins,
     others: &[Pins],
 ) -> Vec<(&'static str, PathBuf)> {
-    let has_shape = |name, pin: &PathBuf| load::check_shape(object, name, pin).is_ok();
+    let is_compatible = |name, pin: &PathBuf| load::check_shape(object, name, pin).is_ok();
     pins.maps()
         .into_iter()
         .filter_map(|(name, pin)| {
-            if pin.exists() && (!Pins::is_optional(name) || has_shape(name, &pin)) {
+            // Our own required maps are always selected, so that loading reports a wrong shape.
+            if pin.exists() && (!Pins::is_optional(name) || is_compatible(name, &pin)) {
                 return Some((name, pin));
             }
             others
                 .iter()
                 .flat_map(Pins::maps)
-                .find(|(other, pin)| *other == name && pin.exists() && has_shape(name, pin))
+                .find(|(other_name, pin)| {
+                    *other_name == name && pin.exists() && is_compatible(name, pin)
+                })
         })
         .collect()
 }
@@ -71,9 +76,9 @@ pub(crate) fn remove(others: &[Pins]) {
     for pins in others {
         let directory = pins.directory().display();
         match pins.remove_all() {
-            Ok(true) => tracing::info!(%directory, "another version's program is replaced"),
+            Ok(true) => tracing::info!(%directory, "replaced another version's program"),
             Ok(false) => {}
-            // This is harmless, because the link is removed first.
+            // A leftover pin is harmless, because `remove_all` removes the link first.
             Err(error) => tracing::warn!(%error, "cannot remove a pin of another version"),
         }
     }

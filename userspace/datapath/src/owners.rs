@@ -1,5 +1,9 @@
 //! Works out which interface owns each pin directory. The directory name is not enough, since the
 //! interface may have been renamed after the program was attached.
+//!
+//! A pinned link records an interface index, but that index may belong to another network
+//! namespace. An attachment is "confirmed" if our interface with that index is seen to run the
+//! link's program, which for TCX requires `CAP_SYS_ADMIN`.
 
 use std::{collections::BTreeSet, io, path::Path};
 
@@ -16,7 +20,7 @@ pub(super) struct PinDirectory {
     /// The interface that the directory is named after.
     pub(super) name: String,
     /// Whether the directory was temporarily moved aside during a rename.
-    pub(super) is_aside: bool,
+    pub(super) is_temporary: bool,
     /// The current name of the interface that the pinned link is attached to, if it is in our
     /// network namespace.
     pub(super) attached_to: Option<String>,
@@ -34,42 +38,44 @@ impl PinDirectory {
 /// last.
 pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<PinDirectory>> {
     let names = pins::list_entry_names(&pins::versions_directory(bpffs).join(version))?;
-    let mut directories: Vec<_> = names
+    let mut parsed_names: Vec<_> = names
         .iter()
         .filter_map(|directory| {
-            let aside = directory.strip_prefix(pins::ASIDE);
-            Some((aside.is_some(), pins::unescape(aside.unwrap_or(directory))?))
+            let without_prefix = directory.strip_prefix(pins::TEMPORARY_PREFIX);
+            let is_temporary = without_prefix.is_some();
+            let name = pins::unescape(without_prefix.unwrap_or(directory))?;
+            Some((is_temporary, name))
         })
         .collect();
-    directories.sort();
+    parsed_names.sort();
 
-    let mut found = Vec::new();
-    // Parallel to `found`. True if we could not confirm that the interface runs the link's program.
+    let mut directories = Vec::new();
+    // Whether each entry of `directories` is unconfirmed.
     let mut unconfirmed = Vec::new();
     let mut linked_indexes = BTreeSet::new();
-    for (is_aside, name) in directories {
-        let pins = if is_aside {
-            Pins::moved_aside(bpffs, version, &name)
+    for (is_temporary, name) in parsed_names {
+        let pins = if is_temporary {
+            Pins::temporary_for_rename(bpffs, version, &name)
         } else {
-            Pins::of_version(bpffs, version, &name)
+            Pins::for_version(bpffs, version, &name)
         };
         let mut attached_to = None;
         let mut is_unconfirmed = false;
         if let Some(interface) = linked_interface(&pins) {
             linked_indexes.insert(interface.index);
             attached_to = Some(interface.name);
-            is_unconfirmed = !is_aside && !interface.is_confirmed;
+            is_unconfirmed = !is_temporary && !interface.is_confirmed;
         }
         unconfirmed.push(is_unconfirmed);
-        found.push(PinDirectory {
+        directories.push(PinDirectory {
             pins,
             name,
-            is_aside,
+            is_temporary,
             attached_to,
         });
     }
 
-    for (directory, is_unconfirmed) in found.iter_mut().zip(unconfirmed) {
+    for (directory, is_unconfirmed) in directories.iter_mut().zip(unconfirmed) {
         // If the attachment is unconfirmed, assume that the pins belong to the interface matching
         // the directory name, provided it exists. The exception is when a pinned link is attached
         // to that interface, which means the name was reassigned.
@@ -79,7 +85,7 @@ pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<Pi
             directory.attached_to = None;
         }
     }
-    Ok(found)
+    Ok(directories)
 }
 
 /// The interface that a pinned link is attached to.
@@ -96,6 +102,7 @@ fn linked_interface(pins: &Pins) -> Option<LinkedInterface> {
     let link = links::open_ingress(pins)?;
     let index = link.interface_index?;
     let name = links::interface_name(index)?;
+    // `None` means that we lack the permission to check.
     let is_running = link.runs_on(index);
     if is_running != Some(false) {
         Some(LinkedInterface {
@@ -109,20 +116,20 @@ fn linked_interface(pins: &Pins) -> Option<LinkedInterface> {
 }
 
 /// Finds the pins owned by `interface`, regardless of directory name, in the ABI versions selected
-/// by `is_wanted`. If the interface no longer exists, falls back to matching by directory name.
+/// by `includes_version`. If the interface no longer exists, falls back to the directory name.
 pub(super) fn pins_of_interface(
     bpffs: &Path,
     interface: &str,
-    is_wanted: impl Fn(&str) -> bool,
+    includes_version: impl Fn(&str) -> bool,
 ) -> io::Result<Vec<Pins>> {
     let interface_exists = if_nametoindex(interface).is_ok();
     let mut pins = Vec::new();
     let versions = pins::version_names(bpffs)?;
-    for version in versions.iter().filter(|version| is_wanted(version)) {
+    for version in versions.iter().filter(|version| includes_version(version)) {
         let owned = list_directories(bpffs, version)?
             .into_iter()
             .filter(|entry| {
-                entry.owner() == interface || !interface_exists && entry.name == interface
+                entry.owner() == interface || (!interface_exists && entry.name == interface)
             });
         pins.extend(owned.map(|entry| entry.pins));
     }

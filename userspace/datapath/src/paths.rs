@@ -1,5 +1,7 @@
-//! Userspace access to an uplink's reachability maps. Healing uses these to learn about unanswered
-//! traffic and replies to its probes.
+//! Userspace access to an uplink's reachability maps. Healing (the repair of stale MAC bindings)
+//! uses these to learn about unanswered traffic and replies to its probes.
+//!
+//! A path is an IP address and MAC whose traffic the eBPF program tracks.
 
 use std::{
     collections::BTreeMap,
@@ -36,11 +38,15 @@ pub enum PathReport {
 /// Handles to an uplink's reachability maps. There must be only one reader at a time.
 pub struct Paths {
     reports: RingBuf<MapData>,
+    /// A hash table of the tracked paths. Each set is one bucket.
     sets: Array<MapData, PathSet>,
+    /// A single entry that configures which traffic is tracked.
     scope: Array<MapData, Scope>,
+    /// The MAC being probed for each address.
     probed: HashMap<MapData, [u8; 16], u64>,
     /// A local copy of what has been written to `probed`.
     written: BTreeMap<IpAddr, Mac>,
+    /// Seeds the hash that assigns a path to a set.
     seed: u64,
 }
 
@@ -70,7 +76,7 @@ impl Paths {
         Ok(paths)
     }
 
-    /// Enables tracking of EgressIPs and, if `has_neighbours` is set, neighbours. `subnets` holds
+    /// Enables tracking of EgressIPs and, if `with_neighbours` is set, neighbours. `subnets` holds
     /// the node address and prefix length for each family.
     ///
     /// # Errors
@@ -78,13 +84,14 @@ impl Paths {
     pub fn track(
         &mut self,
         subnets: &[(IpAddr, u8)],
-        has_neighbours: bool,
+        with_neighbours: bool,
     ) -> Result<(), DatapathError> {
-        let subnet = |is_ipv4: bool| {
-            let found = subnets.iter().find(|(ip, _)| ip.is_ipv4() == is_ipv4);
-            let (ip, length) = *found.unwrap_or(&(Ipv6Addr::UNSPECIFIED.into(), 128));
-            let width: u8 = if ip.is_ipv4() { 32 } else { 128 };
-            let mask = u128::MAX.unbounded_shl(width.saturating_sub(length).into());
+        let subnet = |is_in_family: fn(&IpAddr) -> bool| {
+            let found = subnets.iter().find(|(ip, _)| is_in_family(ip));
+            // A family without a subnet gets `::/128`, so that no neighbour is on-link.
+            let (ip, prefix_len) = *found.unwrap_or(&(Ipv6Addr::UNSPECIFIED.into(), 128));
+            let address_bits: u8 = if ip.is_ipv4() { 32 } else { 128 };
+            let mask = u128::MAX.unbounded_shl(address_bits.saturating_sub(prefix_len).into());
             Subnet {
                 node: abi::address(octets(ip)),
                 mask: abi::address(mask.to_be_bytes()),
@@ -92,9 +99,9 @@ impl Paths {
         };
         let scope = Scope {
             seed: self.seed,
-            has_neighbours: has_neighbours.into(),
-            ipv4: subnet(true),
-            ipv6: subnet(false),
+            has_neighbours: with_neighbours.into(),
+            ipv4: subnet(IpAddr::is_ipv4),
+            ipv6: subnet(IpAddr::is_ipv6),
         };
         self.scope
             .set(0, scope, 0)
@@ -144,9 +151,11 @@ impl Paths {
     }
 }
 
+/// Decodes the bytes of a [`Report`].
 fn decode(mut bytes: &[u8]) -> Option<PathReport> {
     let remote = Ipv6Addr::from(take::<16>(&mut bytes)?).to_canonical();
     let local = Ipv6Addr::from(take::<16>(&mut bytes)?).to_canonical();
+    // The MAC is padded to eight bytes.
     let [mac @ .., _, _] = take::<8>(&mut bytes)?;
     let mac = Mac(mac);
     match u64::from_ne_bytes(take(&mut bytes)?) {

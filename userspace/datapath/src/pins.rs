@@ -17,7 +17,7 @@ pub const DEFAULT_BPFFS: &str = "/sys/fs/bpf";
 
 /// Prefix for directories that are temporarily moved aside during a rename. It cannot clash with an
 /// interface name, because [`escape`] always follows `%` with two hex digits.
-pub(crate) const ASIDE: &str = "%aside-";
+pub(crate) const TEMPORARY_PREFIX: &str = "%aside-";
 
 /// Both tc hooks, ingress first.
 pub(crate) const TC_HOOKS: [TcAttachType; 2] = [TcAttachType::Ingress, TcAttachType::Egress];
@@ -32,12 +32,12 @@ impl Pins {
     /// The pins of `interface` in the bpffs at `bpffs`.
     #[must_use]
     pub fn new(bpffs: &Path, interface: &str) -> Self {
-        Self::of_version(bpffs, &own_version(), interface)
+        Self::for_version(bpffs, &current_version(), interface)
     }
 
     /// The pins of `interface` under the ABI version whose directory is named `version`, such as
     /// `v5`.
-    pub(crate) fn of_version(bpffs: &Path, version: &str, interface: &str) -> Self {
+    pub(crate) fn for_version(bpffs: &Path, version: &str, interface: &str) -> Self {
         let directory = versions_directory(bpffs)
             .join(version)
             .join(escape(interface));
@@ -45,8 +45,8 @@ impl Pins {
     }
 
     /// Returns the temporary location used to move these pins out of the way during a rename.
-    pub(crate) fn moved_aside(bpffs: &Path, version: &str, interface: &str) -> Self {
-        let name = format!("{ASIDE}{}", escape(interface));
+    pub(crate) fn temporary_for_rename(bpffs: &Path, version: &str, interface: &str) -> Self {
+        let name = format!("{TEMPORARY_PREFIX}{}", escape(interface));
         let directory = versions_directory(bpffs).join(version).join(name);
         Self { directory }
     }
@@ -99,7 +99,7 @@ impl Pins {
 
     /// Returns the temporary path that a program is pinned at before it is renamed to
     /// [`Self::program`]. A killed process may leave this behind.
-    pub(crate) fn next_program(&self) -> PathBuf {
+    pub(crate) fn temporary_program(&self) -> PathBuf {
         self.directory.join("program-next")
     }
 
@@ -112,7 +112,7 @@ impl Pins {
     }
 
     /// The temporary pin of a link, before it is renamed to [`Self::link`].
-    pub(crate) fn next_link(&self) -> PathBuf {
+    pub(crate) fn temporary_link(&self) -> PathBuf {
         self.directory.join("link-next")
     }
 
@@ -127,13 +127,14 @@ impl Pins {
             Ok(names) => (names, Ok(false)),
             Err(error) => (Vec::new(), Err(error)),
         };
-        let others = names.iter().map(|name| directory.join(name));
+        let listed_pins = names.iter().map(|name| directory.join(name));
         let links = TC_HOOKS
             .into_iter()
             .map(|attach_type| self.link(attach_type));
-        for pin in links.chain([self.next_link()]).chain(others) {
+        for pin in links.chain([self.temporary_link()]).chain(listed_pins) {
             let removed = remove(&pin).map_err(cannot(format!("remove the pin {}", pin.display())));
-            result = result.and_then(|found| Ok(found | removed?));
+            // Keep the first error, or else record whether any pin existed.
+            result = result.and_then(|removed_any| Ok(removed_any | removed?));
         }
         self.remove_empty_directories();
         result
@@ -174,7 +175,7 @@ pub(crate) fn version_names(bpffs: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Returns the directory name for the current ABI version.
-pub(crate) fn own_version() -> String {
+pub(crate) fn current_version() -> String {
     format!("v{}", abi::VERSION)
 }
 
@@ -224,10 +225,10 @@ mod tests {
     /// Lists the interfaces pinned under the current ABI version, ignoring directories that were
     /// moved aside.
     fn interfaces(bpffs: &Path) -> io::Result<Vec<String>> {
-        let in_place = owners::list_directories(bpffs, &own_version())?
+        let permanent = owners::list_directories(bpffs, &current_version())?
             .into_iter()
-            .filter(|entry| !entry.is_aside);
-        Ok(in_place.map(|entry| entry.name).collect())
+            .filter(|entry| !entry.is_temporary);
+        Ok(permanent.map(|entry| entry.name).collect())
     }
 
     #[test]
@@ -250,7 +251,7 @@ mod tests {
     #[test]
     fn other_version_lookup_ignores_current_version() {
         let bpffs = tempfile::tempdir().unwrap();
-        let ours = own_version();
+        let ours = current_version();
         let directory_of = |version: &str| {
             bpffs
                 .path()
@@ -272,24 +273,27 @@ mod tests {
     #[test]
     fn pins_are_removed_across_all_versions() {
         let bpffs = tempfile::tempdir().unwrap();
-        let ours = own_version();
+        let ours = current_version();
         for version in [&ours, "v2"] {
             for interface in ["eth0.5", "eth1"] {
-                let pins = Pins::of_version(bpffs.path(), version, interface);
+                let pins = Pins::for_version(bpffs.path(), version, interface);
                 fs::create_dir_all(pins.directory()).unwrap();
                 fs::write(pins.link(TcAttachType::Ingress), "").unwrap();
                 fs::write(pins.directory().join("of-a-later-version"), "").unwrap();
             }
         }
-        let all = || interfaces_of_every_version(bpffs.path()).unwrap();
-        assert_eq!(all(), BTreeSet::from(["eth0.5".into(), "eth1".into()]));
+        let pinned_interfaces = || interfaces_of_every_version(bpffs.path()).unwrap();
+        assert_eq!(
+            pinned_interfaces(),
+            BTreeSet::from(["eth0.5".into(), "eth1".into()])
+        );
         let pins = owners::pins_of_interface(bpffs.path(), "eth0.5", |_| true).unwrap();
         assert_eq!(pins.len(), 2);
         for pins in &pins {
             assert!(pins.remove_all().unwrap());
             assert!(!pins.remove_all().unwrap(), "should be a no-op");
         }
-        assert_eq!(all(), BTreeSet::from(["eth1".into()]));
+        assert_eq!(pinned_interfaces(), BTreeSet::from(["eth1".into()]));
     }
 
     #[test]
@@ -307,6 +311,7 @@ mod tests {
         assert!(rename(bpffs.path(), "pf0hpf", "host0").unwrap());
         fs::create_dir_all(old.directory()).unwrap();
         let new = Pins::new(bpffs.path(), "host0");
+        // A subdirectory cannot be removed like a pin, so replacing these pins fails.
         fs::create_dir(new.directory().join("unmovable")).unwrap();
         let error = rename(bpffs.path(), "pf0hpf", "host0").unwrap_err();
         assert!(error.to_string().contains("unmovable"), "{error}");
@@ -316,25 +321,26 @@ mod tests {
     fn removal_continues_after_failure() {
         let bpffs = tempfile::tempdir().unwrap();
         let pins = Pins::new(bpffs.path(), "eth0");
-        let inner = pins.directory().join("a");
-        fs::create_dir_all(&inner).unwrap();
+        // A subdirectory cannot be removed like a pin.
+        let subdirectory = pins.directory().join("a");
+        fs::create_dir_all(&subdirectory).unwrap();
         fs::write(pins.program(), "").unwrap();
         let error = pins.remove_all().unwrap_err().to_string();
-        assert!(error.contains(inner.to_str().unwrap()), "{error}");
+        assert!(error.contains(subdirectory.to_str().unwrap()), "{error}");
         assert!(!pins.program().exists());
     }
 
     #[test]
     fn pins_moved_aside_are_found_by_interface_name() {
         let bpffs = tempfile::tempdir().unwrap();
-        let ours = own_version();
-        let aside = Pins::moved_aside(bpffs.path(), &ours, "eth0.5");
-        fs::create_dir_all(aside.directory()).unwrap();
+        let ours = current_version();
+        let temporary = Pins::temporary_for_rename(bpffs.path(), &ours, "eth0.5");
+        fs::create_dir_all(temporary.directory()).unwrap();
         assert!(interfaces(bpffs.path()).unwrap().is_empty());
         let all = interfaces_of_every_version(bpffs.path()).unwrap();
         assert_eq!(all, BTreeSet::from(["eth0.5".into()]));
         let pins = owners::pins_of_interface(bpffs.path(), "eth0.5", |_| true).unwrap();
-        assert_eq!(pins[0].directory(), aside.directory());
+        assert_eq!(pins[0].directory(), temporary.directory());
     }
 
     #[test]

@@ -33,6 +33,8 @@ use super::{
     owners::{self, PinDirectory},
     pins::{self, Pins},
 };
+#[cfg(not(without_released))]
+pub use crate::released::read::*;
 
 /// One counter, summed over the CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -97,7 +99,7 @@ pub fn counters(interface: &str, bpffs: &Path) -> Result<Vec<Counter>, DatapathE
     let entries = read_map_entries(interface, bpffs, abi::COUNTERS)?;
     let mut counters: Vec<Counter> = entries
         .iter()
-        .filter_map(|(key, values)| sum(*key, values))
+        .filter_map(|(key, values)| sum_over_cpus(*key, values))
         .collect();
     counters.sort_by_key(|counter| {
         (
@@ -112,7 +114,7 @@ pub fn counters(interface: &str, bpffs: &Path) -> Result<Vec<Counter>, DatapathE
 
 /// Sums a counter across CPUs. Returns `None` if the key contains an unknown value from a newer
 /// version.
-fn sum(key: CounterKey, values: &[CounterValue]) -> Option<Counter> {
+fn sum_over_cpus(key: CounterKey, values: &[CounterValue]) -> Option<Counter> {
     Some(Counter {
         interface_index: key.interface_index,
         direction: Direction::from_number(key.direction)?,
@@ -149,7 +151,7 @@ pub fn checks(interface: &str, bpffs: &Path) -> Result<Checks, DatapathError> {
             interface_index: key.interface_index,
             direction,
             check,
-            invalid: check.is_of_invalid_frames(),
+            invalid: check.failure_invalidates_frame(),
             packets: sum.failed(check),
         });
         failed.extend(counters.into_iter().filter(|counter| counter.packets > 0));
@@ -226,7 +228,7 @@ pub fn senders(interface: &str, bpffs: &Path) -> Result<Vec<Sender>, DatapathErr
 
 /// The ARP requests or NS that this node has sent for one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Requested {
+pub struct SentRequests {
     /// The VLAN ID, 0 for none.
     pub vlan: u16,
     /// The requested address.
@@ -242,7 +244,7 @@ pub struct Requested {
 ///
 /// # Errors
 /// If nothing is attached, the attached program predates this map, or the map cannot be read.
-pub fn requested(interface: &str, bpffs: &Path) -> Result<Vec<Requested>, DatapathError> {
+pub fn sent_requests(interface: &str, bpffs: &Path) -> Result<Vec<SentRequests>, DatapathError> {
     let map: HashMap<_, RequestKey, RequestCounts> =
         open(interface, bpffs, abi::REQUESTS, TryFrom::try_from)?;
     let index = if_nametoindex(interface).unwrap_or_default();
@@ -252,7 +254,7 @@ pub fn requested(interface: &str, bpffs: &Path) -> Result<Vec<Requested>, Datapa
         .take(2 * abi::REQUESTS_MAX_ENTRIES)
         .flatten()
         .filter(|(key, _)| key.interface_index == index);
-    let requested = entries.map(|(key, counts)| Requested {
+    let requested = entries.map(|(key, counts)| SentRequests {
         vlan: key.vlan,
         address: Ipv6Addr::from(key.target).to_canonical(),
         requests: counts.requests,
@@ -261,31 +263,34 @@ pub fn requested(interface: &str, bpffs: &Path) -> Result<Vec<Requested>, Datapa
     Ok(requested.collect())
 }
 
-/// The addresses with unanswered TCP SYNs or echo requests. Each comes with the time ([`now_ns`])
-/// of the first attempt since the last packet from [`abi::Attempts::answered_by`], if there is one.
-/// Empty with XDP.
+/// The addresses with unanswered TCP SYNs or echo requests. Empty with XDP.
+///
+/// Each comes with the time ([`now_ns`]) at which the MAC in [`abi::Attempts::answered_by`] went
+/// silent, if it has. That is the time of our first attempt after its last packet.
 ///
 /// # Errors
 /// If nothing is attached, the attached program predates these maps, or they cannot be read.
-pub fn unanswered(
+pub fn unanswered_attempts(
     interface: &str,
     bpffs: &Path,
 ) -> Result<Vec<(abi::Attempts, Option<u64>)>, DatapathError> {
     let attempts: Array<_, abi::Attempts> =
         open(interface, bpffs, abi::ATTEMPTS, TryFrom::try_from)?;
     let silent: Array<_, u64> = open(interface, bpffs, abi::SILENT, TryFrom::try_from)?;
-    let with_silence = attempts
+    let unanswered = attempts
         .iter()
         .flatten()
         .filter(|attempts| attempts.count > 0)
         .map(|attempts| {
-            let since = silent.get(&abi::silent_slot(attempts.answered_by), 0).ok();
-            (
-                attempts,
-                since.filter(|ns| *ns > 0 && attempts.answered_by != [0; 6]),
-            )
+            // Zero means "none", both as a MAC and as a time.
+            let replier_mac = attempts.answered_by;
+            let silent_since_ns = silent
+                .get(&abi::silent_slot(replier_mac), 0)
+                .ok()
+                .filter(|ns| *ns > 0 && replier_mac != [0; 6]);
+            (attempts, silent_since_ns)
         });
-    Ok(with_silence.collect())
+    Ok(unanswered.collect())
 }
 
 /// Filters `macs` to those from which `interface` has received a unicast ARP reply, NA or RA for
@@ -293,7 +298,7 @@ pub fn unanswered(
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
-pub fn answered(
+pub fn macs_that_replied(
     interface: &str,
     bpffs: &Path,
     (vlan, address): (u16, IpAddr),
@@ -307,7 +312,8 @@ pub fn answered(
         IpAddr::V4(address) => address.to_ipv6_mapped(),
         IpAddr::V6(address) => address,
     };
-    let has_answered = |mac: &Mac| {
+    let has_replied = |mac: &Mac| {
+        // Direct and proxied replies have separate entries, so look up both.
         [0, 1].into_iter().any(|proxied| {
             let key = NeighbourKey {
                 interface_index,
@@ -322,7 +328,7 @@ pub fn answered(
                 .is_ok_and(|counts| counts.last_answer_ns >= since_ns)
         })
     };
-    Ok(macs.iter().copied().filter(has_answered).collect())
+    Ok(macs.iter().copied().filter(has_replied).collect())
 }
 
 /// Reads all entries from a pinned per-CPU hash map.
@@ -396,16 +402,16 @@ pub struct Attachment {
 /// # Errors
 /// If the pins cannot be listed.
 pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
-    let mut found =
-        owners::list_directories(bpffs, &pins::own_version()).map_err(cannot_list(bpffs))?;
-    found.retain(|entry| !entry.is_aside);
-    if !found.is_empty() {
+    let mut directories =
+        owners::list_directories(bpffs, &pins::current_version()).map_err(cannot_list(bpffs))?;
+    directories.retain(|entry| !entry.is_temporary);
+    if !directories.is_empty() {
         crate::requirements::check_capabilities()?;
     }
-    found.retain(|entry| {
+    directories.retain(|entry| {
         entry.pins.program().exists() || entry.pins.link(TcAttachType::Ingress).exists()
     });
-    let attachments = found.into_iter().map(|entry| {
+    let attachments = directories.into_iter().map(|entry| {
         let running_program = running_program(&entry);
         Attachment {
             state: match running_program {
@@ -425,10 +431,10 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
 
 /// The mode and ID of our program on the interface that a directory is named after; `None` if it
 /// does not run there.
-fn running_program(found: &PinDirectory) -> Option<(Mode, u32)> {
-    let interface_index = if_nametoindex(&*found.name).ok()?;
-    if let Some(link) = links::open_ingress(&found.pins)
-        && link.is_on(interface_index)
+fn running_program(directory: &PinDirectory) -> Option<(Mode, u32)> {
+    let interface_index = if_nametoindex(&*directory.name).ok()?;
+    if let Some(link) = links::open_ingress(&directory.pins)
+        && link.is_attached_to(interface_index)
     {
         let mode = match link.link_type? {
             LinkType::Tcx => Mode::Tcx,

@@ -33,6 +33,8 @@ pub fn kernel_version(release: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
+/// Describes a load failure using the last meaningful line of the verifier `log`, and names the
+/// minimum kernel version if `release` is older.
 pub(crate) fn explain(hook: Hook, release: &str, error: &io::Error, log: &str) -> String {
     let is_statistics = |line: &str| {
         let prefixes = ["processed ", "verification time", "stack depth"];
@@ -51,7 +53,7 @@ pub(crate) fn explain(hook: Hook, release: &str, error: &io::Error, log: &str) -
     if kernel_version(release).is_some_and(|version| version < (major, minor)) {
         format!("{hook} needs Linux {major}.{minor} or newer, and this is {release} ({reason})")
     } else {
-        format!("Linux {release} refuses it for {hook}: {reason}")
+        format!("Linux {release} rejected it for {hook}: {reason}")
     }
 }
 
@@ -78,7 +80,7 @@ mod tests {
         );
         assert_eq!(
             message_for(Hook::Tc, "5.15.0", &log),
-            "Linux 5.15.0 refuses it for tc: invalid func unknown#160"
+            "Linux 5.15.0 rejected it for tc: invalid func unknown#160"
         );
         let long = "x".repeat(100_000);
         assert!(message_for(Hook::Tc, "", &long).len() < 200);

@@ -24,7 +24,7 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 struct PinMove {
     from: Pins,
     /// A temporary location, used if `from` is the destination of another move.
-    aside: Pins,
+    temporary: Pins,
     to: Pins,
     interface: String,
 }
@@ -44,9 +44,9 @@ pub fn rename(bpffs: &Path, from: &str, to: &str) -> Result<bool, DatapathError>
 /// indefinitely for other threads, but gives up on the cross-process file lock after `LOCK_TIMEOUT`
 /// and continues without it.
 pub(super) fn lock(bpffs: &Path) -> (Option<File>, MutexGuard<'static, ()>) {
-    static THREADS: Mutex<()> = Mutex::new(());
-    let threads = THREADS.lock().unwrap_or_else(PoisonError::into_inner);
-    (lock_file(bpffs), threads)
+    static THREAD_LOCK: Mutex<()> = Mutex::new(());
+    let thread_guard = THREAD_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    (lock_file(bpffs), thread_guard)
 }
 
 /// Locks bpffs against other processes. `None` if the lock is still held after [`LOCK_TIMEOUT`], or
@@ -69,38 +69,41 @@ fn lock_file(bpffs: &Path) -> Option<File> {
 /// the old program would keep running alongside the new one, with different settings.
 ///
 /// # Errors
-/// If listing fails or the pins for `attaching` cannot be moved. Failures on other interfaces are
-/// only logged.
+/// If listing fails or the pins for `interface_to_attach` cannot be moved. Failures on other
+/// interfaces are only logged.
 pub(super) fn move_pins_to_current_names(
     bpffs: &Path,
-    attaching: &str,
+    interface_to_attach: &str,
 ) -> Result<(), DatapathError> {
     let _lock = lock(bpffs);
-    let version = pins::own_version();
-    let found = owners::list_directories(bpffs, &version).map_err(cannot_list(bpffs))?;
-    let in_place = |entry: &owners::PinDirectory| {
-        !entry.is_aside && entry.attached_to.as_ref() == Some(&entry.name)
+    let version = pins::current_version();
+    let directories = owners::list_directories(bpffs, &version).map_err(cannot_list(bpffs))?;
+    let has_current_name = |entry: &owners::PinDirectory| {
+        !entry.is_temporary && entry.attached_to.as_ref() == Some(&entry.name)
     };
-    let (up_to_date, others): (Vec<_>, Vec<_>) = found.into_iter().partition(in_place);
+    let (up_to_date, misnamed): (Vec<_>, Vec<_>) =
+        directories.into_iter().partition(has_current_name);
 
-    let mut has_pins: BTreeSet<_> = up_to_date.into_iter().map(|entry| entry.name).collect();
+    // Plan one move for each interface. Any further directory of that interface is a duplicate.
+    let mut interfaces_with_pins: BTreeSet<_> =
+        up_to_date.into_iter().map(|entry| entry.name).collect();
     let mut moves = Vec::new();
-    for entry in others {
+    for entry in misnamed {
         let Some(interface) = entry.attached_to else {
             continue;
         };
         tracing::info!(%interface, former = entry.name, "a program is attached under a former name");
-        if has_pins.insert(interface.clone()) {
-            let aside = Pins::moved_aside(bpffs, &version, &entry.name);
+        if interfaces_with_pins.insert(interface.clone()) {
+            let temporary = Pins::temporary_for_rename(bpffs, &version, &entry.name);
             moves.push(PinMove {
                 from: entry.pins,
-                aside,
+                temporary,
                 to: Pins::new(bpffs, &interface),
                 interface,
             });
         } else if let Err(error) = entry.pins.remove_all() {
-            // The duplicate's program keeps running beside the first program.
-            tracing::warn!(%error, %interface, "a second program stays");
+            // The duplicate's program keeps running alongside the first program.
+            tracing::warn!(%error, %interface, "cannot remove a duplicate program");
         }
     }
 
@@ -110,7 +113,7 @@ pub(super) fn move_pins_to_current_names(
         .collect();
     let mut result = Ok(());
     let mut record_error = |error, interface: &str| {
-        if interface == attaching {
+        if interface == interface_to_attach {
             result = Err(error)
         } else {
             tracing::warn!(%error, %interface, "pins remain under the interface's former name")
@@ -121,14 +124,14 @@ pub(super) fn move_pins_to_current_names(
     // another move.
     for PinMove {
         from,
-        aside,
+        temporary,
         interface,
         ..
     } in &mut moves
     {
         if destinations.contains(from.directory()) {
-            match move_pins(from, aside) {
-                Ok(_) => from.clone_from(aside),
+            match move_pins(from, temporary) {
+                Ok(_) => from.clone_from(temporary),
                 Err(error) => record_error(error, interface),
             }
         }
@@ -147,21 +150,22 @@ pub(super) fn move_pins_to_current_names(
     result
 }
 
+/// Does the work of [`rename`]. The caller must hold the [`lock`].
 fn move_pins(from: &Pins, to: &Pins) -> Result<bool, DatapathError> {
-    let from = from.directory();
-    let directory = to.directory();
+    let source = from.directory();
+    let destination = to.directory();
     let destination_is_attached =
         || links::open_ingress(to).is_some_and(|link| link.interface_index.is_some());
-    if from.exists() && directory.exists() && !destination_is_attached() {
+    if source.exists() && destination.exists() && !destination_is_attached() {
         to.remove_all()?;
     }
-    match fs::rename(from, directory) {
+    match fs::rename(source, destination) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(cannot(format!(
             "move the pins {} to {} to match their interface's new name (detach both, and attach again)",
-            from.display(),
-            directory.display()
+            source.display(),
+            destination.display()
         ))(error)),
     }
 }
@@ -177,10 +181,14 @@ mod tests {
         let bpffs = tempfile::tempdir().unwrap();
         let (sender, receiver) = mpsc::channel();
         thread::scope(|scope| {
-            let _slow = lock(bpffs.path());
-            scope.spawn(|| sender.send(lock(bpffs.path()).0.is_some()));
+            let _held_lock = lock(bpffs.path());
+            scope.spawn(|| {
+                let (file_lock, _thread_lock) = lock(bpffs.path());
+                sender.send(file_lock.is_some())
+            });
             assert!(receiver.recv_timeout(LOCK_TIMEOUT * 3 / 2).is_err());
         });
+        // The second thread outwaited the timeout, and still got the file lock.
         assert_eq!(receiver.try_recv(), Ok(true));
     }
 }

@@ -22,6 +22,7 @@ pub fn merge(files: impl IntoIterator<Item = Kubeconfig>) -> Result<Kubeconfig, 
     for mut file in files {
         // kubectl itself writes `current-context: ""`.
         unset_if_empty([&mut file.current_context]);
+        // kube would refuse to merge files that differ in these two fields.
         file.kind = None;
         file.api_version = None;
         merged = merged.merge(file)?;
@@ -72,6 +73,7 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
         );
     }
 
+    // This conversion is meant for credential plugins, but it also loads the CA for us.
     let exec_cluster = ExecAuthCluster::try_from(&cluster)?;
     let is_insecure = cluster.insecure_skip_tls_verify == Some(true);
     let mut server = cluster.server.ok_or(KubeconfigError::MissingClusterUrl)?;
@@ -79,9 +81,9 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
         server.insert_str(0, "http://");
     }
     let has_tls = server.to_ascii_lowercase().starts_with("https://");
-    let authority = exec_cluster.certificate_authority_data.as_deref();
-    let authorities = authority.map(|pem| decode_certificates(pem, warn));
-    if has_tls && !is_insecure && authorities.as_ref().is_some_and(Vec::is_empty) {
+    let ca_pem = exec_cluster.certificate_authority_data.as_deref();
+    let ca_certificates = ca_pem.map(|pem| decode_certificates(pem, warn));
+    if has_tls && !is_insecure && ca_certificates.as_ref().is_some_and(Vec::is_empty) {
         return Err(Error::Setting("the certificate authority is not valid PEM"));
     }
 
@@ -102,7 +104,7 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     if let Some(namespace) = context.namespace.filter(|name| !name.is_empty()) {
         config.default_namespace = namespace;
     }
-    config.root_cert = authorities;
+    config.root_cert = ca_certificates;
     config.accept_invalid_certs = is_insecure;
     config.tls_server_name = cluster.tls_server_name;
     config.auth_info = user;
@@ -173,11 +175,13 @@ fn decode_certificates(pem: &[u8], warn: Warn) -> Vec<Vec<u8>> {
 
 /// Decodes one certificate. `before` and `block` are the text before and after its BEGIN marker.
 fn decode_block(before: &str, block: &str, warn: Warn) -> Option<Vec<u8>> {
+    // The text on the marker's own line. A `#` there comments the block out.
     let prefix = before
         .rsplit('\n')
         .next()
         .filter(|text| !text.contains('#'))?;
     let (base64, _) = block.split_once("-----END CERTIFICATE-----")?;
+    // Lines with a colon are PEM headers.
     let lines = base64.lines().filter(|line| !line.contains(':'));
     let der = STANDARD
         .decode(lines.flat_map(str::split_whitespace).collect::<String>())
@@ -194,6 +198,7 @@ fn decode_block(before: &str, block: &str, warn: Warn) -> Option<Vec<u8>> {
     Some(der)
 }
 
+/// Unsets empty and unused fields, and unwraps base64 data, to match what kubectl reads.
 fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
     unset_if_empty([
         &mut cluster.server,
@@ -228,11 +233,11 @@ fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
 
     // Go's decoder ignores the line breaks that the `base64` tool inserts, so strip them here.
     let join_lines = |data: &str| data.replace(['\r', '\n'], "");
-    let data = [
+    let base64_fields = [
         &mut cluster.certificate_authority_data,
         &mut user.client_certificate_data,
     ];
-    for data in data.into_iter().flatten() {
+    for data in base64_fields.into_iter().flatten() {
         *data = join_lines(data);
     }
     if let Some(key) = &mut user.client_key_data {

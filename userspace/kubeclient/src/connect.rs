@@ -37,12 +37,13 @@ const KEEPALIVE_RETRIES: u32 = 3;
 /// How long a pod waits for the proxy before it also tries a direct connection.
 const PROXY_HEAD_START: Duration = Duration::from_secs(2);
 
-pub(crate) const DIRECT_IN_POD: &str = "the proxy in HTTPS_PROXY does not reach the API server, so this pod connects directly: add the API server to NO_PROXY";
+pub(crate) const PROXY_BYPASSED_WARNING: &str = "the proxy in HTTPS_PROXY does not reach the API server, so this pod connects directly: add the API server to NO_PROXY";
 
 trait Io: Read + Write + Send + Unpin {}
 
 impl<T: Read + Write + Send + Unpin> Io for T {}
 
+/// Opens each new connection for the HTTP client.
 pub(crate) struct Connector {
     pub(crate) proxy: Option<Proxy>,
     /// The TLS settings; `None` if neither the server nor the proxy has TLS.
@@ -52,10 +53,11 @@ pub(crate) struct Connector {
     pub(crate) is_in_pod: bool,
     /// A hint appended to connection errors that explains how to enable or bypass the proxy. Empty
     /// if the environment does not configure one.
-    pub(crate) advice: &'static str,
+    pub(crate) proxy_hint: &'static str,
     pub(crate) warn: Warn,
 }
 
+/// An open connection, which may be tunnelled, encrypted or both.
 pub(crate) struct Stream {
     io: Box<dyn Io>,
     /// Whether the requests go to an HTTP proxy without a tunnel, and so must have absolute URLs.
@@ -71,17 +73,17 @@ impl Stream {
     }
 }
 
-type Connecting = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
+type ConnectFuture = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
 
 impl Connector {
-    pub(crate) fn connect(self: Arc<Self>, server: Uri) -> Connecting {
+    pub(crate) fn connect(self: Arc<Self>, server: Uri) -> ConnectFuture {
         Box::pin(async move {
             let limit = self.timeout.unwrap_or(Duration::MAX);
-            timeout(limit, self.route(server)).await?
+            timeout(limit, self.connect_by_any_route(server)).await?
         })
     }
 
-    async fn route(&self, server: Uri) -> io::Result<Stream> {
+    async fn connect_by_any_route(&self, server: Uri) -> io::Result<Stream> {
         let mut via_proxy = match &self.proxy {
             None => return self.connect_directly(&server).await,
             Some(proxy) => Box::pin(self.connect_via_proxy(proxy, &server)),
@@ -94,25 +96,27 @@ impl Connector {
         let mut direct = pin!(async {
             self.connect_directly(&server)
                 .await
-                .inspect(|_| (self.warn)(DIRECT_IN_POD))
+                .inspect(|_| (self.warn)(PROXY_BYPASSED_WARNING))
         });
-        let result = match timeout(PROXY_HEAD_START, &mut via_proxy).await {
+        let proxy_result = match timeout(PROXY_HEAD_START, &mut via_proxy).await {
             Ok(result) => result,
+            // The proxy is slow, so race it against a direct connection.
             Err(_) => tokio::select! {
                 result = &mut via_proxy => result,
                 result = &mut direct => return if result.is_ok() { result } else { via_proxy.await },
             },
         };
-        match result {
-            Err(error) => direct.await.or(Err(error)),
-            connected => connected,
+        match proxy_result {
+            Ok(stream) => Ok(stream),
+            // If both routes fail, report the proxy's error.
+            Err(proxy_error) => direct.await.or(Err(proxy_error)),
         }
     }
 
     async fn connect_directly(&self, server: &Uri) -> io::Result<Stream> {
         let io = connect_tcp(server.clone())
             .await
-            .map_err(|error| match self.advice {
+            .map_err(|error| match self.proxy_hint {
                 "" => error,
                 _ => self.connection_error("the connection", &error),
             })?;
@@ -131,11 +135,11 @@ impl Connector {
     /// useful.
     fn connection_error(&self, what: &str, error: &(dyn std::error::Error + 'static)) -> io::Error {
         let causes = std::iter::successors(Some(error), |&error| error.source());
-        let cause = match TlsRefusal::of(error) {
+        let cause = match TlsRefusal::from_error(error) {
             Some(refusal) => refusal.to_string(),
             None => causes.last().unwrap_or(error).to_string(),
         };
-        io::Error::other(format!("{what} fails: {cause}{}", self.advice))
+        io::Error::other(format!("{what} fails: {cause}{}", self.proxy_hint))
     }
 
     async fn open_proxy_stream(&self, proxy: &Proxy, server: Uri) -> io::Result<Stream> {
@@ -148,7 +152,7 @@ impl Connector {
                 ..io
             });
         }
-        let connected = Established(Some(io));
+        let connected = ExistingConnection(Some(io));
         if proxy.is_socks() {
             let mut socks = SocksV5::new(proxy.url.clone(), connected);
             if let Some((user, password)) = proxy.login.clone() {
@@ -199,9 +203,9 @@ fn with_port(server: Uri) -> Uri {
 }
 
 /// A connector that hands an open connection to hyper's SOCKS or CONNECT client.
-struct Established(Option<Stream>);
+struct ExistingConnection(Option<Stream>);
 
-impl tower::Service<Uri> for Established {
+impl tower::Service<Uri> for ExistingConnection {
     type Response = Stream;
     type Error = io::Error;
     type Future = Ready<io::Result<Stream>>;

@@ -27,6 +27,7 @@ struct ExecCredential {
     status: Status,
 }
 
+/// The credentials in the plugin's output.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Status {
@@ -81,13 +82,13 @@ impl CredentialPlugin {
 
         let status = run(&exec)?;
         let token = status.token()?;
-        if token.header.is_none() && status.identity().is_none() {
+        if token.header.is_none() && status.certificate_and_key().is_none() {
             warn(
                 "the kubeconfig's exec gave no token and no certificate, so the server gets no credentials",
             );
         }
         let token = Mutex::new(token);
-        if let Some((certificate, key)) = status.identity() {
+        if let Some((certificate, key)) = status.certificate_and_key() {
             user.client_certificate_data = Some(STANDARD.encode(certificate));
             user.client_key_data = Some(STANDARD.encode(key).into());
         }
@@ -116,7 +117,7 @@ impl CredentialPlugin {
 
 impl Status {
     /// The client certificate and its key, in PEM.
-    fn identity(&self) -> Option<(&str, &str)> {
+    fn certificate_and_key(&self) -> Option<(&str, &str)> {
         non_empty(self.client_certificate_data.as_deref())
             .zip(non_empty(self.client_key_data.as_deref()))
     }
@@ -156,6 +157,7 @@ fn non_empty(text: Option<&str>) -> Option<&str> {
     text.map(str::trim).filter(|text| !text.is_empty())
 }
 
+/// Runs the plugin and parses the credentials that it prints.
 fn run(exec: &ExecConfig) -> Result<Status, AuthError> {
     let program = exec.command.as_deref().ok_or(AuthError::MissingCommand)?;
     let is_interactive = match exec.interactive_mode {
@@ -190,6 +192,7 @@ fn run(exec: &ExecConfig) -> Result<Status, AuthError> {
         AuthError::AuthExecStart(io::Error::new(error.kind(), text))
     })?;
     if !output.status.success() {
+        // Omit the command line, which may contain secrets.
         let cmd = String::new();
         let out = Box::new(output);
         return Err(AuthError::AuthExecRun { cmd, out });

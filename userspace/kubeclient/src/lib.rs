@@ -11,6 +11,8 @@ mod error;
 mod parse;
 mod proxy;
 mod redact;
+#[cfg(not(without_released))]
+mod released;
 mod tls;
 mod warning;
 
@@ -36,7 +38,7 @@ pub use self::{
     warning::Warn,
 };
 use self::{
-    connect::{Connector, DIRECT_IN_POD},
+    connect::{Connector, PROXY_BYPASSED_WARNING},
     credential_plugin::CredentialPlugin,
     proxy::Proxy,
     tls::Tls,
@@ -55,14 +57,15 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
         Some(url) => Some(Proxy::new(url)?),
         None => match Proxy::from_environment(&config.cluster_url, env_var) {
             Err(_) if is_in_pod => {
-                warn(DIRECT_IN_POD);
+                warn(PROXY_BYPASSED_WARNING);
                 None
             }
-            proxy => proxy?,
+            result => result?,
         },
     };
     let has_https_proxy = env_var("HTTPS_PROXY").or(env_var("https_proxy")).is_some();
-    let advice = match (&proxy, &config.proxy_url) {
+    let proxy_hint = match (&proxy, &config.proxy_url) {
+        // The proxy comes from the environment, not from the kubeconfig.
         (Some(_), None) => "; to connect directly, add the API server to NO_PROXY",
         (None, _) if has_https_proxy && !is_in_pod => {
             "; HTTPS_PROXY does not apply to this server: to use a proxy, set proxy-url in the kubeconfig"
@@ -87,17 +90,18 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
         config.headers.push((PROXY_AUTHORIZATION, value));
     }
 
+    // Build the HTTP client, which adds the credential plugin's token to each request.
     let connector = Arc::new(Connector {
         proxy,
         tls,
         timeout: config.connect_timeout,
         is_in_pod,
-        advice,
+        proxy_hint,
         warn,
     });
     let connector = tower::service_fn(move |server| Arc::clone(&connector).connect(server));
     let http = HttpClient::builder(TokioExecutor::new()).build::<_, Body>(connector);
-    let http = tower::service_fn(move |mut request: Request<Body>| {
+    let authenticated_http = tower::service_fn(move |mut request: Request<Body>| {
         let http = http.clone();
         let plugin = Arc::clone(&plugin);
         async move {
@@ -114,6 +118,6 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)
         .layer(config.extra_headers_layer()?)
-        .service(http);
+        .service(authenticated_http);
     Ok(Client::new(service, config.default_namespace))
 }

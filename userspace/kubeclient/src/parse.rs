@@ -46,20 +46,21 @@ fn warn_about_incompatibilities(document: &Value, warn: Warn) {
     for (list, warning) in [
         (
             "clusters",
-            "the kubeconfig has two clusters of one name, and the first is used: remove one",
+            "the kubeconfig has two clusters with the same name, and the first is used: remove one",
         ),
         (
             "contexts",
-            "the kubeconfig has two contexts of one name, and the first is used: remove one",
+            "the kubeconfig has two contexts with the same name, and the first is used: remove one",
         ),
         (
             "users",
-            "the kubeconfig has two users of one name, and the first is used: remove one",
+            "the kubeconfig has two users with the same name, and the first is used: remove one",
         ),
     ] {
         let mut seen = BTreeSet::new();
         let mut names = entries(list).filter_map(|named| named.get("name")?.as_str());
-        if !names.all(|name| seen.insert(name)) {
+        let has_duplicate = names.any(|name| !seen.insert(name));
+        if has_duplicate {
             warn(warning);
         }
     }

@@ -20,7 +20,7 @@ pub(crate) struct Proxy {
 impl Proxy {
     pub(crate) fn new(url: &Uri) -> Result<Self, Error> {
         let unsupported = || Error::Setting("the proxy's protocol is not supported");
-        let (scheme, port) = match url.scheme_str() {
+        let (scheme, default_port) = match url.scheme_str() {
             Some("http") => ("http", 80),
             Some("https") => ("https", 443),
             Some("socks5" | "socks5h") => ("socks5", 1080),
@@ -28,7 +28,7 @@ impl Proxy {
         };
         let authority = url.authority().ok_or_else(unsupported)?;
         let host = authority.host();
-        let port = authority.port_u16().unwrap_or(port);
+        let port = authority.port_u16().unwrap_or(default_port);
         let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let login = authority.as_str().rsplit_once('@').map(|(login, _)| {
             let (user, password) = login.split_once(':').unwrap_or((login, ""));
@@ -51,12 +51,12 @@ impl Proxy {
             let values = [variable(name), variable(&name.to_ascii_lowercase())];
             values.into_iter().flatten().find(|value| !value.is_empty())
         };
-        let (name, port) = match server.scheme_str() {
+        let (proxy_variable, default_port) = match server.scheme_str() {
             Some("https") => ("HTTPS_PROXY", 443),
             _ => ("HTTP_PROXY", 80),
         };
         let host = host(server).to_ascii_lowercase();
-        let port = server.port_u16().unwrap_or(port);
+        let port = server.port_u16().unwrap_or(default_port);
         let exceptions = variable_in_either_case("NO_PROXY")
             .unwrap_or_default()
             .to_ascii_lowercase();
@@ -66,7 +66,7 @@ impl Proxy {
             return Ok(None);
         }
 
-        let Some(mut url) = variable_in_either_case(name) else {
+        let Some(mut url) = variable_in_either_case(proxy_variable) else {
             return Ok(None);
         };
         if !url.contains("://") {
@@ -120,13 +120,14 @@ fn no_proxy_entry_matches(entry: &str, host: &str, port: u16) -> bool {
         return parse_ip(host).is_some_and(|ip| network.contains(&ip));
     }
 
-    let with_port = match entry.strip_prefix('[') {
+    // Split `[IPv6]:port` or `host:port`. A bare IPv6 address has several colons and no port.
+    let name_and_port = match entry.strip_prefix('[') {
         Some(rest) => rest.split_once("]:"),
         None => entry
             .split_once(':')
             .filter(|(_, port)| !port.contains(':')),
     };
-    let (name, entry_port) = with_port.unwrap_or((entry, ""));
+    let (name, entry_port) = name_and_port.unwrap_or((entry, ""));
     if name.is_empty() || !(entry_port.is_empty() || entry_port == port.to_string()) {
         return false;
     }
@@ -134,6 +135,7 @@ fn no_proxy_entry_matches(entry: &str, host: &str, port: u16) -> bool {
     if parse_ip(name).is_some() || parse_ip(host).is_some() {
         return parse_ip(name) == parse_ip(host);
     }
+    // A leading `*.` or `.` matches only subdomains.
     match name.strip_prefix("*.").or(name.strip_prefix('.')) {
         Some(domain) => host.ends_with(&format!(".{domain}")),
         None => host == name || host.ends_with(&format!(".{name}")),
@@ -148,7 +150,7 @@ mod tests {
         let variable = |name: &str| {
             variables
                 .iter()
-                .find(|(set, _)| *set == name)
+                .find(|(key, _)| *key == name)
                 .map(|(_, value)| (*value).to_owned())
         };
         let proxy = Proxy::from_environment(&server.parse().unwrap(), variable).unwrap();
@@ -198,6 +200,7 @@ mod tests {
         let proxy_for = |server| select_proxy(server, &variables).unwrap();
         assert_eq!(proxy_for("https://api.example"), "socks5://a.example:1080/");
         assert_eq!(proxy_for("http://api.example"), "http://b.example:3128/");
-        assert_eq!(select_proxy("https://api.example", &variables[2..]), None);
+        let http_only = &variables[2..];
+        assert_eq!(select_proxy("https://api.example", http_only), None);
     }
 }

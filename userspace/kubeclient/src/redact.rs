@@ -12,10 +12,10 @@ use kube::{
 pub fn redacted(error: &(dyn Error + 'static)) -> Option<String> {
     let mut causes = std::iter::successors(Some(error), |&error| error.source());
     causes.find_map(|error| {
-        if let Some(error) = error.downcast_ref() {
+        if let Some(error) = error.downcast_ref::<KubeconfigError>() {
             return Some(describe(error));
         }
-        if let Some(error) = error.downcast_ref() {
+        if let Some(error) = error.downcast_ref::<AuthError>() {
             return Some(describe_auth(error));
         }
         let message = match error.downcast_ref()? {

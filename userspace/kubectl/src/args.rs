@@ -4,7 +4,7 @@ use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use jiff::SignedDuration;
-use neighsteer_contract::{Mac, neighbors::Wanted};
+use neighsteer_contract::{Mac, neighbors::AddressOrMac};
 
 const MAX_TIMEOUT: Duration = Duration::from_hours(24);
 
@@ -25,7 +25,7 @@ Examples:
   kubectl neighsteer check --from must-gather.local.1
 
 Exit codes: 0 nothing was found, 1 something was found or a node did not
-answer, 2 not done. Run with --help for all flags."
+answer, 2 the command failed. Run with --help for all flags."
 )]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -40,7 +40,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) selection: Selection,
     #[command(flatten)]
-    pub(crate) access: Access,
+    pub(crate) access: ClusterAccess,
 }
 
 impl Args {
@@ -59,12 +59,12 @@ fn ignored_flags() -> impl Iterator<Item = clap::Arg> {
          one-output skip-headers skip-log-headers warnings-as-errors";
     let flag = |name: &'static str| clap::Arg::new(name).long(name).global(true).hide(true);
     let switch = move |name| flag(name).num_args(0..=1).require_equals(true);
-    let level = flag("v").short('v').value_name("LEVEL").num_args(0..=1);
+    let verbosity = flag("v").short('v').value_name("LEVEL").num_args(0..=1);
     with_value
         .split(' ')
         .map(flag)
         .chain(switches.split(' ').map(switch))
-        .chain([level.value_parser(clap::value_parser!(u32))])
+        .chain([verbosity.value_parser(clap::value_parser!(u32))])
 }
 
 /// The values of `-o`.
@@ -86,12 +86,12 @@ pub(crate) enum Command {
         #[arg(long)]
         all: bool,
     },
-    /// Show which MAC has an address, and which nodes disagree
+    /// Show which MAC owns an address, and which nodes disagree
     #[command(alias = "neighbours")]
     Neighbors {
         /// An IP address, or a MAC to show its addresses
         #[arg(value_name = "ADDRESS|MAC", value_parser = parse_address_or_mac)]
-        wanted: Wanted,
+        wanted: AddressOrMac,
     },
     /// Say why a pod cannot reach an address
     Why(Why),
@@ -100,9 +100,9 @@ pub(crate) enum Command {
     /// Check on each node that everything is in place for the agent
     Doctor,
     /// Check each node's bridges, and count their resubmits
-    Audit(Bridges),
+    Audit(BridgeArgs),
     /// Compare the followers' MAC bindings with the source's
-    Bindings(Bridges),
+    Bindings(BridgeArgs),
     /// Make the selected agents remove their flows and rows, until `resume` or a reboot
     Pause {
         /// Pause every node. Without this flag, --node or --node-selector is required
@@ -130,13 +130,13 @@ pub(crate) enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Bridges {
+pub(crate) struct BridgeArgs {
     /// Only this bridge
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
 }
 
-impl Bridges {
+impl BridgeArgs {
     /// Builds the `neighsteer` arguments to run `command` on the selected bridges.
     pub(crate) fn arguments(&self, command: &'static str) -> Vec<&str> {
         let bridge = self
@@ -169,8 +169,8 @@ pub(crate) struct Selection {
     /// The agents' namespace, or for `why` the pod's
     #[arg(short, long, global = true, value_parser = parse_name)]
     pub(crate) namespace: Option<String>,
-    /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, that of the
-    /// context, or neighsteer]
+    /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, the context's
+    /// namespace, or neighsteer]
     #[arg(long, global = true, hide_short_help = true, value_name = "NAMESPACE", value_parser = parse_name)]
     pub(crate) agent_namespace: Option<String>,
     /// The labels of the agents' pods
@@ -196,7 +196,7 @@ pub(crate) struct Selection {
     #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) request_timeout: Option<Duration>,
     /// The deadline for all nodes [default: --request-timeout for each round of --parallel nodes,
-    /// at least four]
+    /// counting at least four rounds]
     #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) timeout: Option<Duration>,
 }
@@ -205,14 +205,16 @@ impl Selection {
     /// Checks that either `--all-nodes` or a node selection was given, but not both. A blank
     /// `--node-selector` is treated as absent.
     ///
-    /// Pausing brings back the fan-out, so it must never be applied to every node by accident.
+    /// Pausing brings back the flooding of ARP and NDP to every network, so it must never be
+    /// applied to every node by accident.
     pub(crate) fn validate_pause_scope(&self, all_nodes: bool) -> Result<(), &'static str> {
         // An empty selector (from an unset shell variable, say) would match every node.
         let has_selector = self
             .node_selector
             .as_ref()
             .is_some_and(|labels| !labels.trim().is_empty());
-        match (all_nodes, has_selector || !self.nodes.is_empty()) {
+        let has_selection = has_selector || !self.nodes.is_empty();
+        match (all_nodes, has_selection) {
             (false, false) => {
                 Err("name the nodes to pause with --node or --node-selector, or pass --all-nodes")
             }
@@ -226,7 +228,7 @@ impl Selection {
 /// print the token.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Cluster, as in kubectl")]
-pub(crate) struct Access {
+pub(crate) struct ClusterAccess {
     /// The kubeconfig [default: as in kubectl]
     #[arg(long, global = true, value_name = "FILE", value_parser = OsStringValueParser::new().map(PathBuf::from))]
     pub(crate) kubeconfig: Option<PathBuf>,
@@ -286,7 +288,7 @@ pub(crate) struct Access {
     pub(crate) client_key: Option<String>,
 }
 
-impl Access {
+impl ClusterAccess {
     /// Treats empty flag values as unset, like kubectl does. Unset variables in scripts produce
     /// such values.
     pub(crate) fn unset_empty(&mut self) {
@@ -321,7 +323,7 @@ impl Access {
 ///
 /// This accepts all node, pod and namespace names, and anything it accepts is safe to use in a URL
 /// or file name.
-pub(crate) fn is_name(text: &str) -> bool {
+pub(crate) fn is_kubernetes_name(text: &str) -> bool {
     let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     text.len() <= 253
         && text.starts_with(is_alphanumeric)
@@ -330,7 +332,7 @@ pub(crate) fn is_name(text: &str) -> bool {
 }
 
 fn parse_name(text: &str) -> Result<String, &'static str> {
-    if !is_name(text) {
+    if !is_kubernetes_name(text) {
         return Err("a Kubernetes name may only contain lower-case letters, digits, '-' and '.'");
     }
     Ok(text.to_owned())
@@ -343,10 +345,10 @@ fn parse_pod(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
-fn parse_address_or_mac(text: &str) -> Result<Wanted, &'static str> {
+fn parse_address_or_mac(text: &str) -> Result<AddressOrMac, &'static str> {
     text.parse()
-        .map(Wanted::Address)
-        .or_else(|_| text.parse::<Mac>().map(Wanted::Mac))
+        .map(AddressOrMac::Address)
+        .or_else(|_| text.parse::<Mac>().map(AddressOrMac::Mac))
         .map_err(|_| "this is neither an IP address nor a MAC address")
 }
 
@@ -386,6 +388,7 @@ mod tests {
         use clap::CommandFactory as _;
         let command = Args::command().term_width(80);
         let names = command.get_subcommands().map(clap::Command::get_name);
+        // `-h` in place of a subcommand prints the top-level help.
         for name in names.chain(["-h"]) {
             let help = command.clone().try_get_matches_from(["", name, "-h"]);
             let help = help.unwrap_err().to_string();

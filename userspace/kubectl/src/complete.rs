@@ -15,8 +15,8 @@ use crate::{
         Api, Query, kubeconfig,
         objects::{NODES, Object},
     },
-    args::{Args, is_name},
-    line::Line,
+    args::{Args, is_kubernetes_name},
+    line::CommandLine,
     text::Text,
 };
 
@@ -32,18 +32,24 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn run(words: &[String]) {
     let mut root = Args::command();
     root.build();
-    let (word, before) = words
+    let (word, preceding_words) = words
         .split_last()
-        .map_or(("", words), |(word, before)| (&**word, before));
-    let line = Line::scan(&root, before);
-    let pending_argument = match (line.open_flag, line.flag(word)) {
+        .map_or(("", words), |(word, preceding_words)| {
+            (&**word, preceding_words)
+        });
+    let line = CommandLine::scan(&root, preceding_words);
+
+    // Work out which argument the word is a value for, if any, and how much of it has been typed.
+    let pending_argument = match (line.pending_flag, line.parse_flag(word)) {
+        // `--flag val`
         (Some(flag), _) => Some((flag, word)),
+        // `--flag=val`
         (None, Some((flag, Some(value)))) => Some((flag, value)),
         _ if word.starts_with('-') => None,
         _ => line
             .command
             .get_positionals()
-            .nth(line.positionals)
+            .nth(line.positional_count)
             .map(|argument| (argument, word)),
     };
     let (candidates, partial_word) = match pending_argument {
@@ -106,6 +112,7 @@ async fn value_candidates(
     partial_word: &str,
     globals: &[String],
 ) -> Option<Vec<String>> {
+    // Parse the global flags with a placeholder program name and subcommand.
     let words = ["", "status"]
         .into_iter()
         .chain(globals.iter().map(String::as_str));
@@ -129,18 +136,18 @@ async fn value_candidates(
             .into_iter()
             .map(|entry| entry.name)
             .collect::<Vec<_>>(),
-        "nodes" => list(&api()?, NODES).await?,
-        "namespace" | "agent_namespace" => list(&api()?, "/api/v1/namespaces").await?,
+        "nodes" => list_names(&api()?, NODES).await?,
+        "namespace" | "agent_namespace" => list_names(&api()?, "/api/v1/namespaces").await?,
         "pod" => {
             let api = api()?;
             let typed_namespace = partial_word.split_once('/').map(|(namespace, _)| namespace);
             let namespace = typed_namespace
                 .or(args.pod_namespace())
                 .unwrap_or(api.default_namespace());
-            if !is_name(namespace) {
+            if !is_kubernetes_name(namespace) {
                 return None;
             }
-            let pods = list(&api, &format!("/api/v1/namespaces/{namespace}/pods")).await?;
+            let pods = list_names(&api, &format!("/api/v1/namespaces/{namespace}/pods")).await?;
             let prefix = typed_namespace
                 .map(|namespace| format!("{namespace}/"))
                 .unwrap_or_default();
@@ -156,6 +163,7 @@ async fn value_candidates(
                 .collect::<Vec<_>>()
         }
     };
+    // `Text` makes the names safe to print on a terminal.
     Some(
         names
             .iter()
@@ -164,7 +172,7 @@ async fn value_candidates(
     )
 }
 
-async fn list(api: &Api, path: &str) -> Option<Vec<String>> {
+async fn list_names(api: &Api, path: &str) -> Option<Vec<String>> {
     let query = Query {
         path,
         selector: None,
@@ -177,6 +185,6 @@ async fn list(api: &Api, path: &str) -> Option<Vec<String>> {
     .await
     .ok()?;
     // Some shells evaluate candidates, so drop anything that isn't a plain name.
-    names.retain(|name| is_name(name));
+    names.retain(|name| is_kubernetes_name(name));
     Some(names)
 }

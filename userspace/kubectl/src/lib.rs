@@ -69,12 +69,15 @@ fn parse(commit: Option<&str>, words: &[String]) -> args::Args {
     let mut arguments: Vec<_> = std::env::args_os().collect();
     // If a repeatable flag appears on both sides of the subcommand, clap drops the earlier values.
     // Work around this by moving the subcommand to the front.
-    let line = line::Line::scan(&root, words);
-    if let Some(index) = line.command_index
-        && words.get(..index) == line.globals.get(..index)
-        && let Some(start) = arguments.get_mut(1..=index + 1)
-    {
-        start.rotate_right(1);
+    let line = line::CommandLine::scan(&root, words);
+    if let Some(index) = line.command_index {
+        let follows_only_global_flags = words.get(..index) == line.globals.get(..index);
+        // Unlike `words`, `arguments` starts with the program name.
+        if follows_only_global_flags
+            && let Some(flags_and_command) = arguments.get_mut(1..=index + 1)
+        {
+            flags_and_command.rotate_right(1);
+        }
     }
     let matches = root.get_matches_from(arguments);
     let mut args = args::Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

@@ -4,34 +4,35 @@
 use clap::{Arg, Command};
 
 /// The result of scanning a possibly incomplete command line.
-pub(crate) struct Line<'a> {
+pub(crate) struct CommandLine<'a> {
     pub(crate) command: &'a Command,
     /// Position of the subcommand, if there is one.
     pub(crate) command_index: Option<usize>,
     /// The trailing flag, if it is still waiting for a value.
-    pub(crate) open_flag: Option<&'a Arg>,
-    pub(crate) positionals: usize,
-    /// Global flags and their values, excluding `open_flag`. These determine the cluster and
+    pub(crate) pending_flag: Option<&'a Arg>,
+    pub(crate) positional_count: usize,
+    /// Global flags and their values, excluding `pending_flag`. These determine the cluster and
     /// namespace.
     pub(crate) globals: Vec<String>,
 }
 
-impl<'a> Line<'a> {
+impl<'a> CommandLine<'a> {
     pub(crate) fn scan(root: &'a Command, words: &[String]) -> Self {
         let mut line = Self {
             command: root,
             command_index: None,
-            open_flag: None,
-            positionals: 0,
+            pending_flag: None,
+            positional_count: 0,
             globals: Vec::new(),
         };
         for (index, word) in words.iter().enumerate() {
-            let flag = if let Some(flag) = line.open_flag.take() {
+            // The flag that this word either names or provides the value for.
+            let flag = if let Some(flag) = line.pending_flag.take() {
                 Some(flag)
-            } else if let Some((flag, value)) = line.flag(word) {
+            } else if let Some((flag, value)) = line.parse_flag(word) {
                 let needs_value = flag.get_action().takes_values() && !flag.is_require_equals_set();
                 if needs_value && value.is_none() {
-                    line.open_flag = Some(flag);
+                    line.pending_flag = Some(flag);
                 }
                 Some(flag)
             } else {
@@ -40,7 +41,7 @@ impl<'a> Line<'a> {
                         line.command = command;
                         line.command_index = Some(index);
                     }
-                    None => line.positionals += 1,
+                    None => line.positional_count += 1,
                 }
                 None
             };
@@ -48,14 +49,14 @@ impl<'a> Line<'a> {
                 line.globals.push(word.clone());
             }
         }
-        if line.open_flag.is_some_and(Arg::is_global_set) {
+        if line.pending_flag.is_some_and(Arg::is_global_set) {
             line.globals.pop();
         }
         line
     }
 
     /// Parses `word` as a flag with an optional inline value, as in `--output=json`.
-    pub(crate) fn flag<'w>(&self, word: &'w str) -> Option<(&'a Arg, Option<&'w str>)> {
+    pub(crate) fn parse_flag<'w>(&self, word: &'w str) -> Option<(&'a Arg, Option<&'w str>)> {
         let mut flags = self.command.get_arguments();
         if let Some(long) = word.strip_prefix("--") {
             let (name, value) = long

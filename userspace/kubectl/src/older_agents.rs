@@ -5,29 +5,33 @@
 //! same information as JSON.
 
 use neighsteer_contract::{
-    First, Text,
+    Text, TruncatedList,
     status::{Problem, Status},
     why::Step,
 };
 
 /// Extracts problems from the text output and exit code of `neighsteer status` in 0.1.0 and
 /// earlier.
-pub(crate) fn problems_in_text(status: &Status, text: &str, exit_code: u8) -> First<Problem> {
-    let mut found: Vec<_> = text
+pub(crate) fn problems_in_text(
+    status: &Status,
+    text: &str,
+    exit_code: u8,
+) -> TruncatedList<Problem> {
+    let mut messages: Vec<_> = text
         .lines()
         .filter_map(|line| line.strip_prefix("problem: "))
         .collect();
-    if found.is_empty() && exit_code != 0 {
-        found.push("`neighsteer status` fails on this node, and its text is not understood");
+    if messages.is_empty() && exit_code != 0 {
+        messages.push("`neighsteer status` fails on this node, and its output could not be parsed");
     }
-    found
+    messages
         .into_iter()
-        .map(|found| {
+        .map(|message| {
             let mut effects = status.incidents.iter().map(|incident| &*incident.effect);
             Problem {
-                found: Text::new(found),
+                found: Text::new(message),
                 advice: None,
-                is_incident: effects.any(|effect| !effect.is_empty() && found.contains(effect)),
+                is_incident: effects.any(|effect| !effect.is_empty() && message.contains(effect)),
             }
         })
         .collect()

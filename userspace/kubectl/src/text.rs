@@ -31,6 +31,16 @@ pub(crate) fn names<T: fmt::Display>(names: impl IntoIterator<Item = T>, is_wide
     }
 }
 
+/// Joins the first five names with commas, and summarises the rest as "and N more".
+pub(crate) fn short_list<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
+    names(items, false)
+}
+
+/// Joins all names with commas.
+pub(crate) fn full_list<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
+    names(items, true)
+}
+
 /// Formats a relative time, such as `12 s ago`.
 pub(crate) fn age(now_ms: i64, then_ms: i64) -> String {
     match now_ms.saturating_sub(then_ms).max(0) / 1_000 {

@@ -8,7 +8,7 @@ use crate::{Action, Cookie};
 /// An action kept out of [`Action`] because adding a variant would be a breaking change.
 ///
 /// It is stored in [`Action::Other`] as a string in ovs-ofctl syntax. Use `into` and
-/// [`of`](Self::of) to convert between the two.
+/// [`Self::from_action`] to convert between the two.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExtraAction {
@@ -40,7 +40,7 @@ impl ExtraAction {
 
     /// Extracts the extra action stored in `action`, if any.
     #[must_use]
-    pub fn of(action: &Action) -> Option<Self> {
+    pub fn from_action(action: &Action) -> Option<Self> {
         match action {
             Action::Other(text) => Self::parse(text),
             _ => None,
@@ -109,9 +109,12 @@ mod tests {
             ExtraAction::CloneResubmits([0, 254]),
             ExtraAction::Owns(0, Cookie(7)),
         ] {
-            assert_eq!(ExtraAction::of(&extra.into()), Some(extra));
+            assert_eq!(ExtraAction::from_action(&extra.into()), Some(extra));
         }
-        assert_eq!(ExtraAction::of(&Action::Flood), None);
-        assert_eq!(ExtraAction::of(&Action::Other("group:1".into())), None);
+        assert_eq!(ExtraAction::from_action(&Action::Flood), None);
+        assert_eq!(
+            ExtraAction::from_action(&Action::Other("group:1".into())),
+            None
+        );
     }
 }

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use crate::{Cookie, Flow, InstalledFlow, Match, Protocol};
 
 /// The bit of `vlan_tci` that is set if the frame has a tag.
-const PRESENT: u16 = 0x1000;
+const TAG_PRESENT: u16 = 0x1000;
 const VID_AND_PRESENT: u16 = 0x1fff;
 const LOWEST_PCP_BIT: u16 = 0x2000;
 const PCP: u16 = 0xe000;
@@ -45,7 +45,7 @@ impl Tci {
     /// Returns the two matches that together cover all frames on `vlan`, or all frames if `vlan` is
     /// `None`.
     pub(crate) fn halves(vlan: Option<u16>) -> Vec<Self> {
-        let (value, mask) = vlan.map_or((0, 0), |vlan| (PRESENT | vlan, VID_AND_PRESENT));
+        let (value, mask) = vlan.map_or((0, 0), |vlan| (TAG_PRESENT | vlan, VID_AND_PRESENT));
         let half = |bit| Self {
             value: value | bit,
             mask: mask | LOWEST_PCP_BIT,
@@ -116,9 +116,9 @@ pub(crate) fn merge_halves(dump: impl Iterator<Item = InstalledFlow>) -> Vec<Ins
             .entry(installed.flow.clone())
             .or_insert(merged.len());
         match merged.get_mut(index) {
-            Some(first) => {
-                first.packets = first.packets.saturating_add(installed.packets);
-                first.bytes = first.bytes.saturating_add(installed.bytes);
+            Some(first_half) => {
+                first_half.packets = first_half.packets.saturating_add(installed.packets);
+                first_half.bytes = first_half.bytes.saturating_add(installed.bytes);
             }
             None => merged.push(installed),
         }

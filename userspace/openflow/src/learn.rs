@@ -50,7 +50,11 @@ impl fmt::Display for LearnReply {
 impl LearnReply {
     /// Parses the exact [`Display`](fmt::Display) format. Returns `None` for anything else.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (table, cookie, hard_timeout) = parse_arguments(text)?;
+        let LearnArguments {
+            table,
+            cookie,
+            hard_timeout,
+        } = LearnArguments::parse(text)?;
         let learn = Self {
             request: if text.contains("arp_op") {
                 Request::Arp
@@ -69,15 +73,24 @@ impl LearnReply {
     }
 }
 
-/// Extracts the table, cookie and hard timeout from a formatted `learn` action.
-pub(crate) fn parse_arguments(text: &str) -> Option<(u8, Cookie, u16)> {
-    let value = |name: &str| {
-        let (_, rest) = text.split_once(name)?;
-        rest.split(',').next()
-    };
-    Some((
-        value("(table=")?.parse().ok()?,
-        Cookie(u64::from_str_radix(value(",cookie=0x")?, 16).ok()?),
-        value(",hard_timeout=")?.parse().ok()?,
-    ))
+/// The arguments that our `learn` actions have in common.
+pub(crate) struct LearnArguments {
+    pub(crate) table: u8,
+    pub(crate) cookie: Cookie,
+    pub(crate) hard_timeout: u16,
+}
+
+impl LearnArguments {
+    /// Extracts the arguments from a formatted `learn` action.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let value = |name: &str| {
+            let (_, rest) = text.split_once(name)?;
+            rest.split(',').next()
+        };
+        Some(Self {
+            table: value("(table=")?.parse().ok()?,
+            cookie: Cookie(u64::from_str_radix(value(",cookie=0x")?, 16).ok()?),
+            hard_timeout: value(",hard_timeout=")?.parse().ok()?,
+        })
+    }
 }

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::{Action, Cookie, Match};
+use crate::{Action, Cookie, Match, learn::LearnArguments};
 
 /// The packet mark set by a lease: `neig` in ASCII. We can't use a register, because older releases
 /// would be unable to delete flows that match on it after a rollback.
@@ -29,14 +29,18 @@ impl Lease {
     /// Narrows a match to packets with the lease's mark, so that it matches only while the lease is
     /// held.
     #[must_use]
-    pub const fn held(mut matches: Match) -> Match {
+    pub const fn match_while_held(mut matches: Match) -> Match {
         matches.pkt_mark = Some(MARK);
         matches
     }
 
     /// Parses the exact [`Display`](fmt::Display) format. Returns `None` for anything else.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (table, cookie, hard_timeout) = crate::learn::parse_arguments(text)?;
+        let LearnArguments {
+            table,
+            cookie,
+            hard_timeout,
+        } = LearnArguments::parse(text)?;
         let lease = Self {
             table,
             cookie,

@@ -1,5 +1,8 @@
 //! A long-lived connection for reading, monitoring and writing [`PipelineFlow`]s on OVN's
 //! integration bridge.
+//!
+//! The agent uses it for the shared lookup: flows that let every gateway router on a bridge use one
+//! router's MAC bindings.
 
 pub use crate::pipeline_flow::{Field, Fields, PipelineAction, PipelineEvent, PipelineFlow};
 use crate::{
@@ -8,6 +11,8 @@ use crate::{
     session::Session,
     wire::{Events, Request, Version},
 };
+
+const ETHERNET_HEADER_LEN: usize = 14;
 
 /// An open connection to the integration bridge.
 #[derive(Debug)]
@@ -55,7 +60,7 @@ impl Pipeline {
     pub async fn watch_packet_ins(&mut self) -> Result<(), SwitchError> {
         self.session.send(Request::ControllerId(CONTROLLER_ID))?;
         self.session.send(Request::ChooseEvents(Events::Frames))?;
-        self.session.send(Request::SendEvents)?;
+        self.session.send(Request::EnableEvents)?;
         self.request(Request::Barrier).await
     }
 
@@ -68,7 +73,7 @@ impl Pipeline {
 
     /// Resubmits an empty Ethernet frame to a table (packet-out).
     pub async fn resubmit(&mut self, table: u8) -> Result<(), SwitchError> {
-        let frame = &[0; 14];
+        let frame = &[0; ETHERNET_HEADER_LEN];
         self.session.send(Request::Resubmit { table, frame })?;
         self.request(Request::Barrier).await
     }
@@ -115,6 +120,6 @@ impl Pipeline {
 
     async fn request(&mut self, request: Request<'_>) -> Result<(), SwitchError> {
         self.session.restart_timeout();
-        self.session.list(request).await.map(drop)
+        self.session.send_and_collect(request).await.map(drop)
     }
 }

@@ -38,8 +38,9 @@ pub enum PipelineAction {
         /// The meter that rate-limits the packet-ins. The original packet is unaffected.
         meter: u32,
     },
-    /// [`ExtraAction::Exit`](crate::ExtraAction::Exit).
+    /// Skips all remaining actions; see [`ExtraAction::Exit`](crate::ExtraAction::Exit).
     Exit,
+    /// Deletes the flows with this table and cookie once no flow has this action; see
     /// [`ExtraAction::Owns`](crate::ExtraAction::Owns).
     Owns(u8, Cookie),
 }

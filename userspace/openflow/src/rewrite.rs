@@ -19,9 +19,10 @@ pub struct RewriteTable {
     session: Session,
     cookie: Cookie,
     table: u8,
+    /// Whether flows are written so that they survive `replace-flows`; see [`crate::lasting`].
     is_lasting: bool,
     written: BTreeSet<RewriteFlow>,
-    /// Whether one of our flows was reported deleted since `deletion` last returned.
+    /// Whether one of our flows was reported deleted since `wait_for_deletion` last returned.
     has_deletion: bool,
 }
 
@@ -41,12 +42,14 @@ impl Switch {
         let mut session = self
             .connect(bridge, "write redirects", Version::V1_3)
             .await?;
-        let parts = session.list(Request::TableEvents(table)).await?;
+        let messages = session
+            .send_and_collect(Request::TableEvents(table))
+            .await?;
         let is_leftover =
             |event: &FlowEvent| matches!(event, FlowEvent::Added(flow) if flow.cookie == cookie);
-        if parts.iter().flat_map(events).any(is_leftover) {
+        if messages.iter().flat_map(flow_events).any(is_leftover) {
             session.send(Request::DeleteByCookie(cookie))?;
-            session.list(Request::Barrier).await?;
+            session.send_and_collect(Request::Barrier).await?;
         }
         Ok(RewriteTable {
             session,
@@ -65,7 +68,7 @@ impl Switch {
     pub async fn delete_by_cookie(&self, bridge: &str, cookie: Cookie) -> Result<(), SwitchError> {
         let mut session = self.connect(bridge, "delete flows", Version::V1_3).await?;
         session.send(Request::DeleteByCookie(cookie))?;
-        session.list(Request::Barrier).await.map(drop)
+        session.send_and_collect(Request::Barrier).await.map(drop)
     }
 }
 
@@ -111,8 +114,8 @@ impl RewriteTable {
     /// Fails if the bridge is unreachable or rejects a request.
     pub async fn packets(&mut self) -> Result<BTreeMap<Mac, u64>, SwitchError> {
         let mut packets = BTreeMap::<Mac, u64>::new();
-        for part in self.request(Request::Flows(Some(self.cookie))).await? {
-            let Message::Flows(flows) = part else {
+        for message in self.request(Request::Flows(Some(self.cookie))).await? {
+            let Message::Flows(flows) = message else {
                 continue;
             };
             for installed in flows {
@@ -133,7 +136,7 @@ impl RewriteTable {
     ///
     /// # Errors
     /// Fails if the connection is lost.
-    pub async fn deletion(&mut self) -> Result<(), SwitchError> {
+    pub async fn wait_for_deletion(&mut self) -> Result<(), SwitchError> {
         while !mem::take(&mut self.has_deletion) {
             let message = self.session.next_event().await?.message;
             self.record_deletions(&message);
@@ -148,6 +151,7 @@ impl RewriteTable {
             return vec![None];
         }
         match (flow.action, flow.matches.dl_vlan) {
+            // Without a VLAN, a `Once` flow only matches untagged frames, so one half is enough.
             (Rewrite::Once(_), None) => vec![Some(Tci::UNTAGGED)],
             (_, vlan) => Tci::halves(vlan).into_iter().map(Some).collect(),
         }
@@ -155,22 +159,22 @@ impl RewriteTable {
 
     async fn request(&mut self, request: Request<'_>) -> Result<Vec<Message>, SwitchError> {
         self.session.restart_timeout();
-        let parts = self.session.list(request).await?;
-        for part in &parts {
-            self.record_deletions(part);
+        let messages = self.session.send_and_collect(request).await?;
+        for message in &messages {
+            self.record_deletions(message);
         }
-        Ok(parts)
+        Ok(messages)
     }
 
     fn record_deletions(&mut self, message: &Message) {
         let is_ours = |event: &FlowEvent| matches!(event, FlowEvent::Deleted(flow) if flow.cookie == self.cookie);
-        self.has_deletion |= events(message).iter().any(is_ours);
+        self.has_deletion |= flow_events(message).iter().any(is_ours);
     }
 }
 
-fn events(message: &Message) -> &[FlowEvent] {
+fn flow_events(message: &Message) -> &[FlowEvent] {
     match message {
-        Message::FlowEvents(events) => events,
+        Message::FlowEvents(flow_events) => flow_events,
         _ => &[],
     }
 }

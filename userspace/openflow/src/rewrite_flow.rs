@@ -1,4 +1,8 @@
 //! Short-lived flows that rewrite the Ethernet destination.
+//!
+//! A [`Rewrite::Once`] flow sends a packet on a detour through a second table, where a
+//! [`Rewrite::Destination`] flow may change its MAC. The packet then returns to the first table and
+//! is forwarded as usual.
 
 use std::net::IpAddr;
 

@@ -1,5 +1,8 @@
 //! The OpenFlow client. Provides one-shot operations to list and modify a bridge's flows, ports and
 //! meters, and to send packet-outs.
+//!
+//! A "lasting" flow is installed as two halves, so that it survives ovnkube-node's periodic
+//! `replace-flows`; see [`crate::lasting`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +25,7 @@ pub struct Switch {
     rundir: PathBuf,
     timeout: Duration,
     /// Set if flows are added as lasting flows.
-    lasting: Option<HardTimeout>,
+    lasting_hard_timeout: Option<HardTimeout>,
     idle_timeout: fn(&Flow) -> u16,
 }
 
@@ -34,7 +37,7 @@ impl Switch {
         Self {
             rundir: rundir.into(),
             timeout: Duration::from_secs(10),
-            lasting: None,
+            lasting_hard_timeout: None,
             idle_timeout: |_| 0,
         }
     }
@@ -50,7 +53,7 @@ impl Switch {
     #[doc(hidden)]
     #[must_use]
     pub fn with_lasting_flows(mut self, hard_timeout: HardTimeout) -> Self {
-        self.lasting = Some(hard_timeout);
+        self.lasting_hard_timeout = Some(hard_timeout);
         self
     }
 
@@ -68,12 +71,12 @@ impl Switch {
     #[doc(hidden)]
     #[must_use]
     pub const fn has_lasting_flows(&self) -> bool {
-        self.lasting.is_some()
+        self.lasting_hard_timeout.is_some()
     }
 
     /// Returns the requests needed to add `flow`, as a lasting flow if those are enabled.
     pub(crate) fn add_requests<'a>(&self, flow: &'a Flow) -> Vec<Request<'a>> {
-        let Some(hard_timeout) = self.lasting else {
+        let Some(hard_timeout) = self.lasting_hard_timeout else {
             return vec![Request::Add(flow)];
         };
         let timeouts = Timeouts {
@@ -82,6 +85,7 @@ impl Switch {
         };
         let mut halves = Tci::for_flow(flow);
         if timeouts.idle > 0 {
+            // Keep only the half for frames without a VLAN priority; see `with_idle_timeout`.
             halves.truncate(1);
         }
         let add = |tci| Request::AddLasting(flow, tci, timeouts);
@@ -138,7 +142,7 @@ impl Switch {
         let mut session = self
             .connect(bridge, "list the flows", Version::V1_3)
             .await?;
-        let parts = session.list(request).await?;
+        let parts = session.send_and_collect(request).await?;
         let flows = parts.into_iter().filter_map(|part| match part {
             Message::Flows(flows) => Some(flows),
             _ => None,
@@ -150,7 +154,7 @@ impl Switch {
     ///
     /// # Errors
     /// Fails if the bridge is unreachable or rejects a request.
-    pub async fn switch_frames(
+    pub async fn output_normal(
         &self,
         bridge: &str,
         from: OfPort,
@@ -158,7 +162,7 @@ impl Switch {
     ) -> Result<(), SwitchError> {
         let mut session = self.connect(bridge, "send frames", Version::V1_0).await?;
         for frame in frames {
-            session.send(Request::Switch { from, frame })?;
+            session.send(Request::OutputNormal { from, frame })?;
         }
         match session.send_and_wait(Request::Barrier).await? {
             Some((_, error)) => Err(session.rejection_error("a frame", &error)),
@@ -188,7 +192,7 @@ impl Switch {
         let mut session = self
             .connect(bridge, "list the meters", Version::V1_3)
             .await?;
-        let parts = session.list(Request::Meters).await?;
+        let parts = session.send_and_collect(Request::Meters).await?;
         let meters = parts.into_iter().filter_map(|part| match part {
             Message::Meters(meters) => Some(meters),
             _ => None,
@@ -231,17 +235,17 @@ impl Switch {
         }
 
         session.send(Request::OpenBundle)?;
-        let mut sent = BTreeMap::new();
+        let mut sent_by_xid = BTreeMap::new();
         for flow in &changes.delete {
-            for is_lasting in [false, true] {
-                for request in delete_requests(flow, is_lasting) {
-                    sent.insert(session.send(request)?, flow);
-                }
+            // The flow may be installed as an ordinary or a lasting flow, so delete both.
+            sent_by_xid.insert(session.send(Request::Delete(flow))?, flow);
+            for request in delete_lasting_requests(flow) {
+                sent_by_xid.insert(session.send(request)?, flow);
             }
         }
         for flow in &changes.add {
             for request in self.add_requests(flow) {
-                sent.insert(session.send(request)?, flow);
+                sent_by_xid.insert(session.send(request)?, flow);
             }
         }
 
@@ -249,7 +253,7 @@ impl Switch {
         // check for errors before the commit. It discards an open bundle when the connection ends.
         for request in [Request::Barrier, Request::CommitBundle] {
             if let Some((xid, error)) = session.send_and_wait(request).await? {
-                let request = match sent.get(&xid) {
+                let request = match sent_by_xid.get(&xid) {
                     Some(flow) => format!("the flow `{flow}`"),
                     None => "the bundle".to_owned(),
                 };
@@ -272,7 +276,7 @@ impl Switch {
         let mut session = self
             .connect(bridge, "list the meters", Version::V1_3)
             .await?;
-        let parts = session.list(Request::MeterConfigs).await?;
+        let parts = session.send_and_collect(Request::MeterConfigs).await?;
         let ours = parts
             .into_iter()
             .filter_map(|part| match part {
@@ -295,7 +299,7 @@ impl Switch {
         let mut session = self
             .connect(bridge, "list the meters", Version::V1_3)
             .await?;
-        let parts = session.list(Request::MeterConfigs).await?;
+        let parts = session.send_and_collect(Request::MeterConfigs).await?;
         let meters = parts.into_iter().filter_map(|part| match part {
             Message::MeterConfigs(meters) => Some(meters),
             _ => None,
@@ -378,7 +382,7 @@ impl Switch {
         let mut session = self
             .connect(bridge, "list the ports", Version::V1_0)
             .await?;
-        Ok(ports(&session.list(Request::Ports).await?))
+        Ok(ports(&session.send_and_collect(Request::Ports).await?))
     }
 
     /// Lists the ports that have `OFPPC_NO_RECV` or `OFPPC_NO_FWD` set, along with the
@@ -391,11 +395,13 @@ impl Switch {
         &self,
         bridge: &str,
     ) -> Result<BTreeMap<OfPort, &'static str>, SwitchError> {
-        const FLAGS: [(u32, &str); 2] = [(1 << 2, "receive"), (1 << 5, "forward")];
+        const NO_RECV: u32 = 1 << 2;
+        const NO_FWD: u32 = 1 << 5;
+        const FLAGS: [(u32, &str); 2] = [(NO_RECV, "receive"), (NO_FWD, "forward")];
         let mut session = self
             .connect(bridge, "list the ports", Version::V1_0)
             .await?;
-        let parts = session.list(Request::Ports).await?;
+        let parts = session.send_and_collect(Request::Ports).await?;
         let blocked = ports_by_number(&parts)
             .into_iter()
             .filter_map(|(ofport, (.., config))| {
@@ -414,53 +420,49 @@ impl Switch {
     pub async fn set_no_flood(
         &self,
         bridge: &str,
-        wanted: &BTreeMap<OfPort, bool>,
+        no_flood_by_port: &BTreeMap<OfPort, bool>,
     ) -> Result<(), SwitchError> {
-        if wanted.is_empty() {
+        if no_flood_by_port.is_empty() {
             return Ok(());
         }
         let mut session = self.connect(bridge, "change ports", Version::V1_0).await?;
-        let parts = session.list(Request::Ports).await?;
+        let parts = session.send_and_collect(Request::Ports).await?;
         let existing = ports_by_number(&parts);
 
-        let mut failure = None;
-        let mut sent = BTreeMap::new();
-        for (&ofport, &on) in wanted {
+        let mut first_error = None;
+        let mut sent_by_xid = BTreeMap::new();
+        for (&ofport, &on) in no_flood_by_port {
             match existing.get(&ofport) {
                 None => {
                     let bridge = bridge.to_owned();
-                    failure.get_or_insert(SwitchError::NoSuchPort { bridge, ofport });
+                    first_error.get_or_insert(SwitchError::NoSuchPort { bridge, ofport });
                 }
                 Some((port, ..)) if port.no_flood == on => {}
                 Some(&&(_, mac, _)) => {
                     let xid = session.send(Request::NoFlood { ofport, mac, on })?;
-                    sent.insert(xid, ofport);
+                    sent_by_xid.insert(xid, ofport);
                 }
             }
         }
 
-        if !sent.is_empty()
+        if !sent_by_xid.is_empty()
             && let Some((xid, error)) = session.send_and_wait(Request::Barrier).await?
         {
-            let request = match sent.get(&xid) {
+            let request = match sent_by_xid.get(&xid) {
                 Some(port) => format!("the change to port {port}"),
                 None => "a barrier".to_owned(),
             };
-            failure.get_or_insert(session.rejection_error(request, &error));
+            first_error.get_or_insert(session.rejection_error(request, &error));
         }
-        match failure {
+        match first_error {
             Some(error) => Err(error),
             None => Ok(()),
         }
     }
 }
 
-/// Returns the requests needed to delete a flow in either its lasting or its ordinary form. Only
-/// neighsteer's flows have a lasting form.
-pub(crate) fn delete_requests(flow: &Flow, is_lasting: bool) -> Vec<Request<'_>> {
-    if !is_lasting {
-        return vec![Request::Delete(flow)];
-    }
+/// Returns the requests that delete the lasting form of a flow. Only neighsteer's flows have one.
+pub(crate) fn delete_lasting_requests(flow: &Flow) -> Vec<Request<'_>> {
     if !flow.cookie.is_own() {
         return Vec::new();
     }

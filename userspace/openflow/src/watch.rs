@@ -17,9 +17,10 @@ pub struct Watch<E> {
     pending: VecDeque<E>,
     /// Extracts the events from a message; `None` for a message of another kind.
     extract_events: fn(Message) -> Option<Vec<E>>,
+    /// The number of messages that contained no events of this kind.
     ignored: u64,
     /// The transaction ID of the last barrier request.
-    barrier: Option<u32>,
+    barrier_xid: Option<u32>,
 }
 
 /// A subscription to a bridge's flow updates.
@@ -51,13 +52,16 @@ impl Switch {
         let mut session = self
             .connect(bridge, "watch the flows", Version::V1_3)
             .await?;
-        let parts = session.list(Request::FlowEvents(matches)).await?;
+        let parts = session
+            .send_and_collect(Request::FlowEvents(matches))
+            .await?;
         let extract_events = |message| match message {
             Message::FlowEvents(events) => Some(events),
             _ => None,
         };
         let mut flows = Vec::new();
         let mut watch = Watch::new(session, extract_events);
+        // The bridge reports its existing flows as additions.
         for event in parts.into_iter().filter_map(extract_events).flatten() {
             match event {
                 FlowEvent::Added(flow) => flows.push(flow),
@@ -81,8 +85,8 @@ impl Switch {
             .await?;
         // Set the filter before enabling events, so that no packet-in arrives here.
         session.send(Request::ChooseEvents(Events::Ports))?;
-        session.send(Request::SendEvents)?;
-        let parts = session.list(Request::Ports).await?;
+        session.send(Request::EnableEvents)?;
+        let parts = session.send_and_collect(Request::Ports).await?;
         let ports = switch::ports(&parts);
         let extract_events = |message| match message {
             Message::PortEvents(events) => Some(events),
@@ -108,7 +112,7 @@ impl Switch {
             .await?;
         session.send(Request::ControllerId(id))?;
         session.send(Request::ChooseEvents(Events::Frames))?;
-        session.send(Request::SendEvents)?;
+        session.send(Request::EnableEvents)?;
         if let Some((_, error)) = session.send_and_wait(Request::Barrier).await? {
             return Err(session.rejection_error("to send frames", &error));
         }
@@ -121,7 +125,8 @@ impl Switch {
 
 impl FlowWatch {
     /// Adds `flows` in lasting or ordinary form, depending on how `switch` is configured, and
-    /// deletes any copies in the other form. Their meters must already exist.
+    /// deletes any copies in the other form. Their meters must already exist. A lasting flow is
+    /// one that survives `ovs-ofctl replace-flows`.
     ///
     /// This takes a single bundle and round trip, and doesn't generate events on this watch.
     /// Timeouts are reset and counters are preserved.
@@ -134,12 +139,20 @@ impl FlowWatch {
         self.session.send(Request::OpenBundle)?;
         for flow in flows {
             // Add before deleting, so that the switch keeps any flows learnt by this one.
-            let other_form = switch::delete_requests(flow, !switch.has_lasting_flows());
-            for request in switch.add_requests(flow).into_iter().chain(other_form) {
+            let delete_other_form = if switch.has_lasting_flows() {
+                vec![Request::Delete(flow)]
+            } else {
+                switch::delete_lasting_requests(flow)
+            };
+            for request in switch
+                .add_requests(flow)
+                .into_iter()
+                .chain(delete_other_form)
+            {
                 self.session.send(request)?;
             }
         }
-        let parts = self.session.list(Request::CommitBundle).await?;
+        let parts = self.session.send_and_collect(Request::CommitBundle).await?;
         let events = parts.into_iter().filter_map(self.extract_events);
         self.pending.extend(events.flatten());
         Ok(())
@@ -152,8 +165,10 @@ impl FrameWatch {
     ///
     /// # Errors
     /// Fails if the frame is too long for a message.
-    pub fn switch(&mut self, from: OfPort, frame: &[u8]) -> Result<(), SwitchError> {
-        self.session.send(Request::Switch { from, frame }).map(drop)
+    pub fn output_normal(&mut self, from: OfPort, frame: &[u8]) -> Result<(), SwitchError> {
+        self.session
+            .send(Request::OutputNormal { from, frame })
+            .map(drop)
     }
 
     /// Queues a packet-out to one port. It is sent while [`Watch::next`] is awaited.
@@ -191,7 +206,7 @@ impl FrameWatch {
     /// Fails if the request cannot be encoded.
     #[doc(hidden)]
     pub fn barrier(&mut self) -> Result<(), SwitchError> {
-        self.barrier = Some(self.session.send(Request::Barrier)?);
+        self.barrier_xid = Some(self.session.send(Request::Barrier)?);
         Ok(())
     }
 
@@ -210,7 +225,7 @@ impl<E> Watch<E> {
             pending: VecDeque::new(),
             extract_events,
             ignored: 0,
-            barrier: None,
+            barrier_xid: None,
         }
     }
 
@@ -239,7 +254,7 @@ impl<E> Watch<E> {
                 return Ok(Some(event));
             }
             let received = self.session.next_event().await?;
-            if self.barrier == Some(received.xid) {
+            if self.barrier_xid == Some(received.xid) {
                 return Ok(None);
             }
             match (self.extract_events)(received.message) {

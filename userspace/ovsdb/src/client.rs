@@ -10,11 +10,11 @@ use super::{
     error::{NotMonitored, TransactError},
     lock::{Lock, LockNameError},
     options::Options,
-    pending::{Event, Shared},
+    pending::{Event, SharedState},
     remote::Remote,
     session::Transaction,
     wire::{
-        message::write_params,
+        message::serialise_params,
         monitor::MonitorCondition,
         operation::Operation,
         outcome::{OperationResult, Outcome},
@@ -26,14 +26,14 @@ use super::{
 #[derive(Clone, Debug)]
 pub struct Client {
     transactions: mpsc::Sender<Transaction>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     options: Arc<Options>,
 }
 
 /// Receives changes to the monitored rows.
 #[derive(Debug)]
 pub struct Monitor {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     /// Keeps the driver running.
     _transactions: mpsc::Sender<Transaction>,
 }
@@ -43,8 +43,8 @@ impl Client {
     /// until [`Driver::run`] runs.
     pub fn connect(options: Options) -> (Self, Monitor, Driver) {
         let (sender, transactions) = mpsc::channel(options.max_in_flight.max(1));
-        let shared = Arc::new(Shared::new(options.monitor.conditions()));
-        shared.want_remotes(options.remotes.clone());
+        let shared = Arc::new(SharedState::new(options.monitor.conditions()));
+        shared.set_remotes(options.remotes.clone());
         let options = Arc::new(options);
         let client = Self {
             transactions: sender.clone(),
@@ -78,6 +78,7 @@ impl Client {
         self.execute(None, operations).await
     }
 
+    /// Sends one transaction. If `lock` is given, an assertion that we hold it goes first.
     async fn execute(
         &self,
         lock: Option<&str>,
@@ -87,15 +88,15 @@ impl Client {
             return Ok(Vec::new());
         }
         let assertion = lock.map(|lock| Operation::assert_lock(lock.to_owned()));
-        let operations = || assertion.iter().chain(operations);
+        let all_operations = || assertion.iter().chain(operations);
         let params: Vec<_> = std::iter::once(Param::Database(&self.options.database))
-            .chain(operations().map(Param::Operation))
+            .chain(all_operations().map(Param::Operation))
             .collect();
 
         let (reply, reply_receiver) = oneshot::channel();
         let transaction = Transaction {
-            params: write_params(&params),
-            operations: operations().count(),
+            params: serialise_params(&params),
+            operations: all_operations().count(),
             reply,
         };
         let round_trip = async {
@@ -105,10 +106,10 @@ impl Client {
                 .map_err(|_| TransactError::ShutDown)?;
             reply_receiver.await.map_err(|_| TransactError::ShutDown)?
         };
-        let after = self.options.transact_timeout;
-        tokio::time::timeout(after, round_trip)
+        let time_limit = self.options.transact_timeout;
+        tokio::time::timeout(time_limit, round_trip)
             .await
-            .map_err(|_| TransactError::TimedOut { after })?
+            .map_err(|_| TransactError::TimedOut { after: time_limit })?
     }
 
     /// Like [`Client::transact`], but commits only if this client holds the lock named `lock` (see
@@ -125,6 +126,7 @@ impl Client {
         lock: &str,
         operations: &[Operation],
     ) -> Result<Vec<OperationResult>, TransactError> {
+        // The first result or outcome belongs to the lock assertion.
         match self.execute(Some(lock), operations).await {
             Ok(results) => Ok(results.into_iter().skip(1).collect()),
             Err(TransactError::Aborted(mut aborted)) if !aborted.operations.is_empty() => {
@@ -154,7 +156,7 @@ impl Client {
     ///
     /// [`SessionError::RemotesChanged`]: super::SessionError::RemotesChanged
     pub fn set_remotes(&self, remotes: Vec<Remote>) {
-        self.shared.want_remotes(remotes);
+        self.shared.set_remotes(remotes);
     }
 
     /// Returns the most recently connected server, or `None` if the client has never connected.
@@ -187,7 +189,7 @@ impl Client {
             .ok_or_else(|| NotMonitored {
                 table: table.to_owned(),
             })?;
-        Ok(self.shared.want_condition(position, condition))
+        Ok(self.shared.set_condition(position, condition))
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
     connection::Connection,
     error::{SessionError, TransactError},
     options::Options,
-    pending::Shared,
+    pending::SharedState,
     remote::{ConnectError, Remote},
     replica::Replica,
     session::{Session, Transaction},
@@ -23,7 +23,7 @@ use super::{
 #[derive(Debug)]
 pub struct Driver {
     pub(crate) options: Arc<Options>,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedState>,
     pub(crate) transactions: mpsc::Receiver<Transaction>,
 }
 
@@ -45,8 +45,8 @@ impl Driver {
         let shared = &*self.shared;
         let transactions = &mut self.transactions;
         let mut replica = Replica::default();
-        let mut cause = None;
-        let mut failures = 0;
+        let mut last_error = None;
+        let mut failed_rounds = 0;
         loop {
             // Try each server once, in random order.
             let remotes = shared.wanted_remotes();
@@ -55,12 +55,14 @@ impl Driver {
             for remote in shuffled {
                 let mut changes = Vec::new();
                 let connect = async {
-                    let wanted = shared.wanted_conditions();
+                    let conditions = shared.wanted_conditions();
                     let connection = replica
-                        .establish(remote, options, wanted, &mut changes)
+                        .connect_and_sync(remote, options, conditions, &mut changes)
                         .await?;
                     let writer = if options.dedicated_writer {
-                        Some(Connection::open(remote, options, None).await?)
+                        // The writer caches no rows, so its log position needs no check.
+                        let min_position = None;
+                        Some(Connection::open(remote, options, min_position).await?)
                     } else {
                         None
                     };
@@ -74,10 +76,12 @@ impl Driver {
                     () = shared.remotes_changed(&remotes) => {
                         // Keep these changes. The replica may already have applied the snapshot, in
                         // which case it won't report them again.
-                        shared.on_unsynced_changes(changes);
+                        shared.on_partial_snapshot(changes);
                         break;
                     }
-                    HandlesDropped = reject_transactions(transactions, cause.as_ref()) => return,
+                    HandlesDropped = reject_transactions(transactions, last_error.as_ref()) => {
+                        return;
+                    }
                 };
 
                 // Serve the connection until it fails.
@@ -96,29 +100,28 @@ impl Driver {
                             shared,
                         );
                         let Some(error) = session.run(transactions).await else {
+                            // Every handle has been dropped.
                             return;
                         };
                         // Only reset the backoff after a long-lived session, in case the server
                         // keeps accepting and then dropping the connection.
                         if connected_at.elapsed() >= options.backoff.longest {
-                            failures = 0;
+                            failed_rounds = 0;
                         }
                         error
                     }
                     Err(error) => {
-                        shared.on_unsynced_changes(changes);
+                        shared.on_partial_snapshot(changes);
                         // The list may include socket paths that have never existed. Don't let
                         // their errors mask the error from the remote we were actually using.
-                        let is_missing = matches!(
+                        let is_socket_missing = matches!(
                             error,
                             SessionError::Connect(ConnectError::SocketMissing { .. })
                         );
-                        let last_remote = shared.last_remote();
-                        if is_missing
-                            && last_remote.is_some_and(|last_remote| {
-                                last_remote != *remote && remotes.contains(&last_remote)
-                            })
-                        {
+                        let was_using_other_remote = shared
+                            .last_remote()
+                            .is_some_and(|last| last != *remote && remotes.contains(&last));
+                        if is_socket_missing && was_using_other_remote {
                             continue;
                         }
                         Arc::new(error)
@@ -129,22 +132,23 @@ impl Driver {
                 // decides how to log it.
                 tracing::debug!(%remote, database = %options.database, error = %error, "database disconnected");
                 shared.on_disconnected(Arc::clone(&error));
-                cause = Some(error);
+                last_error = Some(error);
             }
 
             if remotes.is_empty() {
                 let error = Arc::new(SessionError::Connect(ConnectError::NoRemote));
                 shared.on_disconnected(Arc::clone(&error));
-                cause = Some(error);
+                last_error = Some(error);
             }
 
             // Back off before the next round, unless the server list changes.
-            failures += 1;
-            let wait = options.backoff.wait(failures, fastrand::f64());
+            failed_rounds += 1;
+            let jitter = fastrand::f64();
+            let delay = options.backoff.wait(failed_rounds, jitter);
             tokio::select! {
-                () = sleep(wait) => {}
-                () = shared.remotes_changed(&remotes) => failures = 0,
-                HandlesDropped = reject_transactions(transactions, cause.as_ref()) => return,
+                () = sleep(delay) => {}
+                () = shared.remotes_changed(&remotes) => failed_rounds = 0,
+                HandlesDropped = reject_transactions(transactions, last_error.as_ref()) => return,
             }
         }
     }
@@ -156,7 +160,7 @@ async fn reject_transactions(
     cause: Option<&Arc<SessionError>>,
 ) -> HandlesDropped {
     while let Some(transaction) = transactions.recv().await {
-        let _gone = transaction.reply.send(Err(TransactError::NotConnected {
+        let _caller_gone = transaction.reply.send(Err(TransactError::NotConnected {
             cause: cause.map(Arc::clone),
         }));
     }

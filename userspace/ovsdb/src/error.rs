@@ -79,7 +79,7 @@ pub enum SessionError {
     #[error(transparent)]
     Schema(#[from] SchemaError),
     /// A monitor update is malformed or inconsistent with the cache.
-    #[error("an update of database {database} cannot be used")]
+    #[error("cannot apply an update to database {database}")]
     Update {
         /// The database's name.
         database: String,
@@ -149,7 +149,7 @@ pub enum UnfitServer {
     },
     /// The member is not the cluster's leader, and `leader_only` is set.
     #[error(
-        "{remote} is not the leader of the cluster of database {database}, and the leader is required"
+        "{remote} is not the cluster leader for database {database}, but the leader is required"
     )]
     NotLeader {
         /// The server.
@@ -178,14 +178,14 @@ pub enum TransactError {
         cause: Option<Arc<SessionError>>,
     },
     /// The connection was lost before the reply arrived; the transaction may have been committed.
-    #[error("connection lost before the answer; the transaction may have been committed")]
+    #[error("connection lost before the reply; the transaction may have been committed")]
     ConnectionLost {
         /// Why the connection ended.
         #[source]
         cause: Arc<SessionError>,
     },
     /// The request timed out; the transaction may still be committed.
-    #[error("no answer within {} s; the transaction may yet be committed", after.as_secs_f32())]
+    #[error("no answer within {} s; the transaction may still be committed", after.as_secs_f32())]
     TimedOut {
         /// The timeout that expired.
         after: Duration,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::{lock_state::LockState, pending::Shared};
+use super::{lock_state::LockState, pending::SharedState};
 
 /// A lock name that is not an OVSDB identifier.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,19 +23,19 @@ pub struct LockNameError {
 /// sets `leader_only`, and even then not during a leadership change.
 #[derive(Debug)]
 pub struct Lock {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     name: Arc<str>,
     state: watch::Receiver<LockState>,
 }
 
 impl Lock {
-    pub(crate) fn new(shared: Arc<Shared>, name: Arc<str>) -> Result<Self, LockNameError> {
+    pub(crate) fn new(shared: Arc<SharedState>, name: Arc<str>) -> Result<Self, LockNameError> {
         if !is_id(&name) {
             return Err(LockNameError {
                 name: name.to_string(),
             });
         }
-        let state = shared.want_lock(&name);
+        let state = shared.register_lock(&name);
         Ok(Self {
             shared,
             name,
@@ -68,7 +68,7 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        self.shared.release_lock(&self.name);
+        self.shared.unregister_lock(&self.name);
     }
 }
 

@@ -23,7 +23,9 @@ pub enum LockState {
 
 /// The locks for which a `Lock` handle exists.
 #[derive(Debug, Default)]
-pub(crate) struct WantedLocks(BTreeMap<Arc<str>, WantedLock>);
+pub(crate) struct WantedLocks {
+    by_name: BTreeMap<Arc<str>, WantedLock>,
+}
 
 #[derive(Debug)]
 struct WantedLock {
@@ -35,7 +37,7 @@ impl WantedLocks {
     /// Registers a new handle for the lock and subscribes to its state.
     pub(crate) fn add(&mut self, name: &Arc<str>) -> watch::Receiver<LockState> {
         let wanted = self
-            .0
+            .by_name
             .entry(Arc::clone(name))
             .or_insert_with(|| WantedLock {
                 handles: 0,
@@ -47,28 +49,29 @@ impl WantedLocks {
 
     /// Unregisters a handle, removing the lock if this was the last one.
     pub(crate) fn remove(&mut self, name: &str) {
-        if let Some(wanted) = self.0.get_mut(name) {
+        if let Some(wanted) = self.by_name.get_mut(name) {
             wanted.handles -= 1;
             if wanted.handles == 0 {
-                self.0.remove(name);
+                self.by_name.remove(name);
             }
         }
     }
 
     pub(crate) fn names(&self) -> Vec<Arc<str>> {
-        self.0.keys().map(Arc::clone).collect()
+        self.by_name.keys().map(Arc::clone).collect()
     }
 
-    pub(crate) fn set(&self, name: &str, state: LockState) {
-        if let Some(wanted) = self.0.get(name) {
-            let replace = |known: &mut LockState| std::mem::replace(known, state) != state;
+    pub(crate) fn set_state(&self, name: &str, state: LockState) {
+        if let Some(wanted) = self.by_name.get(name) {
+            // Wake the handles only if the state differs from the previous one.
+            let replace = |current: &mut LockState| std::mem::replace(current, state) != state;
             wanted.state.send_if_modified(replace);
         }
     }
 
     pub(crate) fn reset_states(&self) {
-        for name in self.0.keys() {
-            self.set(name, LockState::Unknown);
+        for name in self.by_name.keys() {
+            self.set_state(name, LockState::Unknown);
         }
     }
 }
@@ -76,7 +79,9 @@ impl WantedLocks {
 /// The OVSDB locks requested on a connection, whether granted or not. The value holds the request
 /// ID and send time while the reply is pending.
 #[derive(Debug, Default)]
-pub(crate) struct RequestedLocks(BTreeMap<Arc<str>, Option<PendingRequest>>);
+pub(crate) struct RequestedLocks {
+    by_name: BTreeMap<Arc<str>, Option<PendingRequest>>,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct PendingRequest {
@@ -92,7 +97,7 @@ impl RequestedLocks {
         wanted: &[Arc<str>],
         mut request: impl FnMut(&'static str, &str) -> u64,
     ) {
-        self.0.retain(|name, _| {
+        self.by_name.retain(|name, _| {
             let keep = wanted.contains(name);
             if !keep {
                 request("unlock", name);
@@ -100,9 +105,9 @@ impl RequestedLocks {
             keep
         });
         for name in wanted {
-            if !self.0.contains_key(name) {
+            if !self.by_name.contains_key(name) {
                 let id = request("lock", name);
-                self.0.insert(
+                self.by_name.insert(
                     Arc::clone(name),
                     Some(PendingRequest {
                         id,
@@ -116,7 +121,7 @@ impl RequestedLocks {
     /// Marks the lock request with this ID as answered, and returns the lock's name.
     pub(crate) fn mark_answered(&mut self, id: u64) -> Option<Arc<str>> {
         let (name, request) = self
-            .0
+            .by_name
             .iter_mut()
             .find(|(_, request)| request.is_some_and(|pending| pending.id == id))?;
         *request = None;
@@ -125,13 +130,16 @@ impl RequestedLocks {
 
     /// Returns the send time of each pending lock request.
     pub(crate) fn pending_send_times(&self) -> impl Iterator<Item = Instant> {
-        self.0.values().flatten().map(|pending| pending.sent_at)
+        self.by_name
+            .values()
+            .flatten()
+            .map(|pending| pending.sent_at)
     }
 
     /// Returns `true` if the server has replied to the current request for this lock. Until then,
     /// any `locked` or `stolen` notification refers to an earlier request.
     pub(crate) fn is_answered(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(Option::is_none)
+        self.by_name.get(name).is_some_and(Option::is_none)
     }
 }
 
@@ -155,6 +163,8 @@ mod tests {
         reconcile(&mut requested_locks, &["b"]);
         reconcile(&mut requested_locks, &["a", "b"]);
         assert_eq!(sent, ["lock a", "lock b", "unlock a", "lock a"]);
+
+        // Requests are numbered from 1, so `a` was requested with IDs 1 and 4.
         assert_eq!(requested_locks.mark_answered(1), None);
         assert!(!requested_locks.is_answered("a"));
         assert_eq!(requested_locks.mark_answered(4).as_deref(), Some("a"));
@@ -168,7 +178,7 @@ mod tests {
         let name: Arc<str> = "a".into();
         let first = wanted.add(&name);
         let second = wanted.add(&name);
-        wanted.set("a", LockState::Held);
+        wanted.set_state("a", LockState::Held);
         assert_eq!(
             (*first.borrow(), *second.borrow()),
             (LockState::Held, LockState::Held)

@@ -48,7 +48,7 @@ pub struct Options {
     pub backoff: Backoff,
     /// Unused: the client never calls this function. The field exists for compatibility with
     /// earlier releases.
-    #[deprecated(note = "it is never called: leave it out")]
+    #[deprecated(note = "never called; omit this field")]
     pub on_step: fn(usize),
 }
 

@@ -212,13 +212,13 @@ impl FromStr for Remote {
             text: text.into(),
             problem,
         };
-        let (kind, rest) = match text.split_once(':') {
+        let (scheme, rest) = match text.split_once(':') {
             Some(("unix", path)) if !path.is_empty() => return Ok(Self::Unix(path.into())),
             Some(parts @ ("tcp" | "ssl", _)) => parts,
             _ => return Err(error(BAD_SCHEME)),
         };
 
-        let invalid = || error("has no valid host and port");
+        let invalid = || error("has an invalid host or port");
         let (host, port) = if let Some(rest) = rest.strip_prefix('[') {
             let (host, port) = rest.split_once(']').ok_or_else(invalid)?;
             host.parse::<std::net::Ipv6Addr>().map_err(|_| invalid())?;
@@ -240,7 +240,7 @@ impl FromStr for Remote {
             return Err(invalid());
         }
         let host = host.to_owned();
-        Ok(if kind == "ssl" {
+        Ok(if scheme == "ssl" {
             Self::Ssl { host, port }
         } else {
             Self::Tcp { host, port }
@@ -250,15 +250,15 @@ impl FromStr for Remote {
 
 impl fmt::Display for Remote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, host, port) = match self {
+        let (scheme, host, port) = match self {
             Self::Unix(path) => return write!(f, "unix:{}", path.display()),
             Self::Tcp { host, port } => ("tcp", host, port),
             Self::Ssl { host, port } => ("ssl", host, port),
         };
         if host.contains(':') {
-            write!(f, "{kind}:[{host}]:{port}")
+            write!(f, "{scheme}:[{host}]:{port}")
         } else {
-            write!(f, "{kind}:{host}:{port}")
+            write!(f, "{scheme}:{host}:{port}")
         }
     }
 }

@@ -9,11 +9,11 @@ use super::{
     remote::Remote,
     served::LogPosition,
     value::Uuid,
-    wire::{message::write_params, monitor::MonitorCondition, schema},
+    wire::{message::serialise_params, monitor::MonitorCondition, schema},
 };
 
 /// The monitor ID used in requests and updates.
-pub(crate) const MONITOR: &str = "monitor";
+pub(crate) const MONITOR_ID: &str = "monitor";
 
 /// The monitor condition for each table, in request order. `generation` is incremented on every
 /// change.
@@ -32,7 +32,7 @@ pub(crate) struct Replica {
     /// The conditions that selected the cached rows.
     pub(crate) conditions: Conditions,
     /// The highest log index seen in the cluster. A member that is behind it is rejected.
-    pub(crate) newest: LogPosition,
+    pub(crate) newest_log_position: LogPosition,
 }
 
 impl Replica {
@@ -42,30 +42,32 @@ impl Replica {
     /// # Errors
     /// Fails if the connection cannot be made or fails, the server is unhealthy, or its schema or
     /// rows cannot be used.
-    pub(crate) async fn establish(
+    pub(crate) async fn connect_and_sync(
         &mut self,
         remote: &Remote,
         options: &Options,
-        wanted: Conditions,
+        wanted_conditions: Conditions,
         changes: &mut Vec<Change>,
     ) -> Result<Connection, SessionError> {
         let database = &*options.database;
-        let mut connection = Connection::open(remote, options, Some(self.newest)).await?;
+        let mut connection =
+            Connection::open(remote, options, Some(self.newest_log_position)).await?;
         let schema = connection.schema(database).await?;
         let layouts = schema::layouts(&schema, database, &options.monitor)?;
         drop(schema);
 
         // The monitor can resume only with the same columns and conditions as before.
-        if self.cache.set_layouts(layouts) || self.conditions.tables != wanted.tables {
+        let layouts_changed = self.cache.set_layouts(layouts);
+        if layouts_changed || self.conditions.tables != wanted_conditions.tables {
             self.last_transaction = Uuid::NIL;
         }
-        let requests = schema::monitor_requests(self.cache.layouts(), &wanted.tables);
-        let params = write_params(&(database, MONITOR, requests, self.last_transaction));
+        let requests = schema::monitor_requests(self.cache.layouts(), &wanted_conditions.tables);
+        let params = serialise_params(&(database, MONITOR_ID, requests, self.last_transaction));
         let result = connection
             .call("monitor_cond_since", database, &params)
             .await?;
 
-        self.conditions = wanted;
+        self.conditions = wanted_conditions;
         // Clear the ID first, so that a partially applied reply forces a new snapshot.
         self.last_transaction = Uuid::NIL;
         self.last_transaction = self
@@ -86,8 +88,10 @@ impl Replica {
         options: &Options,
         changes: &mut Vec<Change>,
     ) -> Result<(), SessionError> {
+        // Leave the ID nil on an error, which forces a new snapshot. An update for another monitor
+        // yields no ID, so the previous one is restored.
         let last_transaction = std::mem::replace(&mut self.last_transaction, Uuid::NIL);
-        let updated = self.cache.update3(params, MONITOR, changes);
+        let updated = self.cache.update3(params, MONITOR_ID, changes);
         self.last_transaction = updated
             .map_err(update_error(&options.database))?
             .unwrap_or(last_transaction);

@@ -14,12 +14,12 @@ use super::{
     error::{SessionError, TransactError},
     lock_state::{LockState, RequestedLocks},
     options::Options,
-    pending::Shared,
+    pending::SharedState,
     remote::Remote,
-    replica::{Conditions, MONITOR, Replica},
+    replica::{Conditions, MONITOR_ID, Replica},
     value::Uuid,
     wire::{
-        message::{Incoming, write_params},
+        message::{Incoming, serialise_params},
         monitor::condition_changes,
         outcome::{OperationResult, ServerError, parse_outcome},
     },
@@ -50,7 +50,7 @@ pub(crate) struct Session<'a> {
     options: &'a Options,
     /// The server list when the session started. The session is closed if the list changes.
     remotes: &'a [Remote],
-    shared: &'a Shared,
+    shared: &'a SharedState,
     /// In-flight transactions and their send times, keyed by request ID.
     in_flight: HashMap<u64, (Transaction, Instant)>,
     pending_conditions: Option<PendingConditions>,
@@ -65,7 +65,7 @@ impl<'a> Session<'a> {
         replica: &'a mut Replica,
         options: &'a Options,
         remotes: &'a [Remote],
-        shared: &'a Shared,
+        shared: &'a SharedState,
     ) -> Self {
         Self {
             connection,
@@ -87,11 +87,14 @@ impl<'a> Session<'a> {
         transactions: &mut mpsc::Receiver<Transaction>,
     ) -> Option<Arc<SessionError>> {
         let serve_result = self.serve(transactions).await;
-        self.replica.newest = self.connection.newest_log_position();
-        let error = Arc::new(serve_result.err()?);
-        for (sent, _) in self.in_flight.into_values() {
+        self.replica.newest_log_position = self.connection.newest_log_position();
+        let error = match serve_result {
+            Ok(()) => return None,
+            Err(error) => Arc::new(error),
+        };
+        for (transaction, _) in self.in_flight.into_values() {
             // The receiver is gone if the caller gave up waiting.
-            let _gone = sent.reply.send(Err(TransactError::ConnectionLost {
+            let _caller_gone = transaction.reply.send(Err(TransactError::ConnectionLost {
                 cause: Arc::clone(&error),
             }));
         }
@@ -103,13 +106,14 @@ impl<'a> Session<'a> {
         Some(error)
     }
 
+    /// Runs the event loop. Returns `Ok` once every handle has been dropped.
     async fn serve(
         &mut self,
         transactions: &mut mpsc::Receiver<Transaction>,
     ) -> Result<(), SessionError> {
         self.reconcile()?;
         loop {
-            let next_deadline = self.first_deadline();
+            let next_deadline = self.next_deadline();
             let has_capacity = self.in_flight.len() < self.options.max_in_flight.max(1);
             tokio::select! {
                 incoming = self.connection.next() => self.handle_incoming(incoming?)?,
@@ -125,7 +129,7 @@ impl<'a> Session<'a> {
                     let after = next_deadline.map_or(Duration::ZERO, |(_, timeout)| timeout);
                     return Err(SessionError::Unanswered { after });
                 }
-                () = self.shared.wanted_changed() => self.reconcile()?,
+                () = self.shared.wait_for_wanted_change() => self.reconcile()?,
             }
         }
     }
@@ -135,31 +139,34 @@ impl<'a> Session<'a> {
         if *self.shared.wanted_remotes() != *self.remotes {
             return Err(SessionError::RemotesChanged);
         }
-        self.change_conditions();
+        self.request_wanted_conditions();
         let connection = self.writer.as_mut().unwrap_or(&mut self.connection);
-        let request = |method, name: &str| connection.request(method, &write_params(&[name]));
+        let request = |method, name: &str| connection.request(method, &serialise_params(&[name]));
         self.locks.reconcile(&self.shared.wanted_locks(), request);
         Ok(())
     }
 
     /// Returns the earliest deadline among the pending requests, along with that request's timeout.
-    fn first_deadline(&self) -> Option<(Instant, Duration)> {
+    fn next_deadline(&self) -> Option<(Instant, Duration)> {
         // Allow twice the caller's timeout. By then the caller has stopped waiting and the
         // transaction is just occupying a slot in `in_flight`.
         let timeout = self.options.transact_timeout.saturating_mul(2);
-        let transactions = self.in_flight.values().map(|(_, sent)| (*sent, timeout));
-        let pending_conditions = self
+        let transactions = self
+            .in_flight
+            .values()
+            .map(|(_, sent_at)| (*sent_at, timeout));
+        let conditions_sent_at = self
             .pending_conditions
             .as_ref()
             .map(|pending| pending.sent_at);
-        let others = self
+        let lock_and_condition_requests = self
             .locks
             .pending_send_times()
-            .chain(pending_conditions)
-            .map(|sent| (sent, self.options.snapshot_timeout));
+            .chain(conditions_sent_at)
+            .map(|sent_at| (sent_at, self.options.snapshot_timeout));
         transactions
-            .chain(others)
-            .map(|(sent, timeout)| (sent + timeout, timeout))
+            .chain(lock_and_condition_requests)
+            .map(|(sent_at, timeout)| (sent_at + timeout, timeout))
             .min()
     }
 
@@ -182,7 +189,7 @@ impl<'a> Session<'a> {
                 result
             }
             Incoming::Notification { method, .. } if method == "monitor_canceled" => {
-                // A converted database cannot be resumed from the last transaction.
+                // After a schema conversion, the monitor cannot resume from the last transaction.
                 self.replica.last_transaction = Uuid::NIL;
                 Err(SessionError::MonitorCanceled)
             }
@@ -211,13 +218,13 @@ impl<'a> Session<'a> {
         struct LockReply {
             locked: bool,
         }
-        let answer = match result {
+        let reply = match result {
             Ok(result) => serde_json::from_slice(&result).map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
-        match answer {
-            Ok(LockReply { locked: true }) => self.shared.set_lock(name, LockState::Held),
-            Ok(LockReply { locked: false }) => self.shared.set_lock(name, LockState::Waiting),
+        match reply {
+            Ok(LockReply { locked: true }) => self.shared.set_lock_state(name, LockState::Held),
+            Ok(LockReply { locked: false }) => self.shared.set_lock_state(name, LockState::Waiting),
             Err(error) => tracing::warn!(lock = name, error, "lock not granted"),
         }
     }
@@ -236,13 +243,13 @@ impl<'a> Session<'a> {
         if let Ok((name,)) = serde_json::from_slice::<(String,)>(params)
             && self.locks.is_answered(&name)
         {
-            self.shared.set_lock(&name, state);
+            self.shared.set_lock_state(&name, state);
         }
     }
 
     /// Delivers a reply to the transaction or lock request with this ID.
     fn handle_reply(&mut self, id: u64, result: Result<Bytes, ServerError>) {
-        let Some((sent, _)) = self.in_flight.remove(&id) else {
+        let Some((transaction, _)) = self.in_flight.remove(&id) else {
             return match self.locks.mark_answered(id) {
                 Some(name) => self.handle_lock_reply(&name, result),
                 None => tracing::debug!(id, "ignoring a reply with an unknown id"),
@@ -250,12 +257,12 @@ impl<'a> Session<'a> {
         };
         let outcome = match result {
             Err(error) => Err(TransactError::Refused(error)),
-            Ok(result) => match parse_outcome(&result, sent.operations) {
+            Ok(result) => match parse_outcome(&result, transaction.operations) {
                 Ok(outcome) => outcome.map_err(TransactError::Aborted),
                 Err(error) => Err(TransactError::Unreadable(Arc::new(error))),
             },
         };
-        let _gone = sent.reply.send(outcome);
+        let _caller_gone = transaction.reply.send(outcome);
     }
 
     /// Handles a `monitor_cond_change` reply by activating `conditions` and requesting any newer
@@ -271,20 +278,20 @@ impl<'a> Session<'a> {
             error,
         })?;
         self.apply_conditions(conditions);
-        self.change_conditions();
+        self.request_wanted_conditions();
         Ok(())
     }
 
     /// Requests the wanted conditions. Does nothing while a change is pending, since the reply
     /// handler calls this again.
-    fn change_conditions(&mut self) {
+    fn request_wanted_conditions(&mut self) {
         if self.pending_conditions.is_some()
             || self.shared.wanted_generation() == self.replica.conditions.generation
         {
             return;
         }
         let wanted = self.shared.wanted_conditions();
-        let changes = self
+        let changed_tables = self
             .options
             .monitor
             .tables
@@ -292,12 +299,14 @@ impl<'a> Session<'a> {
             .zip(wanted.tables.iter().zip(&self.replica.conditions.tables))
             .filter(|(_, (wanted, current))| wanted != current)
             .map(|(request, (wanted, _))| (&*request.table, wanted));
-        let changes = condition_changes(changes);
+        let changes = condition_changes(changed_tables);
         if changes.is_empty() {
+            // The conditions were changed and then changed back, so only the generation is new.
             self.apply_conditions(wanted);
             return;
         }
-        let params = write_params(&(MONITOR, MONITOR, changes));
+        // The request takes the monitor's old and new ID, and we keep the same one.
+        let params = serialise_params(&(MONITOR_ID, MONITOR_ID, changes));
         let id = self.connection.request("monitor_cond_change", &params);
         self.pending_conditions = Some(PendingConditions {
             id,

@@ -93,7 +93,7 @@ impl Snapshot {
         // `changes` is discarded: the cache has the same rows.
         let mut changes = Vec::new();
         replica
-            .establish(remote, options, conditions, &mut changes)
+            .connect_and_sync(remote, options, conditions, &mut changes)
             .await?;
         Ok(Self {
             tables: replica.cache.into_rows().collect(),

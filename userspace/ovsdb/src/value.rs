@@ -305,6 +305,7 @@ impl Row {
         }
     }
 
+    /// Reads a column with exactly one value. `wanted` describes its type for the error message.
     fn required<T>(
         &self,
         column: &str,
@@ -375,7 +376,7 @@ impl Row {
     /// # Errors
     /// Fails if the column is missing or has the wrong type.
     pub fn uuids(&self, column: &str) -> Result<Vec<Uuid>, RowError> {
-        self.set(column, "a set of uuids", Atom::uuid)
+        self.read_set(column, "a set of uuids", Atom::uuid)
     }
 
     /// Reads a set of strings. A scalar is treated as a single-element set.
@@ -383,10 +384,10 @@ impl Row {
     /// # Errors
     /// Fails if the column is missing or has the wrong type.
     pub fn strings(&self, column: &str) -> Result<Vec<Arc<str>>, RowError> {
-        self.set(column, "a set of strings", Atom::string)
+        self.read_set(column, "a set of strings", Atom::string)
     }
 
-    fn set<T>(
+    fn read_set<T>(
         &self,
         column: &str,
         wanted: &'static str,

@@ -5,19 +5,19 @@ use std::error::Error;
 /// Node objects cannot be read because the kubeconfig, service account or manifest path is
 /// unusable.
 #[derive(Debug, thiserror::Error)]
-#[error("{what}")]
+#[error("{message}")]
 pub struct SourceError {
-    pub(crate) what: String,
+    pub(crate) message: String,
     pub(crate) source: Option<Box<dyn Error + Send + Sync>>,
 }
 
 impl SourceError {
     pub(crate) fn new(
-        what: impl Into<String>,
+        message: impl Into<String>,
         source: impl Into<Box<dyn Error + Send + Sync>>,
     ) -> Self {
         Self {
-            what: what.into(),
+            message: message.into(),
             source: Some(source.into()),
         }
     }

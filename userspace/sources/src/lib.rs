@@ -15,10 +15,10 @@ mod released;
 use std::path::PathBuf;
 
 pub use error::SourceError;
-use feed::feed;
+use feed::spawn_feed;
 pub use feed::{KindStatus, NodeFeed, SourceEnded, SourceStatus};
-use files::Files;
-use kubernetes::access::Access;
+use files::ManifestSource;
+use kubernetes::access::ClientFactory;
 pub use kubernetes::{NodeEvent, Reporter, Timeouts};
 use neighsteer_common::plain_file;
 use neighsteer_ovn::nodes;
@@ -58,15 +58,15 @@ pub fn start(config: SourceConfig) -> Result<NodeFeed, SourceError> {
 /// See [`start`].
 pub fn start_with(config: SourceConfig, timeouts: Timeouts) -> Result<NodeFeed, SourceError> {
     match config {
-        SourceConfig::Files(path) => Ok(Files::new(path)?.follow()),
+        SourceConfig::Files(path) => Ok(ManifestSource::new(path)?.watch()),
         SourceConfig::Kubernetes {
             kubeconfig,
             context,
         } => {
-            let access = Access::new(kubeconfig, context)?;
-            let name = format!("Kubernetes API server {}", access.url()?);
-            Ok(feed(name, |publisher| {
-                tokio::spawn(kubernetes::follow(access, timeouts, publisher))
+            let client_factory = ClientFactory::new(kubeconfig, context)?;
+            let name = format!("Kubernetes API server {}", client_factory.url()?);
+            Ok(spawn_feed(name, |publisher| {
+                tokio::spawn(kubernetes::watch(client_factory, timeouts, publisher))
             }))
         }
     }
@@ -88,6 +88,6 @@ pub fn reporter(config: &SourceConfig) -> Result<Option<Reporter>, SourceError> 
     else {
         return Ok(None);
     };
-    let access = Access::new(kubeconfig.clone(), context.clone())?;
-    Ok(Some(Reporter::start(access)))
+    let client_factory = ClientFactory::new(kubeconfig.clone(), context.clone())?;
+    Ok(Some(Reporter::start(client_factory)))
 }

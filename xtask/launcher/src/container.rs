@@ -49,7 +49,7 @@ pub(crate) fn installed_engines() -> Result<Vec<String>, String> {
     engines.retain(|engine| probe(engine, "--version").is_ok());
     if engines.is_empty() {
         return Err(format!(
-            "missing: {names}, which this command uses on other systems than Debian"
+            "missing: {names}, which this command uses on systems other than Debian"
         ));
     }
     Ok(engines)
@@ -57,7 +57,7 @@ pub(crate) fn installed_engines() -> Result<Vec<String>, String> {
 
 fn working_engine() -> Result<String, String> {
     let mut error =
-        "missing: a working podman or docker, which this command uses on other systems than Debian"
+        "missing: a working podman or docker, which this command uses on systems other than Debian"
             .to_owned();
     for engine in installed_engines()? {
         match probe(&engine, "ps") {
@@ -71,11 +71,11 @@ fn working_engine() -> Result<String, String> {
 /// Builds the image, and returns the command that starts xtask in it.
 pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
     let engine = working_engine()?;
-    let (clone, target) =
+    let (repo, target) =
         repo_and_target_dirs().ok_or("cannot find the clone: run `cargo xtask` in it")?;
     let kind = if is_privileged { "privileged " } else { "" };
     eprintln!("… this is not Debian with apt, so the command runs in a {kind}{engine} container");
-    build(&engine, &clone)?;
+    build(&engine, &repo)?;
 
     let mut run = Command::new(engine);
     run.args(["run", "--rm", "--network=host", "--pids-limit=-1"]);
@@ -92,10 +92,10 @@ pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
     }
 
     for (from, to) in [
-        (clone.clone(), clone.clone()),
+        (repo.clone(), repo.clone()),
         // Binaries built on the host may need a newer C library than the container has.
-        (target.join("container"), clone.join("target")),
-        (target.join("package"), clone.join("target/package")),
+        (target.join("container"), repo.join("target")),
+        (target.join("package"), repo.join("target/package")),
         (target.join("crates"), "/usr/local/cargo/registry".into()),
     ] {
         fs::create_dir_all(&from)
@@ -114,7 +114,7 @@ pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
         }
     }
     run.arg(format!("--env={ENGINE_VARIABLE}=none"));
-    run.arg("--workdir").arg(clone);
+    run.arg("--workdir").arg(repo);
     // tini reaps the lab daemons. `--init` relies on a helper that some podman installations lack.
     run.args([IMAGE, "tini", "-g", "--", "cargo", "xtask"]);
     Ok(run)
@@ -123,12 +123,12 @@ pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
 /// Returns the repository root and cargo's target directory.
 fn repo_and_target_dirs() -> Option<(PathBuf, PathBuf)> {
     let grandparent = |path: PathBuf| Some(path.parent()?.parent()?.to_owned());
-    let clone = grandparent(env::var_os("CARGO_MANIFEST_DIR")?.into())?;
+    let repo = grandparent(env::var_os("CARGO_MANIFEST_DIR")?.into())?;
     let target = grandparent(env::current_exe().ok()?)?;
-    Some((clone, target))
+    Some((repo, target))
 }
 
-fn build(engine: &str, clone: &Path) -> Result<(), String> {
+fn build(engine: &str, repo: &Path) -> Result<(), String> {
     let mut build = Command::new(engine);
     build.args(["build", "--network=host", "--target=tools", "--tag", IMAGE]);
     if cfg!(target_arch = "aarch64") {
@@ -138,7 +138,7 @@ fn build(engine: &str, clone: &Path) -> Result<(), String> {
         build.arg(format!("--build-arg={BUILDER_VARIABLE}={image}"));
     }
     // Keep stdout free for the command's result, which may be JSON.
-    match build.arg(clone).stdout(io::stderr()).status() {
+    match build.arg(repo).stdout(io::stderr()).status() {
         Ok(status) if status.success() => Ok(()),
         _ => Err(format!(
             "`{engine} build` failed. If the base image cannot be pulled, set {BUILDER_VARIABLE} to a copy of it"

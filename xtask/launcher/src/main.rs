@@ -14,8 +14,8 @@ use std::{
 };
 
 use crate::{
-    needs::{Debian, Needs, Root},
-    privileges::Missing,
+    needs::{Debian, Prerequisites, Root},
+    privileges::MissingPrivilege,
 };
 
 fn main() -> ExitCode {
@@ -43,7 +43,7 @@ fn command() -> Result<Command, Vec<String>> {
         .map(|arg| arg.display().to_string())
         .collect();
     let args: Vec<_> = args.iter().map(String::as_str).collect();
-    let needs = Needs::for_command(&args);
+    let needs = Prerequisites::for_command(&args);
     let command_line = format!("cargo xtask {}", args.join(" "));
     if !cfg!(target_os = "linux") && needs.debian == Debian::Required {
         return Err(vec![format!(
@@ -52,10 +52,10 @@ fn command() -> Result<Command, Vec<String>> {
     }
 
     let mut errors = Vec::new();
-    let missing = if needs.root == Root::Unused {
+    let missing = if needs.root == Root::NotNeeded {
         None
     } else {
-        Missing::detect()
+        MissingPrivilege::detect()
     };
     if needs.root == Root::Required
         && let Some(missing) = &missing
@@ -63,9 +63,12 @@ fn command() -> Result<Command, Vec<String>> {
         errors.push(missing.error(&command_line));
     }
 
-    if needs.debian != Debian::Unused && !container::is_disabled() && !is_debian() {
+    let needs_container =
+        needs.debian != Debian::NotNeeded && !container::is_disabled() && !is_debian();
+    if needs_container {
         if errors.is_empty() {
-            match container::prepare(needs.root != Root::Unused && missing.is_none()) {
+            let is_privileged = needs.root != Root::NotNeeded && missing.is_none();
+            match container::prepare(is_privileged) {
                 Ok(command) => return Ok(command),
                 Err(error) if needs.debian == Debian::Preferred => eprintln!("warning: {error}"),
                 Err(error) => errors.push(error),

@@ -5,7 +5,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Debian {
     /// The command always runs on the host.
-    Unused,
+    NotNeeded,
     /// Without a container, the command does only part of its work.
     Preferred,
     /// Without a container, it cannot run.
@@ -15,7 +15,7 @@ pub(crate) enum Debian {
 /// Whether a command needs root with its usual capabilities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Root {
-    Unused,
+    NotNeeded,
     /// Without root, the command does only part of its work.
     Preferred,
     Required,
@@ -23,7 +23,7 @@ pub(crate) enum Root {
 
 /// The prerequisites for running a command.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Needs {
+pub(crate) struct Prerequisites {
     pub(crate) root: Root,
     pub(crate) debian: Debian,
 }
@@ -37,7 +37,7 @@ const LOCAL_OPTIONS: [&str; 5] = [
     "--plugin-target",
 ];
 
-impl Needs {
+impl Prerequisites {
     pub(crate) fn for_command(arguments: &[&str]) -> Self {
         let words: Vec<_> = arguments
             .iter()
@@ -49,23 +49,23 @@ impl Needs {
         let (requires_root, debian) = match words.as_slice() {
             // Even `--help` needs Debian here, because the lab binary prints it.
             ["demo" | "twins", ..] => (!wants_help, Debian::Required),
-            _ if wants_help => (false, Debian::Unused),
+            _ if wants_help => (false, Debian::NotNeeded),
             ["test", ..] => {
                 let is_required = has(&["--plain", "--all-tiers"]) || has_root_tier(&words);
                 (is_required, Debian::Required)
             }
             ["setup" | "vm", ..] => (false, Debian::Required),
-            ["package", ..] if has(&LOCAL_OPTIONS) => (has(&["--install"]), Debian::Unused),
+            ["package", ..] if has(&LOCAL_OPTIONS) => (has(&["--install"]), Debian::NotNeeded),
             ["package", ..] => (false, Debian::Preferred),
             ["lab" | "cluster", "up" | "soak" | "test", ..] | ["fresh", ..] => {
-                (true, Debian::Unused)
+                (true, Debian::NotNeeded)
             }
-            _ => (false, Debian::Unused),
+            _ => (false, Debian::NotNeeded),
         };
         let root = match words.as_slice() {
             _ if requires_root => Root::Required,
             ["test", ..] if !wants_help && !has(&["--tier"]) => Root::Preferred,
-            _ => Root::Unused,
+            _ => Root::NotNeeded,
         };
         Self { root, debian }
     }
@@ -88,13 +88,13 @@ mod tests {
     fn labs_need_root_and_fetched_programs_need_debian() {
         for (line, root, debian) in [
             ("demo --udns 5", Root::Required, Debian::Required),
-            ("demo --help", Root::Unused, Debian::Required),
+            ("demo --help", Root::NotNeeded, Debian::Required),
             ("test", Root::Preferred, Debian::Required),
             ("test --all-tiers", Root::Required, Debian::Required),
-            ("test -h", Root::Unused, Debian::Unused),
+            ("test -h", Root::NotNeeded, Debian::NotNeeded),
             (
                 "test --tier unit,pure --filter lab",
-                Root::Unused,
+                Root::NotNeeded,
                 Debian::Required,
             ),
             (
@@ -103,15 +103,23 @@ mod tests {
                 Debian::Required,
             ),
             ("test --tier pure --plain", Root::Required, Debian::Required),
-            ("package --image", Root::Unused, Debian::Preferred),
-            ("package --plugin", Root::Unused, Debian::Unused),
-            ("package --install=trixie", Root::Required, Debian::Unused),
-            ("lab up", Root::Required, Debian::Unused),
-            ("lint fmt", Root::Unused, Debian::Unused),
-            ("", Root::Unused, Debian::Unused),
+            ("package --image", Root::NotNeeded, Debian::Preferred),
+            ("package --plugin", Root::NotNeeded, Debian::NotNeeded),
+            (
+                "package --install=trixie",
+                Root::Required,
+                Debian::NotNeeded,
+            ),
+            ("lab up", Root::Required, Debian::NotNeeded),
+            ("lint fmt", Root::NotNeeded, Debian::NotNeeded),
+            ("", Root::NotNeeded, Debian::NotNeeded),
         ] {
             let words: Vec<_> = line.split_whitespace().collect();
-            assert_eq!(Needs::for_command(&words), Needs { root, debian }, "{line}");
+            assert_eq!(
+                Prerequisites::for_command(&words),
+                Prerequisites { root, debian },
+                "{line}"
+            );
         }
     }
 }

@@ -15,13 +15,13 @@ These commands need no privileges:
 const CAPABILITIES: [(u8, &str); 2] = [(12, "CAP_NET_ADMIN"), (21, "CAP_SYS_ADMIN")];
 
 /// The privileges that this process lacks.
-pub(crate) enum Missing {
+pub(crate) enum MissingPrivilege {
     Root,
     /// Running as root but without the named privilege, as in an unprivileged container.
     Confined(String),
 }
 
-impl Missing {
+impl MissingPrivilege {
     /// Checks this process. Returns `None` if no privilege is known to be missing.
     pub(crate) fn detect() -> Option<Self> {
         if !fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0) {

@@ -31,23 +31,28 @@ pub(super) fn removed(old: &str, current: &str) -> anyhow::Result<Vec<String>> {
 }
 
 fn exports(json: &str) -> anyhow::Result<BTreeSet<String>> {
-    let source = Crate(serde_json::from_str(json)?);
-    let root = source.0.get("root").and_then(|id| source.item(id));
+    let docs = CrateDocs {
+        json: serde_json::from_str(json)?,
+    };
+    let root = docs.json.get("root").and_then(|id| docs.item(id));
     let mut found = BTreeSet::new();
     if let Some(root) = root {
-        source.add_module(name(root), root, &[], &mut found);
+        docs.add_module(name(root), root, &[], &mut found);
     }
     // Don't mistake an unknown JSON format for a crate with no exports.
     anyhow::ensure!(!found.is_empty(), "no public items found");
     Ok(found)
 }
 
-struct Crate(Value);
+/// A crate's rustdoc JSON.
+struct CrateDocs {
+    json: Value,
+}
 
-impl Crate {
+impl CrateDocs {
     /// Looks up an item. Returns `None` if it belongs to another crate.
     fn item(&self, id: &Value) -> Option<&Value> {
-        self.0.get("index")?.get(id.to_string())
+        self.json.get("index")?.get(id.to_string())
     }
 
     /// Resolves the array of item IDs at the JSON `pointer` in `parent`.
@@ -78,6 +83,7 @@ impl Crate {
         let ancestors = [ancestors, &[module]].concat();
         let items = self.items(module, "/inner/module/items");
         for item in items.filter(|item| is_public(item)) {
+            // A `pub use` supplies the exported name, and its target supplies the definition.
             let (export, target) = match item.pointer("/inner/use") {
                 Some(import) => (import, import.get("id").and_then(|id| self.item(id))),
                 None => (item, Some(item)),
@@ -88,6 +94,7 @@ impl Crate {
                 format!("{path}::{}", name(export))
             };
             if let Some(target) = target {
+                // This adds nothing unless the target is a module.
                 self.add_module(&path, target, &ancestors, found);
                 found.extend(self.traits(target).map(|name| format!("{path}: {name}")));
             }

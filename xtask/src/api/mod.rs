@@ -41,7 +41,7 @@ const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-
 /// module.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     check_without_released(workspace)?;
-    let program = tools::cargo_semver_checks(workspace)?;
+    let semver_checks = tools::cargo_semver_checks(workspace)?;
     let baseline = baseline(workspace)?;
     let current = generate_json(workspace, &workspace.root, workspace.cargo(), "current")?;
     let mut released: Vec<_> = files::list(&baseline).collect();
@@ -52,7 +52,7 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     for old in released {
         let file = files::name(&old);
         let name = file.trim_end_matches(".json");
-        if !is_compatible(&program, name, &old, &current.join(&file))? {
+        if !is_compatible(&semver_checks, name, &old, &current.join(&file))? {
             broken.push(name.to_owned());
         }
     }
@@ -65,7 +65,12 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 /// Compares a crate's old and new rustdoc JSON and prints any breaking changes.
-fn is_compatible(program: &Path, name: &str, old: &Path, current: &Path) -> anyhow::Result<bool> {
+fn is_compatible(
+    semver_checks: &Path,
+    name: &str,
+    old: &Path,
+    current: &Path,
+) -> anyhow::Result<bool> {
     if !current.exists() {
         eprintln!("the crate {name} is gone");
         return Ok(false);
@@ -83,12 +88,12 @@ fn is_compatible(program: &Path, name: &str, old: &Path, current: &Path) -> anyh
 
     // SemVer allows breaking changes in 0.x minor releases, but we only allow additions and
     // deprecations.
-    let mut compare = Command::new(program);
+    let mut compare = Command::new(semver_checks);
     compare.args(["semver-checks", "--release-type=minor"]);
     compare.arg("--baseline-rustdoc").arg(old);
     compare.arg("--current-rustdoc").arg(current);
     let mut report = String::new();
-    let status = exec::each_line(&mut compare, |line| report.extend([line, "\n"]))?;
+    let status = exec::for_each_line(&mut compare, |line| report.extend([line, "\n"]))?;
     // Warnings (e.g. for reordered variants in a `PartialOrd` enum) are printed but don't fail the
     // check.
     if !status.success() || report.contains("--- warning") {
@@ -100,28 +105,29 @@ fn is_compatible(program: &Path, name: &str, old: &Path, current: &Path) -> anyh
 /// Returns the directory holding the last release's JSON. It is cached per rustdoc version, since
 /// the format is unstable.
 fn baseline(workspace: &Workspace) -> anyhow::Result<PathBuf> {
-    let rustdoc = exec::stdout(Command::new("rustdoc").arg("--version"))?;
+    let rustdoc = exec::capture(Command::new("rustdoc").arg("--version"))?;
     let version = rustdoc.split(' ').nth(1).unwrap_or_default();
-    let (cached, _lock) = tools::folder(workspace, &format!("api-{BASELINE}-rustdoc-{version}"))?;
+    let (cached, _lock) =
+        tools::lock_cache_dir(workspace, &format!("api-{BASELINE}-rustdoc-{version}"))?;
     if cached.exists() {
         return Ok(cached);
     }
 
     let source = workspace.target.join("api/source");
-    workspace.unpack(BASELINE, &source)?;
+    workspace.extract_commit(BASELINE, &source)?;
     // The old crates have the same names and versions as the current ones, so cargo would mix up
     // their artifacts. It keeps separate artifacts per rustc wrapper, so a no-op wrapper prevents
     // that.
     let wrapper = workspace.target.join(format!("api/rustc-{BASELINE}"));
-    files::write_program(&wrapper, "#!/bin/sh\nexec \"$@\"\n")?;
+    files::write_executable(&wrapper, "#!/bin/sh\nexec \"$@\"\n")?;
     let mut cargo = workspace.cargo();
     cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
     let generated = generate_json(workspace, &source, cargo, BASELINE)?;
 
     // Copy and then rename, so an interrupted run can't leave an incomplete baseline.
     let partial = cached.with_added_extension("partial");
-    files::remove(&partial)?;
-    files::make_folder(&partial)?;
+    files::remove_dir(&partial)?;
+    files::create_dir(&partial)?;
     for file in files::list(&generated) {
         if file
             .extension()
@@ -131,7 +137,7 @@ fn baseline(workspace: &Workspace) -> anyhow::Result<PathBuf> {
         }
     }
     files::rename(&partial, &cached)?;
-    files::remove(&source)?;
+    files::remove_dir(&source)?;
     Ok(cached)
 }
 
@@ -144,20 +150,20 @@ fn generate_json(
     name: &str,
 ) -> anyhow::Result<PathBuf> {
     let rustdoc = workspace.target.join("api/rustdoc");
-    files::write_program(&rustdoc, RUSTDOC)?;
+    files::write_executable(&rustdoc, RUSTDOC)?;
     let output = workspace.target.join("api").join(name);
     // Remove stale JSON, which would hide a deleted crate.
-    files::remove(&output)?;
+    files::remove_dir(&output)?;
     let manifest = root.join("Cargo.toml");
     cargo.args(["doc", "--lib", "--no-deps", "--locked", "--manifest-path"]);
     cargo.arg(&manifest).arg("--target-dir").arg(&output);
-    select_product(root, &mut cargo)?;
+    add_product_package_flags(root, &mut cargo)?;
     cargo
         // Reuse the dependency artifacts from clippy.
         .env("CARGO_BUILD_BUILD_DIR", &workspace.target)
         .env("RUSTDOC", rustdoc)
         .env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
-    exec::step(format!("listing the public items ({name})"), &mut cargo)?;
+    exec::run_step(format!("listing the public items ({name})"), &mut cargo)?;
     Ok(output.join("doc"))
 }
 
@@ -167,14 +173,14 @@ fn check_without_released(workspace: &Workspace) -> anyhow::Result<()> {
     // Use a wrapper, since changing `RUSTFLAGS` would rebuild all dependencies.
     let wrapper = workspace.target.join("api/rustc-without-released");
     let script = "#!/bin/sh\nexec \"$@\" --cfg without_released -A warnings\n";
-    files::write_program(&wrapper, script)?;
+    files::write_executable(&wrapper, script)?;
     let mut cargo = workspace.cargo();
     cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
-    select_product(&workspace.root, cargo.args(["check", "--lib", "--locked"]))?;
-    exec::step("compiling without the `released` modules", &mut cargo)
+    add_product_package_flags(&workspace.root, cargo.args(["check", "--lib", "--locked"]))?;
+    exec::run_step("compiling without the `released` modules", &mut cargo)
 }
 
-fn select_product(root: &Path, cargo: &mut Command) -> anyhow::Result<()> {
+fn add_product_package_flags(root: &Path, cargo: &mut Command) -> anyhow::Result<()> {
     for package in workspace::metadata(&root.join("Cargo.toml"), &["--no-deps"])?.packages {
         let is_in = |folder: &&str| package.manifest_path.starts_with(root.join(folder));
         if PRODUCT_DIRS.iter().any(is_in) {

@@ -56,7 +56,7 @@ pub(super) fn build(
     if let Some(feature) = feature {
         cargo.args(["--features", feature]);
     }
-    exec::with_progress(&mut cargo, &step)?;
+    exec::run_with_progress(&mut cargo, &step)?;
 
     let manifests = ["ebpf/Cargo.toml", "ebpf/Cargo.lock", "common/Cargo.toml"];
     let mut build = Build {
@@ -68,7 +68,7 @@ pub(super) fn build(
             .join(TARGET)
             .join("release")
             .join(binary);
-        build.objects.push(stripped(toolchain, &built)?);
+        build.objects.push(strip_debug_info(toolchain, &built)?);
         let dependencies = files::read(&built.with_extension("d"))?;
         build.sources.extend(parse_dep_info(&dependencies));
     }
@@ -82,9 +82,10 @@ pub(crate) fn cargo(
     toolchain: &Toolchain,
     mut cargo: Command,
 ) -> anyhow::Result<Command> {
+    // Holds the linker wrapper, and a symlink from each remapped prefix to the real sources.
     let link_dir = target_dir(workspace).join("names");
     let linker = link_dir.join("bpf-linker");
-    files::write_program(&linker, LINKER_WRAPPER)?;
+    files::write_executable(&linker, LINKER_WRAPPER)?;
 
     let mut flags = FLAGS.map(OsString::from).to_vec();
     let mut linker_flag = OsString::from("-Clinker=");
@@ -136,12 +137,12 @@ fn ensure_symlink(to: &Path, name: &Path) -> anyhow::Result<()> {
 
 /// Strips DWARF from an object. It is six times as large as the sections that the kernel and its
 /// tools read.
-fn stripped(toolchain: &Toolchain, built: &Path) -> anyhow::Result<Vec<u8>> {
+fn strip_debug_info(toolchain: &Toolchain, built: &Path) -> anyhow::Result<Vec<u8>> {
     let stripped = built.with_extension("stripped");
     let mut objcopy = Command::new(toolchain.llvm.join("bin/llvm-objcopy"));
     let symbols = |demangling: &str| {
         let mut nm = Command::new(toolchain.llvm.join("bin/llvm-nm"));
-        exec::stdout(
+        exec::capture(
             nm.args(["--format=just-symbols", "--no-sort", demangling])
                 .arg(built),
         )
@@ -155,17 +156,18 @@ fn stripped(toolchain: &Toolchain, built: &Path) -> anyhow::Result<Vec<u8>> {
             objcopy.arg(format!("--redefine-sym={mangled}={name}"));
         }
     }
-    exec::stdout(objcopy.arg("--strip-debug").arg(built).arg(&stripped))?;
+    exec::capture(objcopy.arg("--strip-debug").arg(built).arg(&stripped))?;
     let object = files::read_bytes(&stripped)?;
     ensure!(!object.is_empty(), "{} is empty", stripped.display());
     Ok(object)
 }
 
 /// Describes the tool versions and the host architecture, which affect the objects' bytes.
-pub(super) fn compilers(toolchain: &Toolchain) -> anyhow::Result<String> {
-    let rustc = exec::stdout(Command::new(&toolchain.compiler.rustc).arg("--version"))?;
-    let llvm = exec::stdout(Command::new(toolchain.llvm.join("bin/llvm-config")).arg("--version"))?;
-    let linker = tools::BPF_LINKER;
+pub(super) fn compiler_versions(toolchain: &Toolchain) -> anyhow::Result<String> {
+    let rustc = exec::capture(Command::new(&toolchain.compiler.rustc).arg("--version"))?;
+    let llvm =
+        exec::capture(Command::new(toolchain.llvm.join("bin/llvm-config")).arg("--version"))?;
+    let linker = tools::BPF_LINKER_VERSION;
     // aya selects its bindings based on the host architecture.
     let machine = env::consts::ARCH;
     let rustc = rustc.trim();
@@ -178,7 +180,7 @@ pub(super) fn compilers(toolchain: &Toolchain) -> anyhow::Result<String> {
 /// Parses the source paths from a cargo dep-info file (`BINARY: FILE FILE…`).
 fn parse_dep_info(dependencies: &str) -> BTreeSet<PathBuf> {
     let (_, files) = dependencies.split_once(": ").unwrap_or_default();
-    // Spaces in file names are backslash-escaped.
+    // Spaces in file names are backslash-escaped. Replace them with NUL while splitting.
     let files = files.trim().replace("\\ ", "\0");
     files
         .split(' ')

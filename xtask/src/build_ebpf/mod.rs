@@ -1,5 +1,8 @@
 //! `build-ebpf`: compiles the eBPF programs into `ebpf/objects`. The objects are committed so that
 //! regular builds don't need the eBPF toolchain.
+//!
+//! A stamp file next to the objects records the compiler versions and the checksums of the sources,
+//! so that stale objects can be detected without compiling.
 
 mod compile;
 mod stamp;
@@ -20,17 +23,17 @@ use crate::{
 };
 
 /// The binary that the agent embeds.
-pub(crate) const SHIPPED: &str = "neighsteer";
+pub(crate) const AGENT_OBJECT: &str = "neighsteer";
 /// The committed objects. The second one is for tests and benchmarks.
-const COMMITTED: [&str; 2] = [SHIPPED, "neighsteer-bench"];
+const COMMITTED_OBJECTS: [&str; 2] = [AGENT_OBJECT, "neighsteer-bench"];
 /// The feature that enables logging through aya-log.
-const LOG: &str = "log";
+const LOG_FEATURE: &str = "log";
 
 /// Arguments of `build-ebpf`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Build neighsteer-log.bpf.o into target/bpf instead, which `--features log` embeds
-    #[arg(long, value_parser = [LOG])]
+    #[arg(long, value_parser = [LOG_FEATURE])]
     features: Option<String>,
     /// Only check that the sources compile to the committed objects
     #[arg(long, conflicts_with = "features")]
@@ -46,7 +49,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         return check(workspace);
     }
     let objects = match args.features {
-        Some(_) => vec![build_log(workspace)?],
+        Some(_) => vec![build_with_logging(workspace)?],
         None => build(workspace)?,
     };
     for object in objects {
@@ -58,8 +61,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 
 /// Rebuilds the committed objects if their sources have changed, so that tests and benchmarks never
 /// use stale objects. Otherwise no eBPF compiler is needed.
-pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<()> {
-    if changed(workspace)?.is_empty() {
+pub(crate) fn rebuild_if_stale(workspace: &Workspace) -> anyhow::Result<()> {
+    if stale_reasons(workspace)?.is_empty() {
         Ok(())
     } else {
         build(workspace).map(drop)
@@ -67,18 +70,18 @@ pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 /// Lists the reasons why the committed objects are stale: one line for each changed file.
-pub(crate) fn changed(workspace: &Workspace) -> anyhow::Result<Vec<String>> {
+pub(crate) fn stale_reasons(workspace: &Workspace) -> anyhow::Result<Vec<String>> {
     let flags = compile::FLAGS.join(" ");
-    stamp::changed(&workspace.root, &stamp_path(workspace), &flags)
+    stamp::differences(&workspace.root, &stamp_path(workspace), &flags)
 }
 
 /// Builds the object with logging enabled and returns its path.
-fn build_log(workspace: &Workspace) -> anyhow::Result<PathBuf> {
+fn build_with_logging(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let toolchain = setup::toolchain(workspace)?;
-    let build = compile::build(workspace, &toolchain, &[SHIPPED], Some(LOG))?;
+    let build = compile::build(workspace, &toolchain, &[AGENT_OBJECT], Some(LOG_FEATURE))?;
     // The datapath's build script uses this path, regardless of CARGO_TARGET_DIR.
     let object = workspace.root.join("target/bpf");
-    let object = object.join(format!("{SHIPPED}-{LOG}.bpf.o"));
+    let object = object.join(format!("{AGENT_OBJECT}-{LOG_FEATURE}.bpf.o"));
     for bytes in build.objects {
         write_if_different(&object, &bytes)?;
     }
@@ -88,8 +91,10 @@ fn build_log(workspace: &Workspace) -> anyhow::Result<PathBuf> {
 /// Builds the committed objects and their stamp; returns the objects' paths.
 fn build(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
     let toolchain = setup::toolchain(workspace)?;
-    let mut build = compile::build(workspace, &toolchain, &COMMITTED, None)?;
-    let paths = COMMITTED.map(|name| object(workspace, name)).to_vec();
+    let mut build = compile::build(workspace, &toolchain, &COMMITTED_OBJECTS, None)?;
+    let paths = COMMITTED_OBJECTS
+        .map(|name| object_path(workspace, name))
+        .to_vec();
     for (path, bytes) in paths.iter().zip(&build.objects) {
         write_if_different(path, bytes)?;
     }
@@ -97,7 +102,7 @@ fn build(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
     stamp::write(
         &workspace.root,
         &stamp_path(workspace),
-        &compile::compilers(&toolchain)?,
+        &compile::compiler_versions(&toolchain)?,
         &compile::FLAGS.join(" "),
         &build.sources,
     )?;
@@ -107,7 +112,7 @@ fn build(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
 /// Rebuilds the objects and compares them with the committed ones. The output depends on the
 /// compiler, so if the version recorded in the stamp is unavailable, this prints a note and passes.
 fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
-    let changed = changed(workspace)?;
+    let changed = stale_reasons(workspace)?;
     ensure!(changed.is_empty(), "{}", changed.join("\n"));
     let toolchain = match stamped_toolchain(workspace) {
         Ok(toolchain) => toolchain,
@@ -119,9 +124,9 @@ fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
     };
-    let build = compile::build(workspace, &toolchain, &COMMITTED, None)?;
-    for (name, bytes) in COMMITTED.iter().zip(&build.objects) {
-        let path = object(workspace, name);
+    let build = compile::build(workspace, &toolchain, &COMMITTED_OBJECTS, None)?;
+    for (name, bytes) in COMMITTED_OBJECTS.iter().zip(&build.objects) {
+        let path = object_path(workspace, name);
         ensure!(
             files::read_bytes(&path)? == *bytes,
             "{} does not match the sources: run `cargo xtask build-ebpf` and commit it",
@@ -138,8 +143,8 @@ fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
 /// If the compilers are unavailable, or their versions differ from the stamp.
 pub(crate) fn stamped_toolchain(workspace: &Workspace) -> anyhow::Result<Toolchain> {
     let toolchain = setup::toolchain(workspace)?;
-    let stamped = stamp::compilers(&stamp_path(workspace))?;
-    let installed = compile::compilers(&toolchain)?;
+    let stamped = stamp::read_compiler_versions(&stamp_path(workspace))?;
+    let installed = compile::compiler_versions(&toolchain)?;
     ensure!(
         installed == stamped,
         "the objects were built with {stamped}; this machine has {installed}"
@@ -148,7 +153,7 @@ pub(crate) fn stamped_toolchain(workspace: &Workspace) -> anyhow::Result<Toolcha
 }
 
 /// Returns the path of a committed object.
-pub(crate) fn object(workspace: &Workspace, name: &str) -> PathBuf {
+pub(crate) fn object_path(workspace: &Workspace, name: &str) -> PathBuf {
     workspace.root.join(format!("ebpf/objects/{name}.bpf.o"))
 }
 

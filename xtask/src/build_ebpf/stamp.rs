@@ -16,7 +16,7 @@ const COMPILERS_PREFIX: &str = "compilers: ";
 const FLAGS_PREFIX: &str = "flags: ";
 
 /// Reads the versions of the compiler and the linker from a stamp.
-pub(super) fn compilers(stamp: &Path) -> anyhow::Result<String> {
+pub(super) fn read_compiler_versions(stamp: &Path) -> anyhow::Result<String> {
     let text = files::read(stamp)?;
     let compilers = text
         .lines()
@@ -36,18 +36,18 @@ pub(super) fn write(
         .iter()
         .map(|path| path.strip_prefix(root).unwrap_or(path));
     let mut sums = Command::new("sha256sum");
-    let sums = exec::stdout(sums.current_dir(root).arg("--").args(names))?;
+    let sums = exec::capture(sums.current_dir(root).arg("--").args(names))?;
     let text = format!("{HEADER}{COMPILERS_PREFIX}{compilers}\n{FLAGS_PREFIX}{flags}\n{sums}");
     files::write(stamp, text)
 }
 
 /// Compares the files and flags with the stamp. Returns one line for each difference.
-pub(super) fn changed(root: &Path, stamp: &Path, flags: &str) -> anyhow::Result<Vec<String>> {
+pub(super) fn differences(root: &Path, stamp: &Path, flags: &str) -> anyhow::Result<Vec<String>> {
     let mut changed = Vec::new();
     let mut check = Command::new("sha256sum");
     check.current_dir(root).env("LC_ALL", "C");
     // sha256sum skips the header lines, which are not checksums.
-    let status = exec::each_line(check.args(["--check", "--quiet"]).arg(stamp), |line| {
+    let status = exec::for_each_line(check.args(["--check", "--quiet"]).arg(stamp), |line| {
         if let Some((name, _)) = line.split_once(": FAILED") {
             changed.push(format!(
                 "{name} has changed since the eBPF objects were built"
@@ -72,24 +72,24 @@ mod tests {
         let stamp = root.join("STAMP");
         let sources = ["a.rs", "b.rs", "c.rs"].map(|name| root.join(name));
         for source in &sources {
-            files::write(source, "as it was").unwrap();
+            files::write(source, "original").unwrap();
         }
-        let changed = |flags| super::changed(&root, &stamp, flags).unwrap();
-        assert_eq!(changed("-Ca").len(), 1, "there is no stamp");
+        let differences = |flags| super::differences(&root, &stamp, flags).unwrap();
+        assert_eq!(differences("-Ca").len(), 1, "there is no stamp");
 
         write(&root, &stamp, "rustc 1", "-Ca", &sources.clone().into()).unwrap();
-        assert_eq!(compilers(&stamp).unwrap(), "rustc 1");
-        assert!(changed("-Ca").is_empty());
+        assert_eq!(read_compiler_versions(&stamp).unwrap(), "rustc 1");
+        assert!(differences("-Ca").is_empty());
 
-        files::write(&sources[0], "otherwise").unwrap();
+        files::write(&sources[0], "modified").unwrap();
         std::fs::remove_file(&sources[1]).unwrap();
-        let reasons = changed("-Cb");
+        let reasons = differences("-Cb");
         assert_eq!(reasons.len(), 3, "{reasons:?}");
         assert!(reasons[0].starts_with("a.rs has changed"), "{reasons:?}");
         assert!(reasons[1].starts_with("b.rs has changed"), "{reasons:?}");
 
         files::write(&stamp, "").unwrap();
-        assert_eq!(changed("-Ca").len(), 1, "the stamp is empty");
-        files::remove(&root).unwrap();
+        assert_eq!(differences("-Ca").len(), 1, "the stamp is empty");
+        files::remove_dir(&root).unwrap();
     }
 }

@@ -18,11 +18,11 @@ const SHARED_KEYS: [&str; 2] = ["global", "tags"];
 
 /// Creates an umbrella chart in `dir` and checks that it renders the same objects as the
 /// standalone chart.
-pub(super) fn as_subchart(helm: &Helm, chart: &Path, dir: &Path) -> anyhow::Result<()> {
+pub(super) fn works_as_subchart(helm: &Helm, chart: &Path, dir: &Path) -> anyhow::Result<()> {
     let umbrella = dir.join("umbrella");
-    files::remove(&umbrella)?;
-    files::make_folder(&umbrella.join("charts"))?;
-    files::copy_folder(chart, &umbrella.join("charts/neighsteer"))?;
+    files::remove_dir(&umbrella)?;
+    files::create_dir(&umbrella.join("charts"))?;
+    files::copy_dir(chart, &umbrella.join("charts/neighsteer"))?;
     let description = json!({
         "apiVersion": "v2", "name": "umbrella", "version": "1.0.0",
         "dependencies": [{ "name": "neighsteer", "version": "*", "tags": ["neighsteer"] }],
@@ -39,12 +39,12 @@ pub(super) fn as_subchart(helm: &Helm, chart: &Path, dir: &Path) -> anyhow::Resu
     for (name, values) in profiles.into_iter().chain([defaults]) {
         let nested = values.iter().map(nested).collect::<Result<Vec<_>, _>>()?;
         ensure!(
-            helm.template(&umbrella, &nested, "")? == helm.template(chart, &values, "")?,
+            helm.render(&umbrella, &nested)? == helm.render(chart, &values)?,
             "{name}: as a subchart, the chart renders different objects"
         );
     }
 
-    let render = |values| helm.template(&umbrella, &[Values::Json(values)], "");
+    let render = |values| helm.render(&umbrella, &[Values::Json(values)]);
     let manifest = render(json!({ "global": { "of-the-parent": 1 }, "neighsteer": {
         "enabled": true, "steer": true, "image": { "tag": "7" },
     } }))?;
@@ -75,21 +75,21 @@ pub(super) fn as_subchart(helm: &Helm, chart: &Path, dir: &Path) -> anyhow::Resu
 
 /// Converts standalone values to the nested form used in an umbrella chart.
 fn nested(values: &Values) -> anyhow::Result<Values> {
-    let mut own = match values {
+    let mut subchart_values = match values {
         Values::File(file) => serde_saphyr::from_str(&files::read(file)?)?,
         Values::Json(object) => object.as_object().cloned().unwrap_or_default(),
     };
     let mut top: serde_json::Map<_, _> = SHARED_KEYS
         .iter()
-        .filter_map(|key| own.remove_entry(*key))
+        .filter_map(|key| subchart_values.remove_entry(*key))
         .collect();
-    top.insert("neighsteer".to_owned(), own.into());
+    top.insert("neighsteer".to_owned(), subchart_values.into());
     Ok(Values::Json(top.into()))
 }
 
 /// Checks that invalid values are rejected with the expected error. No release has ever accepted
 /// these.
-pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
+pub(super) fn rejects_invalid_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     let shared = |values| json!({ "global": { "neighsteer": values } });
     let schema_violations = [
         shared(json!({ "localPort": 0 })),
@@ -105,13 +105,15 @@ pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
         json!({ "neighsteer-node": { "updateStrategie": "OnDelete" } }),
         json!({ "updateStrategy": "OnDelete" }),
     ];
-    let one_gate =
+    let missing_segmentation =
         json!({ "neighsteer-node": { "settings": { "disable-udn-arp-ndp-flood": true } } });
     let cases = schema_violations
         .map(|values| (values, "schema"))
         .into_iter();
-    for (values, reason) in cases.chain([(one_gate, "needs enable-network-segmentation")]) {
-        match helm.template(chart, &[Values::Json(values.clone())], "") {
+    for (values, reason) in
+        cases.chain([(missing_segmentation, "needs enable-network-segmentation")])
+    {
+        match helm.render(chart, &[Values::Json(values.clone())]) {
             Ok(_) => bail!("the chart accepts {values}"),
             Err(error) if error.to_string().contains(reason) => {}
             Err(error) => return Err(error),
@@ -121,13 +123,13 @@ pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
 }
 
 /// Checks that values not covered by any profile appear in the rendered manifest.
-pub(super) fn other_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
+pub(super) fn renders_values_outside_profiles(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     let values: Value = json!({ "global": {
         "image": { "repository": "registry/agent", "tag": "1", "pullPolicy": "Never" },
         "neighsteer": { "image": { "tag": "2" }, "metricsFrom": ["10.0.0.7/32"],
             "hostPaths": { "openvswitch": "/a", "ovn": "/b", "bpf": "/c", "state": "/d" } },
     } });
-    let manifest = helm.template(chart, &[Values::Json(values.clone())], "")?;
+    let manifest = helm.render(chart, &[Values::Json(values.clone())])?;
     for line in [
         "image: registry/agent:2",
         "imagePullPolicy: Never",

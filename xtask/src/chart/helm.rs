@@ -9,6 +9,9 @@ use serde_json::Value;
 
 use crate::{exec, setup, workspace::Workspace};
 
+/// The suffix that matches every template path.
+pub(super) const ALL_TEMPLATES: &str = "";
+
 /// Values for a chart: later ones override earlier ones, as on Helm's command line.
 #[derive(Clone, Debug)]
 pub(crate) enum Values {
@@ -19,25 +22,33 @@ pub(crate) enum Values {
 }
 
 /// The path to the pinned Helm binary.
-pub(crate) struct Helm(PathBuf);
+pub(crate) struct Helm {
+    binary: PathBuf,
+}
 
 impl Helm {
     /// Fetches Helm if it is missing.
     pub(crate) fn new(workspace: &Workspace) -> anyhow::Result<Self> {
-        setup::conda::HELM.ensure(workspace).map(Self)
+        let binary = setup::conda::HELM.ensure(workspace)?;
+        Ok(Self { binary })
     }
 
     /// Runs `helm lint`, and fails on errors and warnings.
     pub(crate) fn lint(&self, chart: &Path) -> anyhow::Result<()> {
-        let mut lint = Command::new(&self.0);
-        exec::inherit(lint.args(["lint", "--strict", "--quiet"]).arg(chart))
+        let mut lint = Command::new(&self.binary);
+        exec::run(lint.args(["lint", "--strict", "--quiet"]).arg(chart))
     }
 
     /// Writes the chart as `NAME-VERSION.tgz` into a directory.
     pub(crate) fn package(&self, chart: &Path, dir: &Path) -> anyhow::Result<()> {
-        let mut package = Command::new(&self.0);
+        let mut package = Command::new(&self.binary);
         package.arg("package").arg(chart).arg("--destination");
-        exec::stdout(package.arg(dir)).map(drop)
+        exec::capture(package.arg(dir)).map(drop)
+    }
+
+    /// Renders every template in the chart.
+    pub(crate) fn render(&self, chart: &Path, values: &[Values]) -> anyhow::Result<String> {
+        self.render_matching(chart, values, ALL_TEMPLATES)
     }
 
     /// Renders the chart and returns the output from templates ending in `suffix`, sorted by
@@ -45,13 +56,13 @@ impl Helm {
     ///
     /// # Errors
     /// Fails if the schema or a template rejects the values.
-    pub(crate) fn template(
+    pub(crate) fn render_matching(
         &self,
         chart: &Path,
         values: &[Values],
         suffix: &str,
     ) -> anyhow::Result<String> {
-        let mut helm = Command::new(&self.0);
+        let mut helm = Command::new(&self.binary);
         helm.args(["template", "--namespace=ovn-kubernetes", "neighsteer"]);
         helm.arg(chart);
         for values in values {
@@ -60,7 +71,7 @@ impl Helm {
                 Values::Json(object) => helm.arg("--set-json").arg(object.to_string()),
             };
         }
-        Ok(manifest(&exec::stdout(&mut helm)?, suffix))
+        Ok(manifest(&exec::capture(&mut helm)?, suffix))
     }
 }
 

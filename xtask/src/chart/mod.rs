@@ -47,8 +47,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     version::check(&workspace.root)?;
     let rendered = workspace.target.join("chart/manifests");
-    files::remove(&rendered)?;
-    files::make_folder(&rendered)?;
+    files::remove_dir(&rendered)?;
+    files::create_dir(&rendered)?;
     render(workspace, &rendered)?;
     for file in files::list(&rendered) {
         let name = files::name(&file);
@@ -68,18 +68,18 @@ fn render(workspace: &Workspace, out_dir: &Path) -> anyhow::Result<()> {
     let chart = workspace.root.join(PATH);
     helm.lint(&chart)?;
     for profile in profiles::all(&chart) {
-        let manifest = helm.template(&chart, &profile.values, profile.template)?;
+        let manifest = helm.render_matching(&chart, &profile.values, profile.template)?;
         files::write(&out_dir.join(format!("{}.yaml", profile.name)), manifest)?;
     }
     let scratch = workspace.target.join("chart");
-    checks::as_subchart(&helm, &chart, &scratch)?;
-    checks::bad_values(&helm, &chart)?;
-    checks::other_values(&helm, &chart)?;
-    let rendered = usual::Chart {
+    checks::works_as_subchart(&helm, &chart, &scratch)?;
+    checks::rejects_invalid_values(&helm, &chart)?;
+    checks::renders_values_outside_profiles(&helm, &chart)?;
+    let chart_under_test = usual::Chart {
         helm: &helm,
         path: &chart,
     };
-    pitfalls::check(&rendered)?;
-    platforms::check(&rendered)?;
+    pitfalls::check(&chart_under_test)?;
+    platforms::check(&chart_under_test)?;
     usual::check(&helm, &chart, &scratch)
 }

@@ -41,7 +41,7 @@ pub(super) fn expect_no_warning(chart: &Chart, values: &Value) -> anyhow::Result
 
 fn warnings(chart: &Chart, values: &Value) -> anyhow::Result<Vec<String>> {
     let input = [Values::Json(values.clone())];
-    let manifest = chart.helm.template(chart.path, &input, "")?;
+    let manifest = chart.helm.render(chart.path, &input)?;
     let warnings = manifest
         .lines()
         .filter_map(|line| line.strip_prefix("# WARNING: "));
@@ -50,12 +50,13 @@ fn warnings(chart: &Chart, values: &Value) -> anyhow::Result<Vec<String>> {
 
 fn probes_keep_their_paths(chart: &Chart) -> anyhow::Result<()> {
     let probe = |path| json!({ "httpGet": { "path": path, "port": "http" } });
+    // `helm create` generates probes for `/`. The chart must keep its own paths instead.
     let scaffold_values = json!({ "livenessProbe": probe("/"), "readinessProbe": probe("/") });
     let paths = [
         ("livenessProbe/httpGet/path", json!("/healthz")),
         ("readinessProbe/httpGet/path", json!("/readyz")),
     ];
-    chart.expect(&scaffold_values, CONTAINER, &paths)?;
+    chart.expect_fields(&scaffold_values, CONTAINER, &paths)?;
     expect_no_warning(chart, &scaffold_values)?;
     expect_no_warning(chart, &json!({ "readinessProbe": probe("/readyz") }))?;
     expect_warning(
@@ -76,7 +77,7 @@ fn ignored_values_are_reported(chart: &Chart) -> anyhow::Result<()> {
     let legacy_values =
         json!({ "neighsteer-node": { "global": { "imagePullSecretName": "pull" } } });
     let secret = [("imagePullSecrets/0/name", json!("pull"))];
-    chart.expect(&legacy_values, "/spec/template/spec", &secret)?;
+    chart.expect_fields(&legacy_values, "/spec/template/spec", &secret)?;
     expect_no_warning(chart, &legacy_values)?;
     let removed = json!({ "settings": { "nodes": null }, "hostPaths": null });
     expect_no_warning(chart, &json!({ "global": { "neighsteer": removed } }))?;
@@ -89,6 +90,7 @@ fn ignored_values_are_reported(chart: &Chart) -> anyhow::Result<()> {
 
 fn requests_stay_within_limits(chart: &Chart) -> anyhow::Result<()> {
     let request = |memory| json!({ "resources": { "requests": { "memory": memory } } });
+    // A request above the default limit of 512Mi raises the limit. 530M is just below it.
     for (memory, limit) in [
         (json!("1Gi"), json!("1Gi")),
         (json!("0.6G"), json!("0.6G")),
@@ -96,7 +98,7 @@ fn requests_stay_within_limits(chart: &Chart) -> anyhow::Result<()> {
         (json!("530M"), json!("512Mi")),
     ] {
         let values = request(memory);
-        chart.expect(&values, CONTAINER, &[("resources/limits/memory", limit)])?;
+        chart.expect_fields(&values, CONTAINER, &[("resources/limits/memory", limit)])?;
         expect_no_warning(chart, &values)?;
     }
     let legacy_values = json!({ "neighsteer-node": request(json!("1Gi")) });
@@ -113,7 +115,7 @@ fn agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
         }
         let level = json!({ context: { "seLinuxOptions": { "level": "s0" } } });
         let merged = json!({ "level": "s0", "type": "spc_t" });
-        chart.expect(
+        chart.expect_fields(
             &level,
             CONTAINER,
             &[("securityContext/seLinuxOptions", merged)],
@@ -133,7 +135,7 @@ fn tag_resolves_to_intended_image(chart: &Chart) -> anyhow::Result<()> {
         ("1.0".to_owned(), "neighsteer:1.0".to_owned()),
     ] {
         let values = tag(json!(input));
-        chart.expect(&values, CONTAINER, &[("image", json!(image))])?;
+        chart.expect_fields(&values, CONTAINER, &[("image", json!(image))])?;
         expect_no_warning(chart, &values)?;
     }
     expect_warning(
@@ -159,10 +161,10 @@ fn names_stay_strings(chart: &Chart) -> anyhow::Result<()> {
         ("serviceAccountName", json!("123")),
         ("priorityClassName", json!("456")),
     ];
-    chart.expect(&values, "/spec/template/spec", &names)?;
+    chart.expect_fields(&values, "/spec/template/spec", &names)?;
     let roles = chart
         .helm
-        .template(chart.path, &[Values::Json(values)], "/rbac.yaml")?;
+        .render_matching(chart.path, &[Values::Json(values)], "/rbac.yaml")?;
     ensure!(
         !roles.contains("name: 123"),
         "the service account name is rendered as a number"
@@ -177,6 +179,6 @@ fn missing_token_and_port_clash_warn(chart: &Chart) -> anyhow::Result<()> {
         chart,
         &shared(json!({ "settings": { "kubeconfig": "/kube/config" } })),
     )?;
-    let one_port = json!({ "global": { "neighsteer": { "metricsPort": 9477 } } });
-    expect_warning(chart, &one_port, "equals localPort")
+    let clashing_ports = json!({ "global": { "neighsteer": { "metricsPort": 9477 } } });
+    expect_warning(chart, &clashing_ports, "equals localPort")
 }

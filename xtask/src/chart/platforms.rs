@@ -1,4 +1,7 @@
 //! Checks the chart's behaviour on full nodes, on OpenShift and under NVIDIA's DPF.
+//!
+//! DPF (DOCA Platform Framework) deploys services to DPUs. A full node has no room for the surge
+//! pod, which starts next to the old pod during an upgrade.
 
 use serde_json::json;
 
@@ -32,7 +35,7 @@ fn surge_pod_preemption_is_opt_in(chart: &Chart) -> anyhow::Result<()> {
         (json!({ "priorityClassName": critical }), critical),
         (json!({ "neighsteer-node": { "maxSurge": 0 } }), critical),
     ] {
-        chart.expect(&values, POD, &[("priorityClassName", json!(class))])?;
+        chart.expect_fields(&values, POD, &[("priorityClassName", json!(class))])?;
     }
     expect_warning(chart, &json!({ "priorityClassName": critical }), "evicts")
 }
@@ -54,7 +57,7 @@ fn dpf_deploys_dpu_agents(chart: &Chart) -> anyhow::Result<()> {
         },
     });
     expect_no_warning(chart, &values)?;
-    let no_host = json!({ "key": "k8s.ovn.org/dpu-host", "operator": "DoesNotExist" });
+    let not_dpu_host = json!({ "key": "k8s.ovn.org/dpu-host", "operator": "DoesNotExist" });
     let terms = "template/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
     let fields = [
         ("template/metadata/labels/mode", json!("dpu")),
@@ -65,11 +68,11 @@ fn dpf_deploys_dpu_agents(chart: &Chart) -> anyhow::Result<()> {
             "template/spec/containers/0/env/0/name",
             json!("KUBERNETES_SERVICE_HOST"),
         ),
-        (terms, json!([{ "matchExpressions": [no_host, pool] }])),
+        (terms, json!([{ "matchExpressions": [not_dpu_host, pool] }])),
         (
             "updateStrategy/rollingUpdate",
             json!({ "maxUnavailable": 2 }),
         ),
     ];
-    chart.expect(&values, "/spec", &fields)
+    chart.expect_fields(&values, "/spec", &fields)
 }

@@ -4,14 +4,14 @@ use std::path::Path;
 
 use serde_json::json;
 
-use super::helm::Values;
+use super::helm::{ALL_TEMPLATES, Values};
 
 /// The inputs for rendering one manifest.
 pub(super) struct Profile {
     /// The manifest's name, without `.yaml`.
     pub(super) name: &'static str,
     pub(super) values: Vec<Values>,
-    /// The template to render, or empty for all of them. Add-ons render a single template so that
+    /// The template to render, or [`ALL_TEMPLATES`]. Add-ons render a single template so that
     /// applying them doesn't touch the agents.
     pub(super) template: &'static str,
 }
@@ -32,16 +32,24 @@ pub(super) fn all(chart: &Path) -> [Profile; 8] {
         Values::Json(json!({ "global": { "neighsteer": { "namespace": "neighsteer" } } }));
     let policy = Values::Json(json!({ "networkPolicy": { "enabled": true } }));
     [
-        profile("observe", vec![], ""),
-        profile("steer", vec![file("values-steer.yaml")], ""),
-        profile("dpu", vec![file("values-dpu.yaml")], ""),
-        profile("dpu-host", vec![file("values-dpu-host.yaml")], ""),
+        profile("observe", vec![], ALL_TEMPLATES),
+        profile("steer", vec![file("values-steer.yaml")], ALL_TEMPLATES),
+        profile("dpu", vec![file("values-dpu.yaml")], ALL_TEMPLATES),
+        profile(
+            "dpu-host",
+            vec![file("values-dpu-host.yaml")],
+            ALL_TEMPLATES,
+        ),
         profile(
             "openshift",
             vec![file("values-openshift.yaml"), namespace],
-            "",
+            ALL_TEMPLATES,
         ),
-        profile("remove", vec![file("values-steer.yaml"), remove], ""),
+        profile(
+            "remove",
+            vec![file("values-steer.yaml"), remove],
+            ALL_TEMPLATES,
+        ),
         profile("monitoring", vec![monitoring], "/monitoring.yaml"),
         profile("network-policy", vec![policy], "/network-policy.yaml"),
     ]

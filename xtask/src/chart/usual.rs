@@ -31,6 +31,13 @@ pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result
     chart.notes_suggest_next_command(&scratch.join("with-notes"))
 }
 
+/// The DaemonSet fields that depend on whether the new pod starts before the old one stops.
+struct ExpectedUpgrade {
+    rolling_update: Value,
+    lock_variable: Value,
+    readiness_delay: Value,
+}
+
 /// A chart directory and the Helm binary to render it with.
 pub(super) struct Chart<'a> {
     pub(super) helm: &'a Helm,
@@ -40,14 +47,16 @@ pub(super) struct Chart<'a> {
 impl Chart<'_> {
     /// Renders the chart and checks `fields` on the last DaemonSet, which targets regular nodes.
     /// Fields are JSON pointers relative to `base`.
-    pub(super) fn expect(
+    pub(super) fn expect_fields(
         &self,
         values: &Value,
         base: &str,
         fields: &[(&str, Value)],
     ) -> anyhow::Result<()> {
         let input = [Values::Json(values.clone())];
-        let manifest = self.helm.template(self.path, &input, "/daemonset.yaml")?;
+        let manifest = self
+            .helm
+            .render_matching(self.path, &input, "/daemonset.yaml")?;
         let last = manifest.rsplit("\n---\n").next().context("no DaemonSet")?;
         let daemon_set: Value = serde_saphyr::from_str(last)?;
         for (field, wanted) in fields {
@@ -83,6 +92,7 @@ impl Chart<'_> {
             "tolerations": [{ "key": "edge", "operator": "Exists" }],
             "affinity": { "nodeAffinity": { required: { "nodeSelectorTerms": [zone("a"), zone("b")] } } },
         });
+        // The user's second term, in which the chart's own expressions come first.
         let term =
             format!("spec/affinity/nodeAffinity/{required}/nodeSelectorTerms/1/matchExpressions");
         let pod = [
@@ -109,7 +119,7 @@ impl Chart<'_> {
             (&format!("{term}/0/key"), json!("k8s.ovn.org/dpu")),
             (&format!("{term}/2/values"), json!(["b"])),
         ];
-        self.expect(&values, "/spec/template", &pod)?;
+        self.expect_fields(&values, "/spec/template", &pod)?;
 
         let container = [
             ("image", json!("registry.example/net/neighsteer:0.1.7")),
@@ -133,10 +143,10 @@ impl Chart<'_> {
             ("readinessProbe/httpGet", Value::Null),
             ("volumeMounts/5/mountPath", json!("/tls")),
         ];
-        self.expect(&values, CONTAINER, &container)?;
+        self.expect_fields(&values, CONTAINER, &container)?;
 
         let number = json!({ "image": { "tag": 20_261_227 } });
-        self.expect(
+        self.expect_fields(
             &number,
             CONTAINER,
             &[("image", json!("neighsteer:20261227"))],
@@ -144,7 +154,7 @@ impl Chart<'_> {
 
         let roles = self
             .helm
-            .template(self.path, &[Values::Json(values)], "/rbac.yaml")?;
+            .render_matching(self.path, &[Values::Json(values)], "/rbac.yaml")?;
         ensure!(
             roles.contains("name: mine") && !roles.contains("\nkind: ServiceAccount"),
             "the roles are not bound to the user's service account"
@@ -152,6 +162,7 @@ impl Chart<'_> {
         Ok(())
     }
 
+    /// Each kind of node has its own section in the values, such as `neighsteer-node`.
     fn per_kind_values_take_precedence(&self) -> anyhow::Result<()> {
         let values = json!({
             "resources": { "limits": { "memory": "1Gi" }, "requests": { "cpu": "1", "memory": "96Mi" } },
@@ -167,7 +178,7 @@ impl Chart<'_> {
             ("nodeSelector/pool", json!("own")),
             ("containers/0/resources", resources),
         ];
-        self.expect(&values, "/spec/template/spec", &fields)
+        self.expect_fields(&values, "/spec/template/spec", &fields)
     }
 
     fn per_kind_override_may_equal_default(&self) -> anyhow::Result<()> {
@@ -177,13 +188,13 @@ impl Chart<'_> {
             let own = json!({ "limits": { "memory": "512Mi" }, "requests": { "cpu": "10m", "memory": request } });
             let kind = json!({ "resources": own });
             let chosen = json!({ "resources": shared, "neighsteer-node": kind });
-            self.expect(&chosen, CONTAINER, &[("resources", own)])?;
+            self.expect_fields(&chosen, CONTAINER, &[("resources", own)])?;
 
             // When `--reuse-values` carries these quantities over from 0.3.0 or 0.4.0, they are
             // just the old defaults, so the shared values win.
             let reused =
                 json!({ "resources": shared, "neighsteer-node": kind, "defaultsVersion": null });
-            self.expect(&reused, CONTAINER, &[("resources", shared.clone())])?;
+            self.expect_fields(&reused, CONTAINER, &[("resources", shared.clone())])?;
         }
         Ok(())
     }
@@ -197,7 +208,7 @@ impl Chart<'_> {
                     .entry("networkPolicy")
                     .or_insert(json!({ "enabled": true }));
             }
-            self.helm.template(self.path, &[Values::Json(values)], "")
+            self.helm.render(self.path, &[Values::Json(values)])
         };
         let shared = json!({ "settings": null, "metricsAddress": null, "metricsPort": null, "localPort": null });
         let empty = json!({
@@ -210,7 +221,7 @@ impl Chart<'_> {
             render(empty)? == render(json!({}))?,
             "a null key does not fall back to its default"
         );
-        let render = |values: Value| self.helm.template(self.path, &[Values::Json(values)], "");
+        let render = |values: Value| self.helm.render(self.path, &[Values::Json(values)]);
         let empty = json!({ "global": null, "monitoring": null, "networkPolicy": null });
         ensure!(
             render(empty)? == render(json!({}))?,
@@ -225,7 +236,7 @@ impl Chart<'_> {
             ("limits/memory", Value::Null),
             ("requests/memory", json!("64Mi")),
         ];
-        self.expect(
+        self.expect_fields(
             &values,
             "/spec/template/spec/containers/0/resources",
             &fields,
@@ -237,7 +248,7 @@ impl Chart<'_> {
     fn default_request_is_clamped_to_limit(&self) -> anyhow::Result<()> {
         let values = json!({ "resources": { "limits": { "memory": "48Mi" } } });
         for values in [json!({ "neighsteer-node": values }), values] {
-            self.expect(
+            self.expect_fields(
                 &values,
                 "/spec/template/spec/containers/0/resources",
                 &[("requests/memory", json!("48Mi"))],
@@ -249,7 +260,7 @@ impl Chart<'_> {
     fn ipv6_brackets_are_optional(&self) -> anyhow::Result<()> {
         for address in ["::", "[::]"] {
             let values = json!({ "global": { "neighsteer": { "metricsAddress": address } } });
-            let manifest = self.helm.template(self.path, &[Values::Json(values)], "")?;
+            let manifest = self.helm.render(self.path, &[Values::Json(values)])?;
             ensure!(
                 manifest.contains(r#"metrics = "[::]:9478""#),
                 "metricsAddress {address} does not render as a socket address"
@@ -259,7 +270,7 @@ impl Chart<'_> {
     }
 
     fn steer_and_heal_toggle_settings(&self) -> anyhow::Result<()> {
-        let render = |values: &[Values]| self.helm.template(self.path, values, "");
+        let render = |values: &[Values]| self.helm.render(self.path, values);
         let file = |name| Values::File(self.path.join(name));
         let steer = |is_on: bool| Values::Json(json!({ "steer": is_on }));
         ensure!(
@@ -272,6 +283,7 @@ impl Chart<'_> {
             steer(false),
         ])?;
         ensure!(
+            // The setting `disable-udn-arp-ndp-flood` enables steering.
             !off.contains("flood = true"),
             "an agent steers with steer=false"
         );
@@ -296,50 +308,61 @@ impl Chart<'_> {
 
     fn upgrades_surge_by_default(&self) -> anyhow::Result<()> {
         let node = |values| json!({ "neighsteer-node": values });
-        let stops_first = |count: Value| (json!({ "maxUnavailable": count }), Value::Null);
-        let surges = |count: Value| {
-            (
-                json!({ "maxSurge": count, "maxUnavailable": 0 }),
-                json!("NEIGHSTEER_WAIT_FOR_LOCK"),
-            )
+        let stops_old_pod_first = |count: Value| ExpectedUpgrade {
+            rolling_update: json!({ "maxUnavailable": count }),
+            lock_variable: Value::Null,
+            readiness_delay: Value::Null,
         };
-        for (values, (update, variable)) in [
-            (json!({}), surges(json!("5%"))),
-            (node(json!({ "maxSurge": 2 })), surges(json!(2))),
-            (node(json!({ "maxSurge": 0 })), stops_first(json!("5%"))),
-            (node(json!({ "maxUnavailable": 3 })), stops_first(json!(3))),
+        let starts_new_pod_first = |count: Value| ExpectedUpgrade {
+            rolling_update: json!({ "maxSurge": count, "maxUnavailable": 0 }),
+            lock_variable: json!("NEIGHSTEER_WAIT_FOR_LOCK"),
+            readiness_delay: json!(40),
+        };
+
+        for (values, expected) in [
+            (json!({}), starts_new_pod_first(json!("5%"))),
+            (
+                node(json!({ "maxSurge": 2 })),
+                starts_new_pod_first(json!(2)),
+            ),
+            (
+                node(json!({ "maxSurge": 0 })),
+                stops_old_pod_first(json!("5%")),
+            ),
+            (
+                node(json!({ "maxUnavailable": 3 })),
+                stops_old_pod_first(json!(3)),
+            ),
             (
                 json!({ "global": { "neighsteer": { "remove": true } }, "neighsteer-node": { "maxUnavailable": 0 } }),
-                stops_first(json!("5%")),
+                stops_old_pod_first(json!("5%")),
             ),
             (
                 json!({ "global": { "neighsteer": { "remove": true } } }),
-                stops_first(json!("5%")),
+                stops_old_pod_first(json!("5%")),
             ),
         ] {
-            let delay = if variable.is_string() {
-                json!(40)
-            } else {
-                Value::Null
-            };
             let fields = [
                 // With `maxSurge`, this field stalls the DaemonSet controller.
                 ("minReadySeconds", Value::Null),
                 (
                     "template/spec/containers/0/readinessProbe/initialDelaySeconds",
-                    delay,
+                    expected.readiness_delay,
                 ),
-                ("updateStrategy/rollingUpdate", update),
-                ("template/spec/containers/0/env/1/name", variable),
+                ("updateStrategy/rollingUpdate", expected.rolling_update),
+                (
+                    "template/spec/containers/0/env/1/name",
+                    expected.lock_variable,
+                ),
             ];
-            self.expect(&values, "/spec", &fields)?;
+            self.expect_fields(&values, "/spec", &fields)?;
         }
         Ok(())
     }
 
     fn notes_suggest_next_command(&self, copy: &Path) -> anyhow::Result<()> {
-        files::remove(copy)?;
-        files::copy_folder(self.path, copy)?;
+        files::remove_dir(copy)?;
+        files::copy_dir(self.path, copy)?;
         files::write(&copy.join("templates/notes.yaml"), NOTES)?;
         let readme = files::read(&self.path.join("README.md"))?;
         let steer = "helm upgrade neighsteer deploy/helm/neighsteer --namespace ovn-kubernetes --reuse-values --set steer=true";
@@ -376,7 +399,7 @@ impl Chart<'_> {
             ),
         ] {
             let input = [Values::Json(values.clone())];
-            let notes = self.helm.template(copy, &input, "/notes.yaml")?;
+            let notes = self.helm.render_matching(copy, &input, "/notes.yaml")?;
             ensure!(
                 notes.contains(text),
                 "with {values}, the notes lack `{text}`"

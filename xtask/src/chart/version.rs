@@ -59,19 +59,18 @@ fn with_version(text: &str, version: &str) -> String {
 
 fn replace_after_prefixes(text: &str, version: &str) -> String {
     let is_in_version = |letter: char| letter.is_ascii_alphanumeric() || ".-+".contains(letter);
-    PREFIXES.iter().fold(text.to_owned(), |text, prefix| {
-        text.split(prefix)
-            .enumerate()
-            .map(|(nth, part)| {
-                if nth > 0 && part.starts_with(|first: char| first.is_ascii_digit()) {
-                    version.to_owned() + part.trim_start_matches(is_in_version)
-                } else {
-                    part.to_owned()
-                }
-            })
-            .collect::<Vec<_>>()
-            .join(prefix)
-    })
+    let mut text = text.to_owned();
+    for prefix in PREFIXES {
+        let mut parts: Vec<_> = text.split(prefix).map(str::to_owned).collect();
+        // Every part except the first follows the prefix.
+        for part in parts.iter_mut().skip(1) {
+            if part.starts_with(|first: char| first.is_ascii_digit()) {
+                *part = version.to_owned() + part.trim_start_matches(is_in_version);
+            }
+        }
+        text = parts.join(prefix);
+    }
+    text
 }
 
 #[cfg(test)]

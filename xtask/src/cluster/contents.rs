@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-use super::shape::Shape;
+use super::shape::ClusterOptions;
 use crate::{
     files,
     package::image,
@@ -19,10 +19,15 @@ use crate::{
 /// Links the programs that the nodes and the user need into `bin`.
 pub(super) fn write_programs(
     workspace: &Workspace,
-    shape: &Shape,
+    options: &ClusterOptions,
     dir: &Path,
 ) -> anyhow::Result<()> {
-    for user_path in shape.agent.iter().chain(&shape.plugin).chain(&shape.image) {
+    for user_path in options
+        .agent
+        .iter()
+        .chain(&options.plugin)
+        .chain(&options.image)
+    {
         ensure!(user_path.is_file(), "{} is not a file", user_path.display());
     }
     let mut programs = kubernetes::ensure(workspace)?;
@@ -32,8 +37,8 @@ pub(super) fn write_programs(
         programs.push(CONTAINERS.binary_path(workspace, name)?);
     }
     let ours = [
-        ("neighsteer", &shape.agent),
-        ("kubectl-neighsteer", &shape.plugin),
+        ("neighsteer", &options.agent),
+        ("kubectl-neighsteer", &options.plugin),
     ];
     let ours = ours.map(|(name, user_path)| {
         (
@@ -43,8 +48,8 @@ pub(super) fn write_programs(
     });
 
     let bin = dir.join("bin");
-    files::remove(&bin)?;
-    files::make_folder(&bin)?;
+    files::remove_dir(&bin)?;
+    files::create_dir(&bin)?;
     let fetched = programs
         .into_iter()
         .map(|program| (files::name(&program), program));
@@ -57,33 +62,37 @@ pub(super) fn write_programs(
 }
 
 /// Writes the agent and pod sandbox images to `images`.
-pub(super) fn write_images(workspace: &Workspace, shape: &Shape, dir: &Path) -> anyhow::Result<()> {
+pub(super) fn write_images(
+    workspace: &Workspace,
+    options: &ClusterOptions,
+    dir: &Path,
+) -> anyhow::Result<()> {
     let step = progress::step("making the images");
     let images = dir.join("images");
     let scratch = dir.join("image");
-    files::remove(&images)?;
-    files::make_folder(&images)?;
+    files::remove_dir(&images)?;
+    files::create_dir(&images)?;
     let archive = images.join("agent.tar");
-    if let Some(user_path) = &shape.image {
+    if let Some(user_path) = &options.image {
         files::copy(user_path, &archive)?;
     } else {
-        let agent = path_or_debug_build(workspace, &shape.agent, "neighsteer");
-        image::write_bare(&agent, "neighsteer:built", &scratch, &archive)?;
+        let agent = path_or_debug_build(workspace, &options.agent, "neighsteer");
+        image::write_minimal(&agent, "neighsteer:built", &scratch, &archive)?;
     }
 
-    files::remove(&scratch)?;
-    files::make_folder(&scratch.join("root"))?;
+    files::remove_dir(&scratch)?;
+    files::create_dir(&scratch.join("root"))?;
     let busybox = CONTAINERS.binary_path(workspace, "busybox")?;
     files::copy(&busybox, &scratch.join("root/busybox"))?;
     let pause = ["/busybox", "sleep", "inf"];
-    image::archive(
+    image::write_archive(
         &scratch,
         "pause:lab",
         "amd64",
         &pause,
         &images.join("pause.tar"),
     )?;
-    files::remove(&scratch)?;
+    files::remove_dir(&scratch)?;
     step.done();
     Ok(())
 }

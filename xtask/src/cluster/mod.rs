@@ -14,7 +14,7 @@ use std::{
 
 use anyhow::{anyhow, ensure};
 
-use self::shape::Shape;
+use self::shape::ClusterOptions;
 use crate::{exec, lab, setup::trees, workspace::Workspace};
 
 /// State file written by the lab binary. It exists while a cluster is running.
@@ -25,11 +25,11 @@ const STATE_FILE: &str = "cluster.json";
 pub(crate) enum Subcommand {
     /// Bring up a cluster that stays until `down`. Its nodes have the image; the chart is not
     /// installed
-    Up(Shape),
+    Up(ClusterOptions),
     /// Bring up a cluster, run the manual's commands on it, and take it down
     Test {
         #[command(flatten)]
-        shape: Shape,
+        options: ClusterOptions,
         /// A directory with the agents to upgrade from, named a98ed01, 5ecc4e67, 15b93395, cc9940c3
         /// and ca3b8118 [default: they are built from git]
         #[arg(long, value_name = "FOLDER")]
@@ -59,15 +59,15 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
     command.arg("cluster").arg(&dir);
 
     match subcommand {
-        Subcommand::Up(shape) | Subcommand::Test { shape, .. } => {
+        Subcommand::Up(options) | Subcommand::Test { options, .. } => {
             ensure!(
                 !is_up,
                 "a cluster is up; `cargo xtask cluster down` stops it"
             );
-            contents::write_programs(workspace, shape, &dir)?;
-            trees::ensure_ovn(workspace, &shape.ovn)?;
+            contents::write_programs(workspace, options, &dir)?;
+            trees::ensure_ovn(workspace, &options.ovn)?;
             lab::build(workspace)?;
-            contents::write_images(workspace, shape, &dir)?;
+            contents::write_images(workspace, options, &dir)?;
 
             if let Subcommand::Test {
                 released,
@@ -86,9 +86,9 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
             } else {
                 command.arg("up");
             }
-            command.arg(format!("--nodes={}", shape.nodes));
-            command.arg(format!("--udns={}", shape.udns));
-            command.arg(format!("--ovn={}", shape.ovn));
+            command.arg(format!("--nodes={}", options.nodes));
+            command.arg(format!("--udns={}", options.udns));
+            command.arg(format!("--ovn={}", options.ovn));
         }
         Subcommand::Shell { command: words } => {
             ensure!(

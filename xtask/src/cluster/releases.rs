@@ -24,7 +24,7 @@ pub(super) fn write(
     for (version, commit) in RELEASES {
         let tag = format!("{version}-{commit}");
         let source = dir.join(&tag);
-        workspace.unpack(commit, &source)?;
+        workspace.extract_commit(commit, &source)?;
 
         let agent = if let Some(agents) = agents {
             agents.join(commit)
@@ -34,15 +34,15 @@ pub(super) fn write(
             cargo.args(["build", "--locked", "--package=neighsteer"]);
             cargo.arg("--manifest-path").arg(source.join("Cargo.toml"));
             cargo.arg("--target-dir").arg(&target);
-            exec::step(format!("building the agent at {commit}"), &mut cargo)?;
+            exec::run_step(format!("building the agent at {commit}"), &mut cargo)?;
             target.join("debug/neighsteer")
         };
 
         let step = progress::step(format!("building the image for {commit}"));
         let scratch = dir.join("image");
         let archive = dir.join(format!("images/{tag}.tar"));
-        image::write_bare(&agent, &format!("neighsteer:{tag}"), &scratch, &archive)?;
-        files::remove(&scratch)?;
+        image::write_minimal(&agent, &format!("neighsteer:{tag}"), &scratch, &archive)?;
+        files::remove_dir(&scratch)?;
         step.done();
     }
     Ok(())

@@ -6,7 +6,7 @@ use crate::lab;
 
 /// The cluster's size and the software it runs.
 #[derive(clap::Args)]
-pub(crate) struct Shape {
+pub(crate) struct ClusterOptions {
     /// Number of nodes on the segment
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=9))]
     pub(super) nodes: u8,

@@ -6,6 +6,6 @@ pub(crate) mod seed;
 pub(crate) mod tiers;
 
 pub(crate) use self::{
-    outcome::{Counts, Reader, verdict},
+    outcome::{Counts, OutputParser, report_totals},
     tiers::Tier,
 };

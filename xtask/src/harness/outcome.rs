@@ -37,20 +37,21 @@ impl fmt::Display for Counts {
 
 /// A streaming parser for `cargo test … -- --show-output`.
 #[derive(Debug, Default)]
-pub(crate) struct Reader {
+pub(crate) struct OutputParser {
     /// Running totals.
     pub(crate) counts: Counts,
     /// The number of tests in the current binary that passed by skipping themselves.
     skipped: usize,
     /// Whether the current test has already been counted as skipped.
     skip_recorded: bool,
+    /// Whether the parser is in the section with the output of passing tests.
     in_successes: bool,
 }
 
-impl Reader {
+impl OutputParser {
     /// Parses a line and returns it if it should be displayed. Output from passing tests is hidden,
     /// except for skip reasons and measurement tables.
-    pub(crate) fn read<'a>(&mut self, line: &'a str) -> Option<&'a str> {
+    pub(crate) fn parse_line<'a>(&mut self, line: &'a str) -> Option<&'a str> {
         match line {
             "successes:" => {
                 self.in_successes = true;
@@ -68,6 +69,7 @@ impl Reader {
             return Some(line);
         }
 
+        // This header starts the next test's output.
         if line.starts_with("---- ") {
             self.skip_recorded = false;
         }
@@ -103,7 +105,7 @@ impl Reader {
 }
 
 /// Prints the final totals and returns the corresponding exit code.
-pub(crate) fn verdict(sum: Counts) -> ExitCode {
+pub(crate) fn report_totals(sum: Counts) -> ExitCode {
     let skipped_in_ci = sum.skipped > 0 && env::var_os("CI").is_some_and(|value| value == "true");
     if skipped_in_ci {
         println!("\nunder CI=true a skipped test is a failure");
@@ -153,12 +155,12 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
 ";
 
     fn read(output: &str) -> (Vec<&str>, Counts) {
-        let mut reader = Reader::default();
+        let mut parser = OutputParser::default();
         let shown = output
             .lines()
-            .filter_map(|line| reader.read(line))
+            .filter_map(|line| parser.parse_line(line))
             .collect();
-        (shown, reader.counts)
+        (shown, parser.counts)
     }
 
     #[test]

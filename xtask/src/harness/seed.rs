@@ -12,7 +12,7 @@ pub(crate) const VARIABLE: &str = "PROPTEST_RNG_SEED";
 
 /// Reads the seed from the environment. Unless the user sets one, cargo supplies the default from
 /// `.cargo/config.toml`.
-pub(crate) fn inherited() -> anyhow::Result<u64> {
+pub(crate) fn from_env() -> anyhow::Result<u64> {
     // Reject invalid values here. proptest would only warn and fall back to an unreproducible seed.
     env::var(VARIABLE)
         .ok()

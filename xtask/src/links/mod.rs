@@ -22,7 +22,7 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
         .args(["ls-files", "-z", "--cached", "--others"])
         .arg("--exclude-standard");
     let mut errors = Vec::new();
-    for file in exec::stdout(&mut git)?.split_terminator('\0') {
+    for file in exec::capture(&mut git)?.split_terminator('\0') {
         // Skip binary and deleted files.
         if let Ok(text) = std::fs::read_to_string(root.join(file)) {
             errors.extend(broken_links(root, file, &text));

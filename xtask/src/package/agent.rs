@@ -21,13 +21,13 @@ pub(crate) struct Agent {
 
 impl Agent {
     /// Loads the binary produced by `cargo xtask arm64 --release`.
-    pub(crate) fn arm64(workspace: &Workspace) -> anyhow::Result<Self> {
+    pub(crate) fn from_arm64_build(workspace: &Workspace) -> anyhow::Result<Self> {
         let built = "arm64/aarch64-unknown-linux-gnu/release/neighsteer";
-        Self::read(workspace.target.join(built))
+        Self::from_path(workspace.target.join(built))
     }
 
     /// Detects the architecture from the ELF header's `e_machine` field (bytes 18..20).
-    pub(crate) fn read(binary: PathBuf) -> anyhow::Result<Self> {
+    pub(crate) fn from_path(binary: PathBuf) -> anyhow::Result<Self> {
         let bytes = files::read_bytes(&binary)?;
         let (architecture, cpu) = match (bytes.get(..4), bytes.get(18..20)) {
             (Some(b"\x7fELF"), Some(EM_X86_64)) => ("amd64", "x86_64"),
@@ -50,7 +50,7 @@ impl Agent {
     }
 
     /// Returns the directory where Debian keeps the shared libraries for this architecture.
-    pub(super) fn libraries(&self) -> PathBuf {
+    pub(super) fn library_dir(&self) -> PathBuf {
         if self.is_native() {
             format!("/lib/{}-linux-gnu", self.cpu).into()
         } else {
@@ -59,7 +59,7 @@ impl Agent {
     }
 
     /// Returns the `strip` command for this architecture.
-    pub(super) fn strip(&self) -> String {
+    pub(super) fn strip_program(&self) -> String {
         if self.is_native() {
             "strip".to_owned()
         } else {
@@ -74,17 +74,17 @@ mod tests {
 
     #[test]
     fn detects_architecture_from_elf_header() {
-        let native = Agent::read(env::current_exe().unwrap()).unwrap();
+        let native = Agent::from_path(env::current_exe().unwrap()).unwrap();
         assert!(native.is_native());
         let file = tempfile::NamedTempFile::new().unwrap();
-        assert!(Agent::read(file.path().into()).is_err());
+        assert!(Agent::from_path(file.path().into()).is_err());
         files::write(
             file.path(),
             [&b"\x7fELF"[..], &[0; 14], EM_AARCH64].concat(),
         )
         .unwrap();
         assert_eq!(
-            Agent::read(file.path().into()).unwrap().architecture,
+            Agent::from_path(file.path().into()).unwrap().architecture,
             "arm64"
         );
     }

@@ -26,7 +26,7 @@ pub(super) fn write(
     let read_deploy_file = |name: &str| files::read(&workspace.root.join("deploy").join(name));
     let write = |name: &str, text: &str| files::write(&root.join(name), text);
     let program = root.join("usr/bin/neighsteer");
-    files::copy_stripped(&agent.strip(), &agent.binary, &program)?;
+    files::copy_stripped(&agent.strip_program(), &agent.binary, &program)?;
 
     let unit = read_deploy_file("neighsteer.service")?;
     // Drop the header, which explains a manual installation.
@@ -52,7 +52,7 @@ pub(super) fn write(
     write("DEBIAN/conffiles", "/etc/neighsteer/config.toml\n")?;
     for script in SCRIPTS {
         let text = read_deploy_file(&format!("debian/{script}"))?;
-        files::write_program(&root.join("DEBIAN").join(script), &text)?;
+        files::write_executable(&root.join("DEBIAN").join(script), &text)?;
     }
     Ok(())
 }
@@ -80,8 +80,8 @@ pub(super) fn write_documents(
 /// Generates the man pages and installs completions where each shell expects them.
 fn write_manual(host_agent: &Path, root: &Path) -> anyhow::Result<()> {
     let pages = root.join("usr/share/man/man1");
-    files::make_folder(&pages)?;
-    exec::stdout(Command::new(host_agent).arg("manual").arg(&pages))?;
+    files::create_dir(&pages)?;
+    exec::capture(Command::new(host_agent).arg("manual").arg(&pages))?;
     for (shell, destination) in [
         ("bash", "usr/share/bash-completion/completions/neighsteer"),
         (
@@ -94,7 +94,7 @@ fn write_manual(host_agent: &Path, root: &Path) -> anyhow::Result<()> {
     }
     for page in files::list(&pages) {
         if page.extension().is_some_and(|extension| extension == "1") {
-            exec::stdout(Command::new("gzip").args(["-9", "-n"]).arg(&page))?;
+            exec::capture(Command::new("gzip").args(["-9", "-n"]).arg(&page))?;
         } else {
             std::fs::remove_file(&page).with_context(|| page.display().to_string())?;
         }

@@ -14,8 +14,13 @@ use crate::{
 
 /// Returns the crates linked into the agent or its embedded eBPF object.
 pub(super) fn agent_dependencies(workspace: &Workspace) -> anyhow::Result<Vec<Package>> {
-    let own = linked(workspace, "", "neighsteer", None)?;
-    let ebpf = linked(workspace, "ebpf", "neighsteer-ebpf", None)?;
+    let own = linked_crates(workspace, &workspace.root_manifest(), "neighsteer", None)?;
+    let ebpf = linked_crates(
+        workspace,
+        &workspace.manifest("ebpf"),
+        "neighsteer-ebpf",
+        None,
+    )?;
     let unique: BTreeMap<_, _> = own
         .into_iter()
         .chain(ebpf)
@@ -29,22 +34,27 @@ pub(super) fn plugin_dependencies(
     workspace: &Workspace,
     target: Option<&str>,
 ) -> anyhow::Result<Vec<Package>> {
-    linked(workspace, "", "neighsteer-kubectl", target)
+    linked_crates(
+        workspace,
+        &workspace.root_manifest(),
+        "neighsteer-kubectl",
+        target,
+    )
 }
 
-fn linked(
+/// Returns the third-party crates that end up in the binaries of `package`.
+fn linked_crates(
     workspace: &Workspace,
-    dir: &str,
+    manifest: &Path,
     package: &str,
     target: Option<&str>,
 ) -> anyhow::Result<Vec<Package>> {
     let mut tree = workspace.cargo();
-    let manifest = workspace.manifest(dir);
     tree.args(["tree", "--locked", "--package", package])
         .args(["--edges=normal,no-proc-macro", "--prefix=none"])
         .args(target.map(|target| format!("--target={target}")))
         .args(["--format={p}", "--manifest-path"]);
-    let tree = exec::stdout(tree.arg(&manifest))?;
+    let tree = exec::capture(tree.arg(manifest))?;
     let linked: BTreeSet<(&str, &str)> = tree
         .lines()
         .filter_map(|line| {
@@ -52,7 +62,7 @@ fn linked(
             Some((words.next()?, words.next()?.trim_start_matches('v')))
         })
         .collect();
-    let mut packages = workspace::metadata(&manifest, &["--locked"])?.packages;
+    let mut packages = workspace::metadata(manifest, &["--locked"])?.packages;
     packages.retain(|package| {
         package.source.is_some() && linked.contains(&(&*package.name, &*package.version))
     });
@@ -61,7 +71,7 @@ fn linked(
 
 /// Returns the directories where cargo has unpacked dependency sources.
 fn source_folders(workspace: &Workspace) -> anyhow::Result<BTreeSet<String>> {
-    let packages = workspace::metadata(&workspace.manifest(""), &["--locked"])?.packages;
+    let packages = workspace::metadata(&workspace.root_manifest(), &["--locked"])?.packages;
     let folders = packages
         .iter()
         .filter(|package| package.source.is_some())
@@ -71,10 +81,7 @@ fn source_folders(workspace: &Workspace) -> anyhow::Result<BTreeSet<String>> {
 
 /// Remaps dependency source paths so that the build host's directories don't appear in panics or
 /// logs.
-pub(crate) fn hide_source_folders(
-    workspace: &Workspace,
-    cargo: &mut Command,
-) -> anyhow::Result<()> {
+pub(crate) fn remap_source_paths(workspace: &Workspace, cargo: &mut Command) -> anyhow::Result<()> {
     let flags: Vec<_> = source_folders(workspace)?
         .into_iter()
         .map(|dir| format!("--remap-path-prefix={dir}=crates"))

@@ -16,26 +16,26 @@ impl Format {
     pub(crate) const ALL: [Self; 3] = [Self::Deb, Self::Rpm, Self::Image];
 
     /// Checks that the host can build this format. The error explains what is missing.
-    pub(crate) fn check(self) -> anyhow::Result<()> {
-        let runs = |program, argument| exec::stdout(Command::new(program).arg(argument)).is_ok();
+    pub(crate) fn check_host_support(self) -> anyhow::Result<()> {
+        let runs = |program, argument| exec::capture(Command::new(program).arg(argument)).is_ok();
         let (is_possible, reason) = match self {
             Self::Deb => (
                 runs("dpkg-deb", "--version"),
                 "the Debian package: it needs Linux with dpkg-deb",
             ),
             Self::Rpm => (
-                setup::can_fetch() || runs("rpmbuild", "--version"),
+                setup::has_debian_apt() || runs("rpmbuild", "--version"),
                 "the RPM: it needs Debian, or Linux with rpmbuild",
             ),
             // The image bundles host libraries, and dpkg provides their versions and licences.
             Self::Image => (
-                exec::stdout(Command::new("dpkg-query").args(["--show", "libc6"])).is_ok(),
+                exec::capture(Command::new("dpkg-query").args(["--show", "libc6"])).is_ok(),
                 "the image: it needs Debian or Ubuntu. Use `podman build .` or `docker build .`",
             ),
         };
         anyhow::ensure!(
             is_possible && cfg!(target_os = "linux"),
-            "this machine cannot make {reason}"
+            "this machine cannot build {reason}"
         );
         Ok(())
     }

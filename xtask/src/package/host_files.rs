@@ -51,7 +51,7 @@ pub(super) fn components(host_files: &[HostFile]) -> anyhow::Result<Vec<Value>> 
         vec![json!({ "type": "operating-system", "name": vendor, "version": release })];
     for (package, occurrences) in paths {
         let format = "--showformat=${Package} ${Version} ${Architecture} ${source:Package}";
-        let output = exec::stdout(Command::new("dpkg-query").args(["--show", format, &package]))?;
+        let output = exec::capture(Command::new("dpkg-query").args(["--show", format, &package]))?;
         let words: Vec<_> = output.split(' ').collect();
         let [name, version, architecture, source] = words[..] else {
             bail!("dpkg-query printed {output:?} for {package}");
@@ -95,17 +95,18 @@ pub(super) fn licences(host_files: &[HostFile]) -> anyhow::Result<String> {
 fn owning_package(file: &Path) -> anyhow::Result<String> {
     let real = fs::canonicalize(file).with_context(|| format!("cannot find {}", file.display()))?;
     // On Debian 12, dpkg records files in /usr/lib under /lib.
-    let unmerged = real
+    let path_without_usr = real
         .strip_prefix("/usr")
         .map(|path| Path::new("/").join(path));
     let search = |path: PathBuf| {
-        let found = exec::stdout(Command::new("dpkg-query").arg("--search").arg(path)).ok()?;
+        let found = exec::capture(Command::new("dpkg-query").arg("--search").arg(path)).ok()?;
         let line = found.lines().find(|line| !line.contains("diversion "))?;
-        Some(line.split_once(": ")?.0.to_owned())
+        let (package, _path) = line.split_once(": ")?;
+        Some(package.to_owned())
     };
     [real]
         .into_iter()
-        .chain(unmerged)
+        .chain(path_without_usr)
         .find_map(search)
         .with_context(|| {
             let file = file.display();
@@ -133,7 +134,7 @@ mod tests {
         };
         assert_eq!(system["type"], "operating-system");
         assert_eq!(libc["name"], "libc6");
-        let running = exec::stdout(Command::new("getconf").arg("GNU_LIBC_VERSION")).unwrap();
+        let running = exec::capture(Command::new("getconf").arg("GNU_LIBC_VERSION")).unwrap();
         let running = running.trim().strip_prefix("glibc ").unwrap();
         assert!(libc["version"].as_str().unwrap().starts_with(running));
         let purl = libc["purl"].as_str().unwrap();

@@ -34,9 +34,9 @@ pub(super) fn write(
     to: &Path,
     crates: &[Package],
 ) -> anyhow::Result<()> {
-    files::remove(dir)?;
+    files::remove_dir(dir)?;
     let root = dir.join("root");
-    files::copy_stripped(&agent.strip(), &agent.binary, &root.join(PROGRAM))?;
+    files::copy_stripped(&agent.strip_program(), &agent.binary, &root.join(PROGRAM))?;
     let libraries = add_libraries(agent, &root)?;
     contents::write_documents(workspace, &root, crates)?;
 
@@ -55,7 +55,7 @@ pub(super) fn write(
     }
 
     let name = format!("neighsteer:{}", env!("CARGO_PKG_VERSION"));
-    archive(dir, &name, agent.architecture, &[ENTRYPOINT], to)?;
+    write_archive(dir, &name, agent.architecture, &[ENTRYPOINT], to)?;
     let size = fs::metadata(to)?.len();
     ensure!(
         size <= MAX_IMAGE_BYTES,
@@ -65,17 +65,22 @@ pub(super) fn write(
 }
 
 /// Builds a minimal image from any native agent binary, omitting the documentation and SBOM.
-pub(crate) fn write_bare(binary: &Path, name: &str, dir: &Path, to: &Path) -> anyhow::Result<()> {
-    let agent = Agent::read(binary.to_owned())?;
+pub(crate) fn write_minimal(
+    binary: &Path,
+    name: &str,
+    dir: &Path,
+    to: &Path,
+) -> anyhow::Result<()> {
+    let agent = Agent::from_path(binary.to_owned())?;
     let root = dir.join("root");
-    files::remove(dir)?;
-    files::copy_stripped(&agent.strip(), binary, &root.join(PROGRAM))?;
+    files::remove_dir(dir)?;
+    files::copy_stripped(&agent.strip_program(), binary, &root.join(PROGRAM))?;
     add_libraries(&agent, &root)?;
-    archive(dir, name, agent.architecture, &[ENTRYPOINT], to)
+    write_archive(dir, name, agent.architecture, &[ENTRYPOINT], to)
 }
 
 /// Packs `dir/root` into an image archive.
-pub(crate) fn archive(
+pub(crate) fn write_archive(
     dir: &Path,
     name: &str,
     architecture: &str,
@@ -85,11 +90,11 @@ pub(crate) fn archive(
     let root = dir.join("root");
     let layout = dir.join("layout");
     let blobs = layout.join("blobs/sha256");
-    files::make_folder(&blobs)?;
+    files::create_dir(&blobs)?;
     let tar = dir.join("layer.tar");
     pack(&root, &tar)?;
     let diff_id = files::sha256(&tar)?;
-    exec::stdout(Command::new("gzip").args(["-6", "-n", "-f"]).arg(&tar))?;
+    exec::capture(Command::new("gzip").args(["-6", "-n", "-f"]).arg(&tar))?;
     let layer = write_blob(
         &blobs,
         LAYER_MEDIA_TYPE,
@@ -131,7 +136,11 @@ pub(crate) fn archive(
 fn add_libraries(agent: &Agent, root: &Path) -> anyhow::Result<Vec<HostFile>> {
     let libraries = libraries(agent)?;
     for library in &libraries {
-        files::copy_stripped(&agent.strip(), &library.from, &root.join(&library.to))?;
+        files::copy_stripped(
+            &agent.strip_program(),
+            &library.from,
+            &root.join(&library.to),
+        )?;
     }
     files::write(&root.join(NSSWITCH), "hosts: files dns\n")?;
     Ok(libraries)
@@ -147,7 +156,7 @@ fn libraries(agent: &Agent) -> anyhow::Result<Vec<HostFile>> {
             (false, _) => "usr/lib",
         };
         HostFile {
-            from: agent.libraries().join(&name),
+            from: agent.library_dir().join(&name),
             to: Path::new(dir).join(name),
         }
     });
@@ -159,7 +168,7 @@ fn check_sbom(root: &Path) -> anyhow::Result<()> {
     let sbom = files::read(&root.join(sbom::PATH))?;
     let mut find = Command::new("find");
     find.arg(root).args(["!", "-type", "d", "-printf", "%P\\n"]);
-    for file in exec::stdout(&mut find)?.lines() {
+    for file in exec::capture(&mut find)?.lines() {
         let is_ours = [PROGRAM, NSSWITCH].contains(&file) || file.starts_with(DOCS);
         ensure!(
             is_ours || sbom.contains(&format!(r#""location": "/{file}""#)),
@@ -171,7 +180,7 @@ fn check_sbom(root: &Path) -> anyhow::Result<()> {
 
 /// Returns the shared libraries and dynamic loader that a binary requires.
 fn needed_libraries(binary: &Path) -> anyhow::Result<Vec<String>> {
-    let read = exec::stdout(Command::new("readelf").args(["-d", "-l"]).arg(binary))?;
+    let read = exec::capture(Command::new("readelf").args(["-d", "-l"]).arg(binary))?;
     let mut names: Vec<String> = read
         .lines()
         .filter_map(|line| {
@@ -201,8 +210,9 @@ fn check_agent_starts(root: &Path) -> anyhow::Result<()> {
     ];
     for (program, options) in launchers {
         let run = |root: &Path, command: &[&str]| {
-            exec::stdout(Command::new(program).args(options).arg(root).args(command))
+            exec::capture(Command::new(program).args(options).arg(root).args(command))
         };
+        // Use the first method that is permitted on this host.
         if run(Path::new("/"), &["true"]).is_ok() {
             let result = run(root, &[ENTRYPOINT, "version"]).map(drop);
             return result.context("the agent does not start in its image");
@@ -220,7 +230,7 @@ fn pack(dir: &Path, to: &Path) -> anyhow::Result<()> {
     tar.args(["--sort=name", "--mtime=@0"]);
     tar.args(["--owner=0", "--group=0", "--numeric-owner"]);
     tar.arg("-cf").arg(to).arg("-C").arg(dir).arg(".");
-    exec::stdout(&mut tar).map(drop)
+    exec::capture(&mut tar).map(drop)
 }
 
 /// Stores content under its digest, and returns its OCI descriptor.
@@ -249,9 +259,9 @@ mod tests {
         let name = "neighsteer:1.2.3";
         files::write(&dir.join("root/file"), "content").unwrap();
         let tar = dir.join("image.tar");
-        archive(dir, name, "arm64", &[ENTRYPOINT], &tar).unwrap();
+        write_archive(dir, name, "arm64", &[ENTRYPOINT], &tar).unwrap();
         let run_tar = |verb, path: &str| {
-            exec::stdout(
+            exec::capture(
                 Command::new("tar")
                     .arg(verb)
                     .arg(&tar)

@@ -33,8 +33,8 @@ pub(crate) struct Args {
     /// Package for arm64 nodes and DPUs, after `cargo xtask arm64 --release`
     #[arg(long)]
     arm64: bool,
-    /// Then install the packages on this Debian with systemd beside a lab: steer, upgrade, kill,
-    /// roll back, remove. Run the image, too
+    /// Test the packages and the image against a lab, on this Debian release with systemd. Covers
+    /// installation, steering, upgrade, a crash, rollback and removal
     #[arg(long, value_name = "RELEASE", conflicts_with = "arm64")]
     install: Option<Release>,
     /// The Debian package to upgrade from [default: this build under an older version]
@@ -43,7 +43,7 @@ pub(crate) struct Args {
     /// Package only the kubectl plugin
     #[arg(long, conflicts_with_all = ["arm64", "install"])]
     plugin: bool,
-    /// Only the image
+    /// Build only the image
     #[arg(long, conflicts_with_all = ["install", "plugin", "plugin_target"])]
     image: bool,
     /// Put this build of the agent into the image, for amd64 or arm64
@@ -62,8 +62,8 @@ pub(crate) struct Args {
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let formats = possible_formats(args)?;
     let prebuilt = match &args.agent {
-        Some(binary) => Some(Agent::read(binary.clone())?),
-        None if args.arm64 => Some(Agent::arm64(workspace)?),
+        Some(binary) => Some(Agent::from_path(binary.clone())?),
+        None if args.arm64 => Some(Agent::from_arm64_build(workspace)?),
         None => None,
     };
     if !args.image {
@@ -82,7 +82,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     };
     let agent = match prebuilt {
         Some(agent) => agent,
-        None => Agent::read(host_agent.clone())?,
+        None => Agent::from_path(host_agent.clone())?,
     };
     let packages = pack(workspace, &args.profile, &agent, &host_agent, &formats)?;
     for file in &packages {
@@ -92,8 +92,9 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     if let (Some(release), [deb, rpm, image]) = (args.install, packages.as_slice()) {
         let lab = host_agent.with_file_name("neighsteer-lab");
         let root = staging_dir(workspace, &agent);
-        let former = args.former.as_deref();
-        install::run(workspace, release, &root, [deb, rpm, image], former, &lab)?;
+        let previous_deb = args.former.as_deref();
+        let artifacts = install::Artifacts { deb, rpm, image };
+        install::run(workspace, release, &root, &artifacts, previous_deb, &lab)?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -104,7 +105,7 @@ fn possible_formats(args: &Args) -> anyhow::Result<Vec<Format>> {
     let is_selected = |format: &Format| !args.plugin && (!args.image || *format == Format::Image);
     let mut possible = Vec::new();
     for format in Format::ALL.into_iter().filter(is_selected) {
-        match format.check() {
+        match format.check_host_support() {
             Ok(()) => possible.push(format),
             Err(error) if args.image || args.install.is_some() => return Err(error),
             Err(error) => eprintln!("warning: {error}"),
@@ -132,7 +133,7 @@ pub(crate) fn pack(
     let root = staging_dir(workspace, agent);
     let crates = crates::agent_dependencies(workspace)?;
     if formats != [Format::Image] {
-        files::remove(&root)?;
+        files::remove_dir(&root)?;
         contents::write(workspace, agent, host_agent, &root, &crates)?;
     }
 
@@ -146,7 +147,7 @@ pub(crate) fn pack(
             workspace,
             agent,
             &root,
-            &notices::expression(&crates),
+            &notices::spdx_expression(&crates),
             best_compression,
         ),
         Format::Image => {
@@ -170,7 +171,7 @@ fn write_deb(root: &Path, package: PathBuf, best_compression: bool) -> anyhow::R
     dpkg.arg("--root-owner-group")
         .args(compression)
         .arg("--build");
-    exec::stdout(dpkg.arg(root).arg(&package))?;
+    exec::capture(dpkg.arg(root).arg(&package))?;
     Ok(package)
 }
 
@@ -203,9 +204,9 @@ pub(crate) fn build(
         _ => &["--package=neighsteer"],
     });
     if profile != "dev" {
-        crates::hide_source_folders(workspace, &mut cargo)?;
+        crates::remap_source_paths(workspace, &mut cargo)?;
     }
-    exec::step("building the agent", &mut cargo)?;
+    exec::run_step("building the agent", &mut cargo)?;
     let dir = if profile == "dev" { "debug" } else { profile };
     Ok(workspace.target.join(dir).join("neighsteer"))
 }

@@ -45,7 +45,7 @@ pub(super) fn for_crates(crates: &[Package]) -> anyhow::Result<String> {
 }
 
 /// Combines our licences and the dependency licences into one SPDX expression.
-pub(super) fn expression(crates: &[Package]) -> String {
+pub(super) fn spdx_expression(crates: &[Package]) -> String {
     let terms: BTreeSet<_> = ["Apache-2.0", "MIT OR GPL-2.0-only"]
         .map(String::from)
         .into_iter()
@@ -112,7 +112,7 @@ mod tests {
         assert_eq!(notices.matches("shared text").count(), 1);
         assert!(!notices.contains("no licence"));
         assert_eq!(
-            expression(&crates),
+            spdx_expression(&crates),
             "(MIT OR Apache-2.0) AND (MIT OR GPL-2.0-only) AND Apache-2.0"
         );
     }

@@ -49,14 +49,14 @@ impl Platform {
         [PROGRAM, COMPLETER].map(|name| format!("{name}{suffix}"))
     }
 
-    fn archive(self) -> String {
+    fn archive_name(self) -> String {
         format!("{PROGRAM}_{VERSION}_{}_{}.tar.gz", self.os, self.arch)
     }
 
     /// Returns the platform's entry in the krew manifest.
     fn manifest_entry(self, sha256: &str) -> String {
         let Self { os, arch } = self;
-        let archive = self.archive();
+        let archive = self.archive_name();
         let [program, _] = self.programs();
         format!(
             "    - selector:
@@ -69,6 +69,15 @@ impl Platform {
     }
 }
 
+/// The origin of the binaries for one archive.
+struct PluginBuild<'a> {
+    platform: Platform,
+    /// The Rust target, or `None` for the host.
+    target: Option<&'a str>,
+    /// A directory of binaries to use instead of compiling them.
+    prebuilt: Option<PathBuf>,
+}
+
 /// Builds the plugin for the host and each of `targets`. A `TARGET=FOLDER` entry uses prebuilt
 /// binaries. Returns the archive paths followed by the manifest path.
 pub(crate) fn write(
@@ -77,12 +86,11 @@ pub(crate) fn write(
     targets: &[String],
 ) -> anyhow::Result<Vec<PathBuf>> {
     let host = format!("{}-{}", std::env::consts::ARCH, std::env::consts::OS);
-    // Each entry is (platform, explicit target, directory of prebuilt binaries).
-    let mut platforms = vec![(
-        Platform::from_target(&host.replace("macos", "darwin"))?,
-        None,
-        None,
-    )];
+    let mut builds = vec![PluginBuild {
+        platform: Platform::from_target(&host.replace("macos", "darwin"))?,
+        target: None,
+        prebuilt: None,
+    }];
     for target in targets {
         let (target, prebuilt) = match target.split_once('=') {
             Some((target, dir)) => (target, Some(PathBuf::from(dir))),
@@ -91,46 +99,58 @@ pub(crate) fn write(
         // krew allows one archive per platform, so an explicit target (e.g. a static build)
         // replaces the host build.
         let platform = Platform::from_target(target)?;
-        platforms.retain(|(other, ..)| *other != platform);
-        platforms.push((platform, Some(target), prebuilt));
+        builds.retain(|build| build.platform != platform);
+        builds.push(PluginBuild {
+            platform,
+            target: Some(target),
+            prebuilt,
+        });
     }
 
     let template = files::read(&workspace.root.join("deploy/krew/neighsteer.yaml"))?;
-    let (_, template) = template
+    let (_header, template) = template
         .split_once('\n')
         .context("the krew manifest is empty")?;
     let mut manifest = template.replace("@VERSION@", VERSION);
     let dir = workspace.target.join("package");
     let mut artifacts = Vec::new();
-    for (platform, target, prebuilt) in platforms {
+    for PluginBuild {
+        platform,
+        target,
+        prebuilt,
+    } in builds
+    {
         let bin_dir = match prebuilt {
             Some(dir) => dir,
             None => build(workspace, profile, target)?,
         };
 
         // The host's `strip` only handles native binaries.
-        let content = dir.join("plugin");
-        files::remove(&content)?;
+        let staging_dir = dir.join("plugin");
+        files::remove_dir(&staging_dir)?;
         for name in platform.programs() {
             let from = bin_dir.join(&name);
-            let to = content.join(&name);
+            let to = staging_dir.join(&name);
             match target {
                 None => files::copy_stripped("strip", &from, &to)?,
-                Some(_) => files::write_program(&to, files::read_bytes(&from)?)?,
+                Some(_) => files::write_executable(&to, files::read_bytes(&from)?)?,
             }
         }
         if target.is_none() {
-            exec::stdout(Command::new(content.join(PROGRAM)).arg("--version"))?;
+            exec::capture(Command::new(staging_dir.join(PROGRAM)).arg("--version"))?;
         }
-        files::copy(&workspace.root.join("LICENSE"), &content.join("LICENSE"))?;
+        files::copy(
+            &workspace.root.join("LICENSE"),
+            &staging_dir.join("LICENSE"),
+        )?;
         let dependencies = crates::plugin_dependencies(workspace, target)?;
         files::write(
-            &content.join(notices::NAME),
+            &staging_dir.join(notices::NAME),
             notices::for_crates(&dependencies)?,
         )?;
 
-        let archive = dir.join(platform.archive());
-        pack(&content, &platform.programs(), &archive)?;
+        let archive = dir.join(platform.archive_name());
+        pack(&staging_dir, &platform.programs(), &archive)?;
         manifest += &platform.manifest_entry(&files::sha256(&archive)?);
         artifacts.push(archive);
     }
@@ -156,15 +176,15 @@ fn build(workspace: &Workspace, profile: &str, target: Option<&str>) -> anyhow::
         }
     };
     if profile != "dev" {
-        crates::hide_source_folders(workspace, &mut cargo)?;
+        crates::remap_source_paths(workspace, &mut cargo)?;
     }
     let machine = target.unwrap_or("this machine");
-    exec::step(format!("building the plugin for {machine}"), &mut cargo)?;
+    exec::run_step(format!("building the plugin for {machine}"), &mut cargo)?;
     let dir = if profile == "dev" { "debug" } else { profile };
     Ok(workspace.target.join(target.unwrap_or("")).join(dir))
 }
 
-fn pack(content: &Path, programs: &[String], archive: &Path) -> anyhow::Result<()> {
+fn pack(staging_dir: &Path, programs: &[String], archive: &Path) -> anyhow::Result<()> {
     let mut tar = Command::new("tar");
     tar.args([
         "--owner=0",
@@ -173,8 +193,8 @@ fn pack(content: &Path, programs: &[String], archive: &Path) -> anyhow::Result<(
         "--mtime=@0",
         "-czf",
     ]);
-    tar.arg(archive).arg("-C").arg(content);
-    exec::stdout(tar.args(programs).args(["LICENSE", notices::NAME])).map(drop)
+    tar.arg(archive).arg("-C").arg(staging_dir);
+    exec::capture(tar.args(programs).args(["LICENSE", notices::NAME])).map(drop)
 }
 
 #[cfg(test)]

@@ -23,8 +23,8 @@ pub(super) fn write(
     licences: &str,
     best_compression: bool,
 ) -> anyhow::Result<PathBuf> {
-    let programs = if setup::can_fetch() {
-        trees::OTHERS.ensure(workspace)?;
+    let programs = if setup::has_debian_apt() {
+        trees::EXTRA_TOOLS.ensure(workspace)?;
         workspace.target.join("trees/others/wrappers")
     } else {
         // Use the programs in `PATH`.
@@ -32,7 +32,7 @@ pub(super) fn write(
     };
     let packages = workspace.target.join("package");
     let dir = packages.join("rpm");
-    files::remove(&dir)?;
+    files::remove_dir(&dir)?;
 
     let deploy = workspace.root.join("deploy");
     let prerm = files::read(&deploy.join("debian/prerm"))?;
@@ -68,7 +68,7 @@ pub(super) fn write(
     ] {
         build.arg("--define").arg(format!("{name} {value}"));
     }
-    exec::stdout(build.arg(&spec_file))?;
+    exec::capture(build.arg(&spec_file))?;
 
     let package = packages.join(name);
     // `rpm --root` uses chroot.
@@ -80,11 +80,11 @@ pub(super) fn write(
 
 /// Installs a package into an empty root, and removes it again.
 fn check_installation(rpm: &Path, package: &Path, root: &Path) -> anyhow::Result<()> {
-    files::make_folder(root)?;
+    files::create_dir(root)?;
     let run = |arguments: &[&str]| {
         let mut command = Command::new(rpm);
         command.arg("--root").arg(root).args(["--dbpath", "/rpm"]);
-        exec::stdout(command.arg("--nodeps").args(arguments))
+        exec::capture(command.arg("--nodeps").args(arguments))
     };
     // The empty root has no shell for scripts, and the package may be for arm64.
     let package = package.display().to_string();

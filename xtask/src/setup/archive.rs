@@ -16,7 +16,7 @@ use crate::{exec, files, progress::Step, workspace::Workspace};
 /// Trust only Debian's keyring. By default, apt would accept any key the host trusts.
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 /// Dependencies to skip. They are only needed by package scripts or by programs we never run.
-const SUPERFLUOUS: [&str; 13] = [
+const SKIPPED_DEPENDENCIES: [&str; 13] = [
     "adduser",
     "debconf",
     "initramfs-tools",
@@ -33,14 +33,21 @@ const SUPERFLUOUS: [&str; 13] = [
 ];
 
 /// Returns whether this machine's apt installs from Debian's archive.
-pub(crate) fn can_fetch() -> bool {
+pub(crate) fn has_debian_apt() -> bool {
     let release = files::read(Path::new("/etc/os-release")).unwrap_or_default();
     release.lines().any(|line| line == "ID=debian")
         && Path::new(KEYRING).is_file()
         && index_uris().is_ok()
 }
 
-/// One suite of the archive.
+/// Debian serves security updates from a separate archive.
+#[derive(Clone, Copy)]
+enum ArchiveKind {
+    Main,
+    Security,
+}
+
+/// One suite of the Debian archive, such as `bookworm` or `sid`.
 pub(super) struct Suite {
     folder: PathBuf,
     architecture: String,
@@ -53,8 +60,8 @@ impl Suite {
     /// Fails if none of the configured apt sources provides a Debian-signed copy of the suite.
     pub(super) fn open(workspace: &Workspace, name: &str) -> anyhow::Result<Self> {
         let mut reasons = String::new();
-        for archive in archives(&index_uris()?, false) {
-            match Self::read(workspace, &archive, name) {
+        for archive in archives(&index_uris()?, ArchiveKind::Main) {
+            match Self::from_archive(workspace, &archive, name) {
                 Ok(suite) => return Ok(suite),
                 Err(error) => reasons.push_str(&format!("\n{archive}: {error:#}")),
             }
@@ -64,12 +71,12 @@ impl Suite {
         )
     }
 
-    fn read(workspace: &Workspace, archive: &str, name: &str) -> anyhow::Result<Self> {
-        let architecture = exec::stdout(Command::new("dpkg").arg("--print-architecture"))?;
+    fn from_archive(workspace: &Workspace, archive: &str, name: &str) -> anyhow::Result<Self> {
+        let architecture = exec::capture(Command::new("dpkg").arg("--print-architecture"))?;
         let architecture = architecture.trim().to_owned();
         let folder = workspace.target.join("apt").join(name);
         for subpath in ["lists/partial", "cache/archives/partial"] {
-            files::make_folder(&folder.join(subpath))?;
+            files::create_dir(&folder.join(subpath))?;
         }
         let mut sources = source_line(archive, name);
         let mut configuration = configuration(&folder.display().to_string(), &architecture);
@@ -86,14 +93,14 @@ impl Suite {
         };
         // Without -eany, a list that cannot be fetched would only be a warning.
         let update = ["-eany", "-opkgCacheFile::Generate=false", "update"];
-        exec::stdout(suite.command("apt-get").args(update))?;
+        exec::capture(suite.command("apt-get").args(update))?;
         Ok(suite)
     }
 
     /// Fetches packages with their dependencies, and unpacks them.
     pub(super) fn unpack(&self, packages: &[&str], to: &Path, step: &Step) -> anyhow::Result<()> {
-        let archives = self.fetch(packages, &SUPERFLUOUS, step)?;
-        files::make_folder(to)?;
+        let archives = self.fetch(packages, &SKIPPED_DEPENDENCIES, step)?;
+        files::create_dir(to)?;
         for package in files::list(&archives) {
             if package
                 .extension()
@@ -101,43 +108,43 @@ impl Suite {
             {
                 step.detail(&format!("unpacking {}", files::name(&package)));
                 let mut unpack = Command::new("dpkg-deb");
-                exec::stdout(unpack.arg("--extract").args([&package, to]))?;
+                exec::capture(unpack.arg("--extract").args([&package, to]))?;
             }
         }
-        files::remove(&archives)
+        files::remove_dir(&archives)
     }
 
-    /// Fetches packages with their dependencies, except the `superfluous` ones. Returns the
+    /// Fetches packages with their dependencies, except the `skipped` ones. Returns the
     /// download directory, which is valid until the next call.
     pub(super) fn fetch(
         &self,
         packages: &[&str],
-        superfluous: &[&str],
+        skipped: &[&str],
         step: &Step,
     ) -> anyhow::Result<PathBuf> {
         // Mark these packages as installed, so that apt skips them.
-        let status: String = superfluous
+        let status: String = skipped
             .iter()
             .filter(|name| !packages.contains(name))
             .map(|name| status_entry(name, &self.architecture))
             .collect();
         files::write(&self.folder.join("status"), &status)?;
         let archives = self.folder.join("cache/archives");
-        files::remove(&archives)?;
-        files::make_folder(&archives.join("partial"))?;
+        files::remove_dir(&archives)?;
+        files::create_dir(&archives.join("partial"))?;
         let mut fetch = self.command("apt-get");
         fetch
             .args(["install", "--yes", "--download-only"])
             .arg("--no-install-recommends")
             .args(packages);
-        exec::with_progress(&mut fetch, step)?;
+        exec::run_with_progress(&mut fetch, step)?;
         Ok(archives)
     }
 
     /// Returns the first dependency of a package, or its unsigned variant if only that is
     /// available.
-    pub(super) fn dependency(&self, package: &str) -> anyhow::Result<String> {
-        let output = exec::stdout(self.command("apt-cache").args(["depends", package]))?;
+    pub(super) fn resolve_metapackage(&self, package: &str) -> anyhow::Result<String> {
+        let output = exec::capture(self.command("apt-cache").args(["depends", package]))?;
         let dependency = first_dependency(&output)
             .with_context(|| format!("{package} depends on nothing:\n{output}"))?;
         // The signed kernel image can be published hours after the unsigned one.
@@ -145,7 +152,7 @@ impl Suite {
         for candidate in [dependency, &unsigned] {
             let mut show = self.command("apt-cache");
             show.args(["show", "--no-all-versions", candidate]);
-            if exec::stdout(&mut show).is_ok() {
+            if exec::capture(&mut show).is_ok() {
                 return Ok(candidate.to_owned());
             }
         }
@@ -210,13 +217,14 @@ fn first_dependency(output: &str) -> Option<&str> {
 /// If this machine has no apt.
 pub(super) fn sources(release: &str) -> anyhow::Result<String> {
     let index_uris = index_uris()?;
-    let lines = |security, suite: String| {
-        archives(&index_uris, security)
+    let lines = |kind, suite: String| {
+        archives(&index_uris, kind)
             .into_iter()
             .map(|archive| source_line(&archive, &suite))
             .collect::<String>()
     };
-    Ok(lines(false, release.to_owned()) + &lines(true, format!("{release}-security")))
+    Ok(lines(ArchiveKind::Main, release.to_owned())
+        + &lines(ArchiveKind::Security, format!("{release}-security")))
 }
 
 /// Returns a line of `sources.list`.
@@ -226,20 +234,23 @@ fn source_line(archive: &str, suite: &str) -> String {
 
 /// Returns the URIs that `apt-get update` would fetch. This works before the first update.
 fn index_uris() -> anyhow::Result<String> {
-    exec::stdout(Command::new("apt-get").args(["update", "--print-uris"]))
+    exec::capture(Command::new("apt-get").args(["update", "--print-uris"]))
         .context("this command needs Debian 12 or 13 with apt")
 }
 
 /// Extracts the main or the security archives from lines that begin with
 /// `'ARCHIVE/dists/RELEASE/main/binary-…'`.
-fn archives(index_uris: &str, security: bool) -> Vec<String> {
+fn archives(index_uris: &str, kind: ArchiveKind) -> Vec<String> {
     let mut archives = Vec::new();
     for line in index_uris.lines() {
         let archive = line.strip_prefix('\'').and_then(|uri| {
             let (archive, subpath) = uri.split_once("/dists/")?;
             let (release, file) = subpath.split_once('/')?;
-            let fits = release.ends_with("-security") == security;
-            (fits && file.starts_with("main/binary-")).then(|| archive.to_owned())
+            let kind_matches = match kind {
+                ArchiveKind::Main => !release.ends_with("-security"),
+                ArchiveKind::Security => release.ends_with("-security"),
+            };
+            (kind_matches && file.starts_with("main/binary-")).then(|| archive.to_owned())
         });
         if let Some(archive) = archive
             && !archives.contains(&archive)
@@ -261,8 +272,14 @@ mod tests {
                      'http://localhost/c/dists/bookworm/main/binary-amd64/Packages.xz' c 0\n\
                      'http://localhost/c/dists/bookworm/main/binary-all/Packages.xz' c 0\n\
                      'http://localhost/d/dists/bookworm-security/main/binary-amd64/Packages.xz' d 0\n";
-        assert_eq!(archives(index_uris, false), ["http://localhost/c"]);
-        assert_eq!(archives(index_uris, true), ["http://localhost/d"]);
+        assert_eq!(
+            archives(index_uris, ArchiveKind::Main),
+            ["http://localhost/c"]
+        );
+        assert_eq!(
+            archives(index_uris, ArchiveKind::Security),
+            ["http://localhost/d"]
+        );
     }
 
     #[test]

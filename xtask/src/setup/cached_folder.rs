@@ -21,38 +21,38 @@ const STAMP: &str = ".neighsteer";
 pub(super) struct CachedFolder {
     /// The directory's path.
     pub(super) folder: PathBuf,
-    /// The cache key. A directory with a different recipe is rebuilt.
-    pub(super) recipe: String,
+    /// Describes the contents. A directory with a different key is rebuilt.
+    pub(super) cache_key: String,
 }
 
 impl CachedFolder {
-    /// Checks whether the directory is complete and has the current recipe.
+    /// Checks whether the directory is complete and has the current key.
     pub(super) fn is_current(&self) -> bool {
-        fs::read_to_string(self.folder.join(STAMP)).is_ok_and(|text| text == self.recipe)
+        fs::read_to_string(self.folder.join(STAMP)).is_ok_and(|text| text == self.cache_key)
     }
 
-    /// Creates the directory unless it is up to date. `make` fills an existing, empty directory.
+    /// Creates the directory unless it is up to date. `populate` fills a new, empty directory.
     pub(super) fn ensure(
         &self,
         workspace: &Workspace,
-        what: &str,
-        make: impl FnOnce(&Path, &Step) -> anyhow::Result<()>,
+        description: &str,
+        populate: impl FnOnce(&Path, &Step) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         if self.is_current() {
             return Ok(());
         }
-        let step = progress::step(format!("fetching {what}"));
+        let step = progress::step(format!("fetching {description}"));
         // Another xtask may be fetching the same directory. Wait for it, and reuse its result.
         let _lock = files::lock(&workspace.target.join("fetching.lock"))?;
         if self.is_current() {
             return Ok(());
         }
         let part = PathBuf::from(format!("{}.part", self.folder.display()));
-        files::remove(&part)?;
-        files::make_folder(&part)?;
-        make(&part, &step).with_context(|| format!("cannot fetch {what}"))?;
-        files::write(&part.join(STAMP), &self.recipe)?;
-        files::remove(&self.folder)?;
+        files::remove_dir(&part)?;
+        files::create_dir(&part)?;
+        populate(&part, &step).with_context(|| format!("cannot fetch {description}"))?;
+        files::write(&part.join(STAMP), &self.cache_key)?;
+        files::remove_dir(&self.folder)?;
         files::rename(&part, &self.folder)?;
         step.done();
         Ok(())
@@ -67,7 +67,7 @@ mod tests {
     fn directory_without_stamp_is_stale() {
         let cache = CachedFolder {
             folder: PathBuf::from("/"),
-            recipe: "1".to_owned(),
+            cache_key: "1".to_owned(),
         };
         assert!(!cache.is_current());
     }

@@ -34,7 +34,7 @@ impl Program {
     /// under a different root file system.
     pub(crate) fn provide_to_tests(&self, workspace: &Workspace) -> anyhow::Result<()> {
         let folder = workspace.target.join("trees/conda/wrappers");
-        files::make_folder(&folder)?;
+        files::create_dir(&folder)?;
         // Copy via a temporary file: the destination may be running, or may itself be the source
         // found in `PATH`.
         let part = folder.join("part");
@@ -50,7 +50,7 @@ impl Program {
             package,
             version,
         } = self;
-        let (folder, _lock) = tools::folder(workspace, &format!("{name}-{version}"))?;
+        let (folder, _lock) = tools::lock_cache_dir(workspace, &format!("{name}-{version}"))?;
         let program = folder.join(name);
         if program.is_file() {
             return Ok(program);
@@ -62,15 +62,16 @@ impl Program {
         };
         let step = progress::step(format!("fetching {name}"));
         let prefix = folder.join("prefix");
-        files::remove(&prefix)?;
+        files::remove_dir(&prefix)?;
         let mut create = Command::new(micromamba);
         create.args(["create", "--yes", "--prefix"]).arg(&prefix);
         create.args(["--override-channels", "--channel", "conda-forge"]);
         create.arg(format!("{package}={version}"));
-        exec::with_progress(&mut create, &step).with_context(|| format!("cannot fetch {name}"))?;
+        exec::run_with_progress(&mut create, &step)
+            .with_context(|| format!("cannot fetch {name}"))?;
         // Move the binary into place last, so an interrupted run can't leave a partial file.
         files::rename(&prefix.join("bin").join(name), &program)?;
-        files::remove(&prefix)?;
+        files::remove_dir(&prefix)?;
         step.done();
         Ok(program)
     }

@@ -16,7 +16,7 @@ use super::{archive::Suite, cached_folder::CachedFolder, trees};
 use crate::{exec, files, progress::Step, workspace::Workspace};
 
 /// Increment this to invalidate the directories that an older xtask has cached.
-const RECIPE: u32 = 2;
+const CACHE_VERSION: u32 = 2;
 /// The metapackage that pulls in a release's latest kernel.
 const METAPACKAGE: &str = "linux-image-amd64";
 /// The module directories needed for a node's network and the VM's file systems.
@@ -87,7 +87,7 @@ impl fmt::Display for Kernel {
 }
 
 /// An unpacked kernel.
-pub(crate) struct Unpacked {
+pub(crate) struct UnpackedKernel {
     /// The directory with `lib/modules`, the boot `image` and a static `busybox`.
     pub(crate) folder: PathBuf,
     /// The kernel release, as `uname -r` prints it.
@@ -95,9 +95,9 @@ pub(crate) struct Unpacked {
 }
 
 /// Fetches and unpacks a kernel if it is missing.
-pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Unpacked> {
+pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<UnpackedKernel> {
     // This tree provides depmod and QEMU.
-    trees::MACHINES.ensure(workspace)?;
+    trees::VM_TOOLS.ensure(workspace)?;
     let cache = cache(workspace, kernel);
     let what = format!("a {kernel} kernel for virtual machines");
     cache.ensure(workspace, &what, |folder, step| {
@@ -105,11 +105,11 @@ pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Un
     })?;
     let folder = cache.folder;
     let release = files::read(&folder.join("release"))?;
-    Ok(Unpacked { folder, release })
+    Ok(UnpackedKernel { folder, release })
 }
 
 /// Returns a description for `setup --check` if a kernel is missing.
-pub(super) fn missing(workspace: &Workspace) -> Option<&'static str> {
+pub(super) fn describe_if_missing(workspace: &Workspace) -> Option<&'static str> {
     let all_exist = Kernel::value_variants()
         .iter()
         .all(|&kernel| cache(workspace, kernel).is_current());
@@ -123,7 +123,7 @@ pub(super) fn missing(workspace: &Workspace) -> Option<&'static str> {
 fn cache(workspace: &Workspace, kernel: Kernel) -> CachedFolder {
     CachedFolder {
         folder: workspace.target.join("kernels").join(kernel.to_string()),
-        recipe: format!("{RECIPE} {kernel}\n"),
+        cache_key: format!("{CACHE_VERSION} {kernel}\n"),
     }
 }
 
@@ -137,7 +137,7 @@ fn fetch_and_unpack(
     // The metapackage has the same name in both suites, but busybox isn't in backports and must
     // come from the base suite.
     let suite = Suite::open(workspace, kernel.suite())?;
-    let image = suite.dependency(METAPACKAGE)?;
+    let image = suite.resolve_metapackage(METAPACKAGE)?;
     suite.unpack(&[&image], &unpacked, step)?;
     let base = match kernel {
         Kernel::V6_1 => suite,
@@ -155,7 +155,7 @@ fn fetch_and_unpack(
     install_image(&boot, &destination.join("image"))?;
     install_modules(modules, destination, &release)?;
     files::write(&destination.join("release"), &release)?;
-    files::remove(&unpacked)
+    files::remove_dir(&unpacked)
 }
 
 /// Moves the image, and decompresses it if it uses xz. In a VM, decompression would take half of
@@ -167,7 +167,7 @@ fn install_image(from: &Path, to: &Path) -> anyhow::Result<()> {
     };
     let xz_path = to.with_extension("xz");
     files::write(&xz_path, payload)?;
-    exec::stdout(Command::new("unxz").arg("--single-stream").arg(&xz_path))?;
+    exec::capture(Command::new("unxz").arg("--single-stream").arg(&xz_path))?;
     // Some versions of xz keep the compressed file.
     let _ = fs::remove_file(&xz_path);
     Ok(())
@@ -193,7 +193,7 @@ fn install_modules(from: &Path, tree: &Path, release: &str) -> anyhow::Result<()
         }
     }
     for dropped in EXCLUDED_DIRS {
-        files::remove(&to.join("kernel").join(dropped))?;
+        files::remove_dir(&to.join("kernel").join(dropped))?;
     }
     for list in [
         "modules.builtin",
@@ -205,6 +205,6 @@ fn install_modules(from: &Path, tree: &Path, release: &str) -> anyhow::Result<()
     // Decompress all modules in one call, because a kernel has thousands.
     let mut find = Command::new("find");
     find.arg(&to).args(["-name", "*.ko.xz", "-exec"]);
-    exec::stdout(find.arg(tree.join("busybox")).args(["unxz", "{}", "+"]))?;
-    exec::stdout(Command::new("depmod").arg("-b").arg(tree).arg(release)).map(drop)
+    exec::capture(find.arg(tree.join("busybox")).args(["unxz", "{}", "+"]))?;
+    exec::capture(Command::new("depmod").arg("-b").arg(tree).arg(release)).map(drop)
 }

@@ -21,12 +21,12 @@ const PROGRAMS: [&str; 6] = [
 /// Returns the binary paths, installing them with micromamba if needed. Falls back to `PATH` if
 /// micromamba is unavailable.
 pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
-    let (folder, _lock) = tools::folder(workspace, &format!("kubernetes-{VERSION}"))?;
+    let (folder, _lock) = tools::lock_cache_dir(workspace, &format!("kubernetes-{VERSION}"))?;
     let mut packages = vec!["etcd".to_owned()];
     packages
         .extend(["client", "node", "server"].map(|part| format!("kubernetes-{part}={VERSION}")));
-    let recipe = packages.join(" ");
-    let cache = CachedFolder { folder, recipe };
+    let cache_key = packages.join(" ");
+    let cache = CachedFolder { folder, cache_key };
     if !cache.is_current() {
         let Some(micromamba) = exec::find_program("micromamba") else {
             return find_installed(exec::find_program);
@@ -36,7 +36,7 @@ pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
             create.args(["create", "--yes", "--prefix"]);
             create.arg(folder.join("prefix"));
             create.args(["--override-channels", "--channel", "conda-forge"]);
-            exec::with_progress(create.args(&packages), step)
+            exec::run_with_progress(create.args(&packages), step)
         })?;
     }
     let programs = PROGRAMS.map(|name| cache.folder.join("prefix/bin").join(name));

@@ -21,7 +21,7 @@ use clap::ValueEnum as _;
 use crate::workspace::Workspace;
 
 pub(crate) use self::{
-    archive::can_fetch,
+    archive::has_debian_apt,
     toolchain::{Toolchain, clippy, toolchain},
 };
 
@@ -38,8 +38,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     if args.check {
         let missing: Vec<_> = trees::FOR_SETUP
             .iter()
-            .map(|tree| tree.missing(workspace))
-            .chain([kernels::missing(workspace)])
+            .map(|tree| tree.describe_if_missing(workspace))
+            .chain([kernels::describe_if_missing(workspace)])
             .flatten()
             .collect();
         ensure!(

@@ -37,7 +37,7 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     let mut has_updated = HAS_UPDATED.lock().unwrap_or_else(PoisonError::into_inner);
     for package in packages {
         if let Some((_, architecture)) = package.split_once(':') {
-            exec::stdout(Command::new("dpkg").args(["--add-architecture", architecture]))?;
+            exec::capture(Command::new("dpkg").args(["--add-architecture", architecture]))?;
             *has_updated = false;
         }
     }
@@ -47,7 +47,7 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     let update = ["-opkgCacheFile::Generate=false", "update"];
     if !*has_updated {
         *has_updated = true;
-        if let Err(error) = exec::with_progress(Command::new("apt-get").args(update), &step) {
+        if let Err(error) = exec::run_with_progress(Command::new("apt-get").args(update), &step) {
             eprintln!("warning: {error:#}");
         }
     }
@@ -59,7 +59,8 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
         .args(packages)
         .env("DEBIAN_FRONTEND", "noninteractive")
         .env("LC_ALL", "C.UTF-8");
-    exec::with_progress(&mut command, &step).with_context(|| format!("cannot install {names}"))?;
+    exec::run_with_progress(&mut command, &step)
+        .with_context(|| format!("cannot install {names}"))?;
     step.done();
     Ok(())
 }

@@ -30,10 +30,18 @@ pub(crate) fn toolchain(workspace: &Workspace) -> anyhow::Result<Toolchain> {
         Some(found) => found,
         None => install()?,
     };
-    let feature = format!("llvm-{}", compiler.llvm);
-    let linker_llvm = Some((&*feature, &*llvm));
+    let feature = format!("llvm-{}", compiler.llvm_major);
+    let linker_llvm = Some(tools::Llvm {
+        feature: &feature,
+        prefix: &llvm,
+    });
     Ok(Toolchain {
-        linker: tools::install(workspace, "bpf-linker", tools::BPF_LINKER, linker_llvm)?,
+        linker: tools::install(
+            workspace,
+            "bpf-linker",
+            tools::BPF_LINKER_VERSION,
+            linker_llvm,
+        )?,
         compiler,
         llvm,
     })
@@ -42,8 +50,8 @@ pub(crate) fn toolchain(workspace: &Workspace) -> anyhow::Result<Toolchain> {
 /// Finds a compiler whose matching LLVM headers are installed. Returns it with the LLVM prefix.
 fn find_installed() -> Option<(Compiler, PathBuf)> {
     compiler::find().into_iter().find_map(|compiler| {
-        let config = format!("llvm-config-{}", compiler.llvm);
-        let llvm = exec::stdout(Command::new(config).arg("--prefix")).ok()?;
+        let config = format!("llvm-config-{}", compiler.llvm_major);
+        let llvm = exec::capture(Command::new(config).arg("--prefix")).ok()?;
         let llvm = Path::new(llvm.trim());
         let has_headers = llvm.join("include/llvm-c").is_dir();
         has_headers.then(|| (compiler, llvm.to_owned()))
@@ -58,7 +66,7 @@ fn install() -> anyhow::Result<(Compiler, PathBuf)> {
         .find(Compiler::is_from_distribution);
     let major = compiler
         .context("bpf-linker does not support Debian's compiler")?
-        .llvm;
+        .llvm_major;
     let llvm = ["llvm", "libpolly"].map(|package| format!("{package}-{major}-dev"));
     packages::install(&llvm.each_ref().map(String::as_str))?;
     find_installed().context("Debian's LLVM is installed, but not found")
@@ -66,7 +74,7 @@ fn install() -> anyhow::Result<(Compiler, PathBuf)> {
 
 /// Returns a `cargo clippy` command for `compiler`, installing Debian's clippy if needed.
 pub(crate) fn clippy(compiler: &Compiler) -> anyhow::Result<Command> {
-    if !compiler.has("clippy-driver") {
+    if !compiler.has_program("clippy-driver") {
         let is_packaged = compiler.is_from_distribution();
         ensure!(is_packaged, "missing: clippy for {}", compiler.origin);
         packages::install(&["rust-web-clippy"])?;

@@ -11,41 +11,45 @@ use std::{
 use crate::{exec, files, progress, workspace::Workspace};
 
 /// The release of bpf-linker that is known to work.
-pub(crate) const BPF_LINKER: &str = "0.13.0";
+pub(crate) const BPF_LINKER_VERSION: &str = "0.13.0";
 /// The cargo-deny version to install. Any existing version from the same series is also accepted.
-const CARGO_DENY: &str = "0.22.2";
+const CARGO_DENY_VERSION: &str = "0.22.2";
 const CARGO_DENY_SERIES: &str = "cargo-deny 0.22.";
 /// Pinned exactly, because lints change between releases and each release supports only a few
 /// rustdoc JSON versions.
-const CARGO_SEMVER_CHECKS: &str = "0.51.0";
+const CARGO_SEMVER_CHECKS_VERSION: &str = "0.51.0";
 
 /// Returns the path to cargo-deny, building it unless a compatible version is installed.
 pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
-    let found = exec::stdout(Command::new("cargo-deny").arg("--version"));
+    let found = exec::capture(Command::new("cargo-deny").arg("--version"));
     if found.is_ok_and(|version| version.starts_with(CARGO_DENY_SERIES)) {
         return Ok(PathBuf::from("cargo-deny"));
     }
-    install(workspace, "cargo-deny", CARGO_DENY, None)
+    install(workspace, "cargo-deny", CARGO_DENY_VERSION, None)
 }
 
 /// Returns the path to cargo-semver-checks, building it unless the pinned version is installed.
 pub(crate) fn cargo_semver_checks(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let name = "cargo-semver-checks";
-    let found = exec::stdout(Command::new(name).arg("--version"));
-    if found.is_ok_and(|output| output.split_whitespace().eq([name, CARGO_SEMVER_CHECKS])) {
+    let found = exec::capture(Command::new(name).arg("--version"));
+    if found.is_ok_and(|output| {
+        output
+            .split_whitespace()
+            .eq([name, CARGO_SEMVER_CHECKS_VERSION])
+    }) {
         return Ok(PathBuf::from(name));
     }
-    install(workspace, name, CARGO_SEMVER_CHECKS, None)
+    install(workspace, name, CARGO_SEMVER_CHECKS_VERSION, None)
 }
 
 /// Locks and returns a tool's directory in the XDG cache, falling back to the target directory.
 /// Other checkouts block until the lock is dropped.
-pub(crate) fn folder(workspace: &Workspace, name: &str) -> anyhow::Result<(PathBuf, File)> {
+pub(crate) fn lock_cache_dir(workspace: &Workspace, name: &str) -> anyhow::Result<(PathBuf, File)> {
     let absolute =
         |variable| Some(PathBuf::from(env::var_os(variable)?)).filter(|path| path.is_absolute());
     let cache = absolute("XDG_CACHE_HOME").or_else(|| Some(absolute("HOME")?.join(".cache")));
     let lock_in = |tools: PathBuf| {
-        files::make_folder(&tools)?;
+        files::create_dir(&tools)?;
         let lock = files::lock(&tools.join(format!("{name}.lock")))?;
         anyhow::Ok((tools.join(name), lock))
     };
@@ -55,18 +59,26 @@ pub(crate) fn folder(workspace: &Workspace, name: &str) -> anyhow::Result<(PathB
     }
 }
 
-/// Builds a tool if it is missing. `llvm` holds the cargo feature and LLVM prefix to build against.
+/// The LLVM installation to build a tool against.
+#[derive(Clone, Copy)]
+pub(super) struct Llvm<'a> {
+    /// The cargo feature that selects this version, such as `llvm-22`.
+    pub(super) feature: &'a str,
+    pub(super) prefix: &'a Path,
+}
+
+/// Builds a tool if it is missing.
 pub(super) fn install(
     workspace: &Workspace,
     name: &str,
     version: &str,
-    llvm: Option<(&str, &Path)>,
+    llvm: Option<Llvm<'_>>,
 ) -> anyhow::Result<PathBuf> {
-    let features = llvm.map_or_else(String::new, |(feature, _)| format!("-{feature}"));
-    let (folder, _lock) = folder(workspace, &format!("{name}-{version}{features}"))?;
+    let features = llvm.map_or_else(String::new, |llvm| format!("-{}", llvm.feature));
+    let (folder, _lock) = lock_cache_dir(workspace, &format!("{name}-{version}{features}"))?;
     let program = folder.join("bin").join(name);
     // Check that it still runs, since an LLVM upgrade may have removed its shared library.
-    if exec::stdout(Command::new(&program).arg("--version")).is_ok() {
+    if exec::capture(Command::new(&program).arg("--version")).is_ok() {
         return Ok(program);
     }
     let step = progress::step(format!("building {name} {version}"));
@@ -86,14 +98,14 @@ pub(super) fn install(
         .env("CARGO_PROFILE_DEV_DEBUG", "0")
         .env_remove("RUSTFLAGS")
         .env_remove("CARGO_ENCODED_RUSTFLAGS");
-    if let Some((feature, prefix)) = llvm {
+    if let Some(Llvm { feature, prefix }) = llvm {
         cargo
             .args(["--no-default-features", "--features", feature])
             .env("LLVM_PREFIX", prefix);
     }
-    exec::with_progress(&mut cargo, &step)?;
+    exec::run_with_progress(&mut cargo, &step)?;
     // The build directory takes several hundred megabytes, and is not needed again.
-    files::remove(&folder.join("build"))?;
+    files::remove_dir(&folder.join("build"))?;
     step.done();
     Ok(program)
 }

@@ -9,7 +9,7 @@ use super::{archive::Suite, cached_folder::CachedFolder, wrappers};
 use crate::{exec, files, workspace::Workspace};
 
 /// Part of the cache key. Increase it to rebuild the trees that an older xtask created.
-const RECIPE_VERSION: u32 = 4;
+const CACHE_VERSION: u32 = 4;
 /// Directories that are deleted after unpacking. They are half of a tree's size, and are never
 /// read.
 const UNUSED_FOLDERS: [&str; 7] = [
@@ -35,7 +35,7 @@ pub(crate) struct Tree {
 }
 
 /// The network tools, and the oldest OVS and OVN. Each virtual machine gets a copy.
-pub(crate) const LAB: Tree = Tree {
+pub(crate) const LAB_TOOLS: Tree = Tree {
     name: "bookworm",
     description: "Open vSwitch 3.1 with OVN 23.03, and network tools",
     suite: "bookworm",
@@ -57,7 +57,7 @@ pub(crate) const LAB: Tree = Tree {
 };
 
 /// OVS and OVN from Debian 13.
-pub(crate) const NEWER: Tree = Tree {
+pub(crate) const OVN_TRIXIE: Tree = Tree {
     name: "trixie",
     description: "Open vSwitch 3.5 with OVN 25.03",
     suite: "trixie",
@@ -67,20 +67,20 @@ pub(crate) const NEWER: Tree = Tree {
 
 /// The newest OVS and OVN that the tests use, also for labs in virtual machines. Sid is a rolling
 /// release, so the versions depend on the time of the download.
-pub(crate) const NEWEST: Tree = Tree {
+pub(crate) const OVN_SID: Tree = Tree {
     name: "sid",
     description: "Open vSwitch and OVN from Debian sid",
     suite: "sid",
-    ..NEWER
+    ..OVN_TRIXIE
 };
 
 /// OVS and OVN from Debian experimental, downloaded only if `--ovn` names a release newer than
 /// sid's.
-const EXPERIMENTAL: Tree = Tree {
+const OVN_EXPERIMENTAL: Tree = Tree {
     name: "experimental",
     description: "Open vSwitch and OVN from Debian experimental",
     suite: "experimental",
-    ..NEWER
+    ..OVN_TRIXIE
 };
 
 /// Clients that check the plugin, the manifests and the alert rules.
@@ -94,7 +94,7 @@ pub(crate) const CLIENTS: Tree = Tree {
 };
 
 /// Programs that some lab tests run, and the RPM tools.
-pub(crate) const OTHERS: Tree = Tree {
+pub(crate) const EXTRA_TOOLS: Tree = Tree {
     name: "others",
     description: "tshark, keepalived, busybox, jq and rpm",
     suite: "bookworm",
@@ -121,7 +121,7 @@ pub(crate) const CLANG: Tree = Tree {
 };
 
 /// QEMU, and the tools that prepare kernel modules for the virtual machines.
-pub(crate) const MACHINES: Tree = Tree {
+pub(crate) const VM_TOOLS: Tree = Tree {
     name: "machines",
     description: "QEMU for virtual machines",
     // With `-icount` and two processors, Linux hangs at boot in bookworm's QEMU 7.2.
@@ -159,19 +159,26 @@ pub(crate) const CONTAINERS: Tree = Tree {
 
 /// The trees that `cargo xtask setup` downloads.
 pub(super) const FOR_SETUP: [Tree; 8] = [
-    LAB, NEWER, NEWEST, CLIENTS, OTHERS, BROWSER, MACHINES, ARM64,
+    LAB_TOOLS,
+    OVN_TRIXIE,
+    OVN_SID,
+    CLIENTS,
+    EXTRA_TOOLS,
+    BROWSER,
+    VM_TOOLS,
+    ARM64,
 ];
 
 /// Downloads the tree for a value of `--ovn`. An unknown release is left for the lab to reject.
 pub(crate) fn ensure_ovn(workspace: &Workspace, release: &str) -> anyhow::Result<()> {
     match release {
-        "23.03" => LAB.ensure(workspace),
-        "25.03" => NEWER.ensure(workspace),
-        "newest" => NEWEST.ensure(workspace),
+        "23.03" => LAB_TOOLS.ensure(workspace),
+        "25.03" => OVN_TRIXIE.ensure(workspace),
+        "newest" => OVN_SID.ensure(workspace),
         _ if is_release(release) && release > "25.03" => {
-            NEWEST.ensure(workspace)?;
-            if release > NEWEST.ovn_version(workspace)?.as_str() {
-                EXPERIMENTAL.ensure(workspace)?;
+            OVN_SID.ensure(workspace)?;
+            if release > OVN_SID.ovn_version(workspace)?.as_str() {
+                OVN_EXPERIMENTAL.ensure(workspace)?;
             }
             Ok(())
         }
@@ -191,7 +198,7 @@ impl Tree {
     /// Returns the tree's OVN version, such as `26.03.1`.
     pub(crate) fn ovn_version(&self, workspace: &Workspace) -> anyhow::Result<String> {
         let program = self.cache(workspace).folder.join("wrappers/ovn-controller");
-        let output = exec::stdout(Command::new(program).arg("--version"))?;
+        let output = exec::capture(Command::new(program).arg("--version"))?;
         let version = output.split_whitespace().nth(1).map(str::to_owned);
         version.with_context(|| format!("ovn-controller printed no version: {output}"))
     }
@@ -203,7 +210,7 @@ impl Tree {
                 let suite = Suite::open(workspace, self.suite)?;
                 suite.unpack(self.packages, tree, step)?;
                 for folder in UNUSED_FOLDERS {
-                    files::remove(&tree.join(folder))?;
+                    files::remove_dir(&tree.join(folder))?;
                 }
                 wrappers::write(tree, self.programs)
             })
@@ -212,7 +219,7 @@ impl Tree {
     /// Returns the path of a program's binary, rather than of its wrapper script.
     pub(crate) fn binary_path(&self, workspace: &Workspace, name: &str) -> anyhow::Result<PathBuf> {
         let tree = self.cache(workspace).folder;
-        wrappers::FOLDERS
+        wrappers::PROGRAM_DIRS
             .iter()
             .map(|folder| tree.join(folder).join(name))
             .find(|path| path.is_file())
@@ -220,7 +227,7 @@ impl Tree {
     }
 
     /// Returns the tree's description if the tree is missing or outdated.
-    pub(super) fn missing(&self, workspace: &Workspace) -> Option<&'static str> {
+    pub(super) fn describe_if_missing(&self, workspace: &Workspace) -> Option<&'static str> {
         if self.cache(workspace).is_current() {
             None
         } else {
@@ -231,8 +238,8 @@ impl Tree {
     fn cache(&self, workspace: &Workspace) -> CachedFolder {
         CachedFolder {
             folder: workspace.target.join("trees").join(self.name),
-            recipe: format!(
-                "{RECIPE_VERSION} {} {}\n",
+            cache_key: format!(
+                "{CACHE_VERSION} {} {}\n",
                 self.suite,
                 self.packages.join(" ")
             ),

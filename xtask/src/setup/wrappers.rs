@@ -16,7 +16,7 @@ use crate::files;
 const WRAPPERS: &str = "wrappers";
 /// Directories to search for programs. Unconfigured packages lack their Debian alternatives
 /// symlinks, so the directory those would point to is included.
-pub(super) const FOLDERS: [&str; 5] = [
+pub(super) const PROGRAM_DIRS: [&str; 5] = [
     "bin",
     "sbin",
     "usr/bin",
@@ -38,45 +38,45 @@ exec unshare --mount sh -ec '
     HOME=/tmp TMPDIR=/tmp exec chroot "$0" /usr/lib/chromium/chromium-headless-shell "$@"' "$tree" "$@"
 "#;
 
-/// Wraps every program matching `wanted` (see [`super::trees::Tree`]) and deletes the rest.
+/// Wraps every program matching `patterns` (see [`super::trees::Tree`]) and deletes the rest.
 ///
 /// Wrapped programs use the tree's loader and libraries but see the host file system. Nothing is
 /// mounted, so all programs agree on paths. The tree is relocatable.
-pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
+pub(super) fn write(tree: &Path, patterns: &[&str]) -> anyhow::Result<()> {
     let libraries: Vec<String> = ["lib", "usr/lib"]
         .iter()
         .flat_map(|dir| file_names(&tree.join(dir)).map(move |name| format!("{dir}/{name}")))
         .filter(|path| path.ends_with("-linux-gnu"))
         .collect();
-    let loader = libraries.iter().find_map(|libraries| {
-        file_names(&tree.join(libraries))
+    let loader = libraries.iter().find_map(|dir| {
+        file_names(&tree.join(dir))
             .find(|name| name.starts_with("ld-linux"))
-            .map(|name| format!("{libraries}/{name}"))
+            .map(|name| format!("{dir}/{name}"))
     });
 
-    let mut missing = wanted.to_vec();
+    let mut unmatched_patterns = patterns.to_vec();
     let mut wrapped = BTreeSet::new();
-    for dir in FOLDERS {
+    for dir in PROGRAM_DIRS {
         for name in file_names(&tree.join(dir)) {
-            let Some(pattern) = wanted.iter().find(|wanted| matches(wanted, &name)) else {
+            let Some(pattern) = patterns.iter().find(|pattern| matches(pattern, &name)) else {
                 continue;
             };
             let program = resolve(tree, &format!("{dir}/{name}"));
             let Some(script) = script(tree, &name, &program, loader.as_deref(), &libraries) else {
                 continue;
             };
-            files::write_program(&tree.join(WRAPPERS).join(&name), &script)?;
-            missing.retain(|wanted| wanted != pattern);
+            files::write_executable(&tree.join(WRAPPERS).join(&name), &script)?;
+            unmatched_patterns.retain(|other| other != pattern);
             wrapped.insert(tree.join(program));
         }
     }
     ensure!(
-        missing.is_empty(),
+        unmatched_patterns.is_empty(),
         "the packages have no {}",
-        missing.join(", ")
+        unmatched_patterns.join(", ")
     );
     // Some packages ship many programs that we never run.
-    for dir in FOLDERS {
+    for dir in PROGRAM_DIRS {
         for program in files::list(&tree.join(dir)).filter(|program| !wrapped.contains(program)) {
             fs::remove_file(&program)
                 .with_context(|| format!("cannot remove {}", program.display()))?;
@@ -85,9 +85,9 @@ pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks a program's name against `wanted`, which is a prefix if it ends with `-`.
-fn matches(wanted: &str, name: &str) -> bool {
-    name == wanted || (wanted.ends_with('-') && name.starts_with(wanted))
+/// Checks a program's name against `pattern`, which is a prefix if it ends with `-`.
+fn matches(pattern: &str, name: &str) -> bool {
+    name == pattern || (pattern.ends_with('-') && name.starts_with(pattern))
 }
 
 /// Returns a program's wrapper script, or `None` if it needs an interpreter other than the shell.
@@ -107,7 +107,8 @@ fn script(
         .ok()?;
     let header = header.get(..read)?;
 
-    let (variables, arguments) = settings(name);
+    let variables = exported_variables(name);
+    let arguments = extra_arguments(name);
     let command = if header.starts_with(b"\x7fELF") {
         match loader {
             // Statically linked binaries don't reference a loader.
@@ -133,24 +134,25 @@ fn script(
     ))
 }
 
-/// Returns the variables and arguments that point a program to the tree.
-fn settings(program: &str) -> (&'static str, &'static str) {
+/// Returns the shell line that points a program to its data files in the tree.
+fn exported_variables(program: &str) -> &'static str {
     match program {
-        "openssl" => (
-            "export OPENSSL_CONF=\"${OPENSSL_CONF:-$tree/etc/ssl/openssl.cnf}\"\n",
-            "",
-        ),
+        "openssl" => "export OPENSSL_CONF=\"${OPENSSL_CONF:-$tree/etc/ssl/openssl.cnf}\"\n",
+        "qemu-system-x86_64" => "export QEMU_MODULE_DIR=\"$tree/usr/lib/x86_64-linux-gnu/qemu\"\n",
+        "rpm" | "rpmbuild" => {
+            "export RPM_CONFIGDIR=\"$tree/usr/lib/rpm\" MAGIC=\"$tree/usr/lib/file/magic.mgc\"\n"
+        }
+        _ => "",
+    }
+}
+
+/// Returns the arguments that point a program to its data files in the tree.
+fn extra_arguments(program: &str) -> &'static str {
+    match program {
         // arm64 binaries need the arm64 C library.
-        "qemu-aarch64" => ("", " -L \"$tree/usr/aarch64-linux-gnu\""),
-        "qemu-system-x86_64" => (
-            "export QEMU_MODULE_DIR=\"$tree/usr/lib/x86_64-linux-gnu/qemu\"\n",
-            " -L \"$tree/usr/share/qemu\" -L \"$tree/usr/share/seabios\"",
-        ),
-        "rpm" | "rpmbuild" => (
-            "export RPM_CONFIGDIR=\"$tree/usr/lib/rpm\" MAGIC=\"$tree/usr/lib/file/magic.mgc\"\n",
-            "",
-        ),
-        _ => ("", ""),
+        "qemu-aarch64" => " -L \"$tree/usr/aarch64-linux-gnu\"",
+        "qemu-system-x86_64" => " -L \"$tree/usr/share/qemu\" -L \"$tree/usr/share/seabios\"",
+        _ => "",
     }
 }
 

@@ -5,7 +5,7 @@ use crate::{
     lab,
     setup::{
         conda::HELM,
-        trees::{BROWSER, CLIENTS, LAB, NEWER, NEWEST, OTHERS, Tree},
+        trees::{BROWSER, CLIENTS, EXTRA_TOOLS, LAB_TOOLS, OVN_SID, OVN_TRIXIE, Tree},
     },
     workspace::Workspace,
 };
@@ -20,7 +20,7 @@ pub(super) fn ensure(workspace: &Workspace, tiers: &[Tier]) -> anyhow::Result<()
         lab::fetch_selected_ovn(workspace, &[])?;
     }
     if tiers.contains(&Tier::Lab) || tiers.contains(&Tier::Newest) {
-        println!("the newest OVN is {}", NEWEST.ovn_version(workspace)?);
+        println!("the newest OVN is {}", OVN_SID.ovn_version(workspace)?);
     }
     if tiers.contains(&Tier::Lab)
         && let Err(error) = HELM.provide_to_tests(workspace)
@@ -34,11 +34,18 @@ pub(super) fn ensure(workspace: &Workspace, tiers: &[Tier]) -> anyhow::Result<()
 fn trees(tier: Tier) -> &'static [Tree] {
     match tier {
         Tier::Unit | Tier::Doc => &[],
-        Tier::Pure => &[LAB, CLIENTS],
-        Tier::Kernel => &[LAB],
+        Tier::Pure => &[LAB_TOOLS, CLIENTS],
+        Tier::Kernel => &[LAB_TOOLS],
         // QEMU and the kernels are downloaded by the `vm` module.
-        Tier::Smoke | Tier::Vm => &[LAB, NEWER],
-        Tier::Lab => &[LAB, NEWER, NEWEST, CLIENTS, OTHERS, BROWSER],
-        Tier::Newest => &[LAB, NEWER, NEWEST, CLIENTS, OTHERS],
+        Tier::Smoke | Tier::Vm => &[LAB_TOOLS, OVN_TRIXIE],
+        Tier::Lab => &[
+            LAB_TOOLS,
+            OVN_TRIXIE,
+            OVN_SID,
+            CLIENTS,
+            EXTRA_TOOLS,
+            BROWSER,
+        ],
+        Tier::Newest => &[LAB_TOOLS, OVN_TRIXIE, OVN_SID, CLIENTS, EXTRA_TOOLS],
     }
 }

@@ -18,7 +18,7 @@ use std::{
 use anyhow::ensure;
 use clap::ValueEnum as _;
 
-use self::{runner::Runner, selection::Selection, summary::Row};
+use self::{runner::Runner, selection::Selection, summary::TierResult};
 use crate::{
     arm64, build_ebpf, exec,
     harness::{Counts, Tier, seed},
@@ -65,15 +65,15 @@ pub(crate) struct Args {
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let seed = match args.seed {
         Some(seed) => seed,
-        None => seed::inherited()?,
+        None => seed::from_env()?,
     };
     println!("property tests have the seed {seed}; `--seed {seed}` repeats their cases");
     let missing_privileges = env::var(MISSING_PRIVILEGES).ok();
     let Selection {
         mut tiers,
-        left_out,
+        skip_notices,
     } = Selection::new(args, missing_privileges.as_deref());
-    for line in &left_out {
+    for line in &skip_notices {
         println!("{line}");
     }
     if !cfg!(target_arch = "x86_64") && tiers.contains(&Tier::Vm) {
@@ -82,17 +82,19 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     }
 
     downloads::ensure(workspace, &tiers)?;
-    build_ebpf::ensure(workspace)?;
+    build_ebpf::rebuild_if_stale(workspace)?;
     let mut cargo = workspace.cargo();
     cargo.args(["build", "--workspace", "--all-targets", "--locked"]);
-    exec::step("building every binary and test", &mut cargo)?;
+    exec::run_step("building every binary and test", &mut cargo)?;
 
-    let rows = run_tiers(workspace, args, &tiers, seed)?;
+    let results = run_tiers(workspace, args, &tiers, seed)?;
     ensure!(
-        rows.iter().any(|row| row.counts != Counts::default()),
+        results
+            .iter()
+            .any(|result| result.counts != Counts::default()),
         "no matching tests in the selected tiers; check --tier and --filter"
     );
-    Ok(summary::print(&rows, &left_out))
+    Ok(summary::print(&results, &skip_notices))
 }
 
 /// Runs three groups concurrently: the VMs, the mostly idle tests, and everything else.
@@ -101,15 +103,15 @@ fn run_tiers(
     args: &Args,
     tiers: &[Tier],
     seed: u64,
-) -> anyhow::Result<Vec<Row>> {
+) -> anyhow::Result<Vec<TierResult>> {
     let machines = if tiers.contains(&Tier::Vm) {
         Some(prepare_machines(workspace, args, seed)?)
     } else {
         None
     };
-    let (waiting, others): (Vec<_>, Vec<_>) = plan::plan(&workspace.targets, tiers)
+    let (idle, others): (Vec<_>, Vec<_>) = plan::plan(&workspace.targets, tiers)
         .into_iter()
-        .partition(|run| run.mostly_waits);
+        .partition(|run| run.is_mostly_idle);
 
     thread::scope(|scope| {
         let machines = machines.map(|machines| scope.spawn(|| run_machines(machines)));
@@ -122,15 +124,15 @@ fn run_tiers(
             seed,
             plain_root,
         };
-        let waiting_runner = runner.clone();
-        let waiting = scope.spawn(move || waiting_runner.run_all(&waiting));
+        let idle_runner = runner.clone();
+        let idle = scope.spawn(move || idle_runner.run_all(&idle));
 
-        let mut rows = runner.run_all(&others)?;
-        rows.extend(join(waiting)?);
+        let mut results = runner.run_all(&others)?;
+        results.extend(join(idle)?);
         if let Some(machines) = machines {
-            rows.push(join(machines)?);
+            results.push(join(machines)?);
         }
-        Ok(rows)
+        Ok(results)
     })
 }
 
@@ -139,19 +141,20 @@ fn prepare_machines(workspace: &Workspace, args: &Args, seed: u64) -> anyhow::Re
     let is_needed =
         |kernel: Kernel, test: &str| test.starts_with("vm_") || !kernel.attaches_like_host();
     let kernels = Kernel::value_variants();
+    let binary_filter = &[];
     Machines::prepare(
         workspace,
         kernels,
-        &[],
+        binary_filter,
         args.filter.as_deref(),
         seed,
         is_needed,
     )
 }
 
-fn run_machines(machines: Machines) -> anyhow::Result<Row> {
+fn run_machines(machines: Machines) -> anyhow::Result<TierResult> {
     let started = Instant::now();
-    Ok(Row {
+    Ok(TierResult {
         tier: Tier::Vm,
         counts: machines.run()?,
         duration: started.elapsed(),
@@ -168,7 +171,7 @@ fn prepare_host(workspace: &Workspace, args: &Args) -> anyhow::Result<Option<Pat
     if !args.plain {
         return Ok(None);
     }
-    fresh::plain(workspace, Release::Bookworm).map(Some)
+    fresh::minimal_rootfs(workspace, Release::Bookworm).map(Some)
 }
 
 /// Joins a thread, propagating any panic.

@@ -5,10 +5,10 @@ use crate::{harness::Tier, workspace::Target};
 
 /// Binaries that also run on the newest OVN. `lab_healing`, `lab_resolving` and the demo select
 /// that OVN themselves.
-const ON_NEWEST: [&str; 3] = ["lab_agent", "lab_incidents", "lab_steering"];
+const NEWEST_OVN_BINARIES: [&str; 3] = ["lab_agent", "lab_incidents", "lab_steering"];
 
-/// The modules of [`ON_NEWEST`] that run only on the default OVN.
-pub(super) const NOT_ON_NEWEST: [&str; 2] = ["dpu::", "topology::"];
+/// The modules of [`NEWEST_OVN_BINARIES`] that run only on the default OVN.
+pub(super) const DEFAULT_OVN_ONLY_MODULES: [&str; 2] = ["dpu::", "topology::"];
 
 /// Binaries whose tests mostly wait for timers, and need little CPU.
 const MOSTLY_IDLE: [&str; 2] = ["lab_incidents", "lab_mirroring"];
@@ -19,52 +19,55 @@ const TIMING_SENSITIVE: [&str; 2] = ["lab_healing", "lab_resolving"];
 
 /// A single `cargo test` invocation.
 #[derive(Debug)]
-pub(super) struct Run {
+pub(super) struct Invocation {
     pub(super) tier: Tier,
     /// Cargo arguments that select the test binaries.
-    pub(super) selection: Vec<String>,
+    pub(super) target_flags: Vec<String>,
     /// Whether these tests are idle enough to run concurrently with the others.
-    pub(super) mostly_waits: bool,
+    pub(super) is_mostly_idle: bool,
 }
 
-impl Run {
+impl Invocation {
     /// Moves `binaries` into a separate invocation.
     fn split_off(&mut self, binaries: [&str; 2]) -> Self {
         let flags = binaries.map(test_flag);
-        let selection = self
-            .selection
+        let target_flags = self
+            .target_flags
             .extract_if(.., |flag| flags.contains(flag))
             .collect();
-        Self { selection, ..*self }
+        Self {
+            target_flags,
+            ..*self
+        }
     }
 }
 
 /// Returns the invocations for `tiers` in start order.
-pub(super) fn plan(targets: &[Target], tiers: &[Tier]) -> Vec<Run> {
+pub(super) fn plan(targets: &[Target], tiers: &[Tier]) -> Vec<Invocation> {
     let mut runs = Vec::new();
-    let mut timed = Vec::new();
+    let mut timing_sensitive = Vec::new();
     for &tier in tiers {
-        let mut run = Run {
+        let mut run = Invocation {
             tier,
-            selection: selection(targets, tier),
-            mostly_waits: tier == Tier::Smoke,
+            target_flags: target_flags(targets, tier),
+            is_mostly_idle: tier == Tier::Smoke,
         };
         if matches!(tier, Tier::Lab | Tier::Newest) {
-            timed.push(run.split_off(TIMING_SENSITIVE));
-            runs.push(Run {
-                mostly_waits: true,
+            timing_sensitive.push(run.split_off(TIMING_SENSITIVE));
+            runs.push(Invocation {
+                is_mostly_idle: true,
                 ..run.split_off(MOSTLY_IDLE)
             });
         }
         runs.push(run);
     }
-    runs.extend(timed);
+    runs.extend(timing_sensitive);
     // Without a selection, cargo would run all tests.
-    runs.retain(|run| !run.selection.is_empty());
+    runs.retain(|run| !run.target_flags.is_empty());
     runs
 }
 
-fn selection(targets: &[Target], tier: Tier) -> Vec<String> {
+fn target_flags(targets: &[Target], tier: Tier) -> Vec<String> {
     match tier {
         Tier::Unit => unit_tests(targets),
         Tier::Doc => vec!["--doc".to_owned()],
@@ -72,7 +75,7 @@ fn selection(targets: &[Target], tier: Tier) -> Vec<String> {
             integration_tests(targets, |name| Tier::for_binary(name) == tier)
         }
         Tier::Smoke => integration_tests(targets, |name| smoke::binaries().contains(name)),
-        Tier::Newest => integration_tests(targets, |name| ON_NEWEST.contains(&name)),
+        Tier::Newest => integration_tests(targets, |name| NEWEST_OVN_BINARIES.contains(&name)),
         // The virtual machines run their test binaries without cargo.
         Tier::Vm => Vec::new(),
     }
@@ -121,7 +124,7 @@ mod tests {
             program.is_tested = program.name == "xtask";
         }
         let [unit] = plan(&programs, &[Tier::Unit]).try_into().unwrap();
-        assert_eq!(unit.selection, ["--lib", "--bin=xtask"]);
+        assert_eq!(unit.target_flags, ["--lib", "--bin=xtask"]);
     }
 
     #[test]
@@ -129,7 +132,7 @@ mod tests {
         let targets = ["cli", "kernel_verdicts", "lab_fan_out", "released"].map(test_file);
         let selections: Vec<_> = plan(&targets, &[Tier::Pure, Tier::Lab])
             .into_iter()
-            .map(|run| (run.tier, run.selection.join(" ")))
+            .map(|run| (run.tier, run.target_flags.join(" ")))
             .collect();
         assert_eq!(
             selections,
@@ -143,26 +146,26 @@ mod tests {
     #[test]
     fn each_lab_binary_runs_once_and_timed_tests_start_last() {
         let targets = ["lab_agent", "lab_healing", "lab_incidents"].map(test_file);
-        let [waiting, other, timed] = plan(&targets, &[Tier::Lab]).try_into().unwrap();
-        assert_eq!(waiting.selection, ["--test=lab_incidents"]);
-        assert_eq!(other.selection, ["--test=lab_agent"]);
-        assert_eq!(timed.selection, ["--test=lab_healing"]);
-        assert!(waiting.mostly_waits && !timed.mostly_waits);
+        let [idle, other, timing_sensitive] = plan(&targets, &[Tier::Lab]).try_into().unwrap();
+        assert_eq!(idle.target_flags, ["--test=lab_incidents"]);
+        assert_eq!(other.target_flags, ["--test=lab_agent"]);
+        assert_eq!(timing_sensitive.target_flags, ["--test=lab_healing"]);
+        assert!(idle.is_mostly_idle && !timing_sensitive.is_mostly_idle);
     }
 
     #[test]
     fn newest_tier_includes_steering_but_not_ovsdb() {
         let targets = ["lab_steering", "lab_ovsdb"].map(test_file);
         let [newest] = plan(&targets, &[Tier::Newest]).try_into().unwrap();
-        assert_eq!(newest.selection, ["--test=lab_steering"]);
+        assert_eq!(newest.target_flags, ["--test=lab_steering"]);
     }
 
     #[test]
     fn listed_binaries_and_modules_exist() {
         let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/tests");
         let main = |binary: &str| fs::read_to_string(tests.join(binary).join("main.rs")).unwrap();
-        let on_newest = ON_NEWEST.map(main).concat();
-        for module in NOT_ON_NEWEST {
+        let on_newest = NEWEST_OVN_BINARIES.map(main).concat();
+        for module in DEFAULT_OVN_ONLY_MODULES {
             let line = format!("\nmod {};", module.trim_end_matches(':'));
             assert_eq!(on_newest.matches(&line).count(), 1, "{module}");
         }

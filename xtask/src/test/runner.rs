@@ -4,13 +4,13 @@ use std::{num::NonZero, path::PathBuf, process::Command, thread, time::Instant};
 
 use super::{
     ARM64_TEST, Args,
-    plan::{NOT_ON_NEWEST, Run},
+    plan::{DEFAULT_OVN_ONLY_MODULES, Invocation},
     smoke,
-    summary::Row,
+    summary::TierResult,
 };
 use crate::{
     exec,
-    harness::{Reader, Tier, seed},
+    harness::{OutputParser, Tier, seed},
     lab,
     workspace::Workspace,
 };
@@ -31,18 +31,18 @@ pub(super) struct Runner<'a> {
 
 impl Runner<'_> {
     /// Executes `runs` sequentially, printing their output.
-    pub(super) fn run_all(&self, runs: &[Run]) -> anyhow::Result<Vec<Row>> {
+    pub(super) fn run_all(&self, runs: &[Invocation]) -> anyhow::Result<Vec<TierResult>> {
         runs.iter().map(|run| self.run(run)).collect()
     }
 
-    fn run(&self, run: &Run) -> anyhow::Result<Row> {
+    fn run(&self, run: &Invocation) -> anyhow::Result<TierResult> {
         println!("\n== {} ==", run.tier);
         let started = Instant::now();
         let mut cargo = self.command(run);
-        let mut reader = Reader::default();
+        let mut parser = OutputParser::default();
         let mut panics = Vec::new();
-        let status = exec::each_line(&mut cargo, |line| {
-            if let Some(line) = reader.read(line) {
+        let status = exec::for_each_line(&mut cargo, |line| {
+            if let Some(line) = parser.parse_line(line) {
                 println!("{line}");
                 if line.contains(" panicked at ") {
                     panics.push(line.trim_end_matches(':').to_owned());
@@ -50,7 +50,7 @@ impl Runner<'_> {
             }
         })?;
 
-        let mut counts = reader.counts;
+        let mut counts = parser.counts;
         if !status.success() && counts.failed == 0 {
             // A test binary that crashes prints no summary.
             counts.failed += 1;
@@ -64,7 +64,7 @@ impl Runner<'_> {
             counts.failed += 1;
             println!("a smoke test was renamed or moved; update xtask/src/test/smoke.rs");
         }
-        Ok(Row {
+        Ok(TierResult {
             tier: run.tier,
             counts,
             duration: started.elapsed(),
@@ -72,12 +72,12 @@ impl Runner<'_> {
         })
     }
 
-    fn command(&self, run: &Run) -> Command {
+    fn command(&self, run: &Invocation) -> Command {
         let mut cargo = self.workspace.cargo();
         cargo
             .args(["test", "--workspace", "--locked", "--no-fail-fast"])
             .args(["--quiet", "--color", "never"])
-            .args(&run.selection)
+            .args(&run.target_flags)
             .arg("--")
             .args(["--show-output", "--format", "pretty"])
             .arg(format!("--test-threads={}", threads(run)))
@@ -96,7 +96,7 @@ impl Runner<'_> {
         }
         if run.tier == Tier::Newest {
             cargo.env(lab::VERSION_VARIABLE, "newest");
-            cargo.args(NOT_ON_NEWEST.map(|module| format!("--skip={module}")));
+            cargo.args(DEFAULT_OVN_ONLY_MODULES.map(|module| format!("--skip={module}")));
         }
         if let Some(root) = &self.plain_root
             && !matches!(run.tier, Tier::Unit | Tier::Doc)
@@ -111,12 +111,12 @@ impl Runner<'_> {
 }
 
 /// Returns the value for `--test-threads`.
-fn threads(run: &Run) -> usize {
+fn threads(run: &Invocation) -> usize {
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let lab_cores = cores.clamp(2, MAX_LAB_CORES);
     match run.tier {
         Tier::Unit | Tier::Doc | Tier::Pure => cores,
-        _ if run.mostly_waits => lab_cores + lab_cores / 2,
+        _ if run.is_mostly_idle => lab_cores + lab_cores / 2,
         _ => lab_cores,
     }
 }

@@ -9,7 +9,7 @@ use crate::harness::Tier;
 pub(super) struct Selection {
     pub(super) tiers: Vec<Tier>,
     /// One line for each group of tests that the default selection leaves out.
-    pub(super) left_out: Vec<String>,
+    pub(super) skip_notices: Vec<String>,
 }
 
 impl Selection {
@@ -17,7 +17,7 @@ impl Selection {
     /// launcher rejects explicitly requested tiers that cannot run.
     pub(super) fn new(args: &Args, missing_privileges: Option<&str>) -> Self {
         if !args.all_tiers && args.tier.is_empty() {
-            return Self::by_default(args.filter.is_some(), missing_privileges);
+            return Self::with_default_tiers(args.filter.is_some(), missing_privileges);
         }
         let mut tiers = Tier::value_variants().to_vec();
         tiers.retain(|tier| args.all_tiers || args.tier.contains(tier));
@@ -27,32 +27,35 @@ impl Selection {
         }
         Self {
             tiers,
-            left_out: Vec::new(),
+            skip_notices: Vec::new(),
         }
     }
 
-    fn by_default(has_filter: bool, missing_privileges: Option<&str>) -> Self {
+    fn with_default_tiers(has_filter: bool, missing_privileges: Option<&str>) -> Self {
         let mut tiers = vec![Tier::Unit, Tier::Doc, Tier::Pure];
-        let mut left_out = Vec::new();
+        let mut skip_notices = Vec::new();
         if let Some(missing) = missing_privileges {
-            left_out.push(format!(
+            skip_notices.push(format!(
                 "not run: the tiers kernel, smoke and lab, which need {missing}"
             ));
         } else if has_filter {
             tiers.extend([Tier::Kernel, Tier::Lab]);
         } else {
             tiers.extend([Tier::Kernel, Tier::Smoke]);
-            left_out.push(
+            skip_notices.push(
                 "not run: the lab tests beyond one for each feature; --tier lab runs them"
                     .to_owned(),
             );
         }
-        left_out.push(
+        skip_notices.push(
             "not run: the newest OVN, other kernels in virtual machines, and arm64; \
              --all-tiers runs everything"
                 .to_owned(),
         );
-        Self { tiers, left_out }
+        Self {
+            tiers,
+            skip_notices,
+        }
     }
 }
 
@@ -76,12 +79,12 @@ mod tests {
     fn default_tiers_depend_on_privileges() {
         let root = select("test", None);
         assert_eq!(root.tiers, [Unit, Doc, Pure, Kernel, Smoke]);
-        assert!(root.left_out[0].contains("--tier lab"));
+        assert!(root.skip_notices[0].contains("--tier lab"));
 
         let user = select("test", Some("root"));
         assert_eq!(user.tiers, [Unit, Doc, Pure]);
-        assert!(user.left_out[0].ends_with("which need root"));
-        assert!(user.left_out[1].contains("--all-tiers"));
+        assert!(user.skip_notices[0].ends_with("which need root"));
+        assert!(user.skip_notices[1].contains("--all-tiers"));
     }
 
     #[test]
@@ -99,6 +102,6 @@ mod tests {
         assert!(include_str!("../../../.ci/run").contains("\ncargo xtask test --all-tiers "));
         let all = select("test --all-tiers", None);
         assert_eq!(all.tiers, [Unit, Doc, Pure, Kernel, Lab, Newest, Vm]);
-        assert!(all.left_out.is_empty());
+        assert!(all.skip_notices.is_empty());
     }
 }

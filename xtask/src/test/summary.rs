@@ -2,10 +2,10 @@
 
 use std::{process::ExitCode, time::Duration};
 
-use crate::harness::{Counts, Tier, verdict};
+use crate::harness::{Counts, Tier, report_totals};
 
 /// Results from one `cargo test` invocation or from the VMs.
-pub(super) struct Row {
+pub(super) struct TierResult {
     pub(super) tier: Tier,
     pub(super) counts: Counts,
     pub(super) duration: Duration,
@@ -14,31 +14,31 @@ pub(super) struct Row {
 }
 
 /// Prints the table, the failures, the tests that were left out, and the total.
-pub(super) fn print(rows: &[Row], left_out: &[String]) -> ExitCode {
+pub(super) fn print(results: &[TierResult], skip_notices: &[String]) -> ExitCode {
     let mut total = Counts::default();
     println!(
         "\n{:<8} {:>7} {:>7} {:>8} {:>9}",
         "tier", "passed", "failed", "skipped", "seconds"
     );
-    for row in rows {
+    for result in results {
         println!(
             "{:<8} {:>7} {:>7} {:>8} {:>9.1}",
-            row.tier,
-            row.counts.passed,
-            row.counts.failed,
-            row.counts.skipped,
-            row.duration.as_secs_f64(),
+            result.tier,
+            result.counts.passed,
+            result.counts.failed,
+            result.counts.skipped,
+            result.duration.as_secs_f64(),
         );
-        total += row.counts;
+        total += result.counts;
     }
     // Repeat the failures, since they are hard to spot in the interleaved output above.
-    for row in rows.iter().filter(|row| row.counts.failed > 0) {
-        for panic in &row.panics {
-            println!("{}: {panic}", row.tier);
+    for result in results.iter().filter(|result| result.counts.failed > 0) {
+        for panic in &result.panics {
+            println!("{}: {panic}", result.tier);
         }
     }
-    for line in left_out {
+    for line in skip_notices {
         println!("{line}");
     }
-    verdict(total)
+    report_totals(total)
 }

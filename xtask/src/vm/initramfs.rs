@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-use crate::{exec, files, setup::kernels::Unpacked};
+use crate::{exec, files, setup::kernels::UnpackedKernel};
 
 /// The VM's init script.
 const INIT: &str = include_str!("init.sh");
@@ -27,18 +27,18 @@ const FOLDERS: [&str; 9] = [
 pub(super) fn write(
     archive: &Path,
     folder: &Path,
-    kernel: &Unpacked,
+    kernel: &UnpackedKernel,
     settings: &str,
     copies: &[(&str, PathBuf)],
 ) -> anyhow::Result<()> {
-    files::remove(folder)?;
+    files::remove_dir(folder)?;
     for subfolder in FOLDERS {
-        files::make_folder(&folder.join(subfolder))?;
+        files::create_dir(&folder.join(subfolder))?;
     }
     let busybox = kernel.folder.join("busybox");
     files::copy(&busybox, &folder.join("bin/busybox"))?;
     for (name, source) in copies {
-        files::copy_folder(source, &folder.join("copies").join(name))?;
+        files::copy_dir(source, &folder.join("copies").join(name))?;
     }
     let mut order = String::new();
     for module in modules(kernel)? {
@@ -49,19 +49,19 @@ pub(super) fn write(
     files::write(&folder.join("order"), order)?;
     files::write(&folder.join("settings"), settings)?;
     files::write(&folder.join("guest.sh"), GUEST)?;
-    files::write_program(&folder.join("init"), INIT)?;
+    files::write_executable(&folder.join("init"), INIT)?;
     pack(archive, folder, &busybox)?;
-    files::remove(folder)
+    files::remove_dir(folder)
 }
 
 /// Returns paths to the required modules and their dependencies, in load order.
-fn modules(kernel: &Unpacked) -> anyhow::Result<Vec<String>> {
+fn modules(kernel: &UnpackedKernel) -> anyhow::Result<Vec<String>> {
     let mut files = Vec::new();
     for module in MODULES {
         let mut modprobe = Command::new("modprobe");
         modprobe.arg("-d").arg(&kernel.folder);
         let output =
-            exec::stdout(modprobe.args(["-S", &kernel.release, "--show-depends", module]))?;
+            exec::capture(modprobe.args(["-S", &kernel.release, "--show-depends", module]))?;
         for file in insmod_files(&output) {
             if !files.iter().any(|known| known == file) {
                 files.push(file.to_owned());

@@ -10,7 +10,7 @@ use std::{
 use super::initramfs;
 use crate::{
     exec,
-    harness::{Counts, Reader},
+    harness::{Counts, OutputParser},
     lab,
     setup::kernels::{self, Kernel},
     workspace::Workspace,
@@ -64,7 +64,7 @@ pub(super) struct Job {
 
 impl Job {
     /// Creates a job that runs a test binary with an optional name filter.
-    pub(super) fn test(name: &str, filter: Option<&str>) -> Self {
+    pub(super) fn for_test(name: &str, filter: Option<&str>) -> Self {
         let has_agent = name == AGENT_TEST_BINARY;
         let threads = if has_agent { "1" } else { PROCESSORS };
         let arguments = [
@@ -87,14 +87,15 @@ impl Job {
         }
     }
 
-    /// Creates a job that runs `cargo xtask twins` with these arguments, one history at a time.
-    pub(super) fn twins(arguments: &[String]) -> Self {
+    /// Creates a job that runs `cargo xtask twins` with these arguments, without parallelism.
+    pub(super) fn for_twins(arguments: &[String]) -> Self {
         let defaults = ["twins", "--ovn=newest", "--jobs=1"].map(str::to_owned);
         let is_given = |flag: &str| {
             arguments
                 .iter()
                 .any(|argument| argument.split('=').next() == flag.split('=').next())
         };
+        // Drop each default that the caller overrides.
         let defaults = defaults.into_iter().filter(|argument| !is_given(argument));
         Self {
             name: "twins".to_owned(),
@@ -130,12 +131,15 @@ impl Machine {
         let unpacked = kernels::ensure(workspace, kernel)?;
         let path = |path: &Path| path.display().to_string();
         let share = folder.join("share");
-        // The trees with the tools and OVN, and QEMU's nice value.
-        let (trees, nice) = if job.has_agent {
-            (["bookworm", "sid"].as_slice(), "0")
+        // The package trees to copy into the VM: the network tools and, if needed, the newest OVN.
+        let trees: &[&str] = if job.has_agent {
+            &["bookworm", "sid"]
         } else {
-            (["bookworm"].as_slice(), "10")
+            &["bookworm"]
         };
+        let nice = if job.has_agent { "0" } else { "10" };
+
+        // Shell variables for the guest's scripts.
         let settings = [
             ("KERNEL", kernel.to_string()),
             ("TREE", path(&unpacked.folder)),
@@ -181,16 +185,16 @@ impl Machine {
     pub(super) fn run(mut self) -> anyhow::Result<Counts> {
         let name = self.name;
         let started = Instant::now();
-        let mut results = Results::default();
-        let status = exec::each_line(&mut self.qemu, |line| {
-            if let Some(shown) = results.read(line) {
+        let mut results = GuestOutput::default();
+        let status = exec::for_each_line(&mut self.qemu, |line| {
+            if let Some(shown) = results.parse_line(line) {
                 println!("{name:>19} │ {shown}");
             }
         })?;
 
         if !results.done || !status.success() {
             // Tests interrupted by a VM crash print no result, so record one failure.
-            results.reader.counts.failed += 1;
+            results.parser.counts.failed += 1;
             let log = fs::read(&self.log).unwrap_or_default();
             println!(
                 "{name}: the VM exited with {status} before its tests finished; the end of {}:{}",
@@ -198,7 +202,7 @@ impl Machine {
                 exec::tail(&String::from_utf8_lossy(&log), TAIL_LINES)
             );
         }
-        let counts = results.reader.counts;
+        let counts = results.parser.counts;
         let seconds = started.elapsed().as_secs_f64();
         if counts == Counts::default() {
             println!("{name}: done in {seconds:.0} s")
@@ -240,26 +244,26 @@ fn quoted(value: &str) -> String {
 
 /// Parses the VM's second serial port: the tests' output, then the markers `[end]` and `[done]`.
 #[derive(Default)]
-struct Results {
-    reader: Reader,
+struct GuestOutput {
+    parser: OutputParser,
     done: bool,
 }
 
-impl Results {
+impl GuestOutput {
     /// Reads a line, and returns the text to show for it.
-    fn read(&mut self, line: &str) -> Option<String> {
+    fn parse_line(&mut self, line: &str) -> Option<String> {
         if let Some(status) = line.strip_prefix("[end] ") {
-            if status == "0" || self.reader.counts.failed > 0 {
+            if status == "0" || self.parser.counts.failed > 0 {
                 return None;
             }
             // A crashed program prints no summary, so count one failure.
-            self.reader.counts.failed += 1;
+            self.parser.counts.failed += 1;
             return Some(format!(
                 "the program exited with status {status} without reporting a failed test"
             ));
         }
         self.done |= line == "[done]";
-        let shown = self.reader.read(line)?;
+        let shown = self.parser.parse_line(line)?;
         if self.done {
             return None;
         }
@@ -274,10 +278,10 @@ mod tests {
     const PASSED: &str = "test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 0 filtered";
     const FAILED: &str = "test result: FAILED. 1 passed; 1 failed; 0 ignored; 0 measured";
 
-    fn read(lines: &[&str]) -> Results {
-        let mut results = Results::default();
+    fn read(lines: &[&str]) -> GuestOutput {
+        let mut results = GuestOutput::default();
         for line in lines {
-            results.read(line);
+            results.parse_line(line);
         }
         results
     }
@@ -289,7 +293,8 @@ mod tests {
 
     #[test]
     fn twins_arguments_override_defaults_and_are_quoted() {
-        let job = Job::twins(&["--ovn", "26.03", "--replay", "wait 1; wait 2"].map(str::to_owned));
+        let job =
+            Job::for_twins(&["--ovn", "26.03", "--replay", "wait 1; wait 2"].map(str::to_owned));
         assert_eq!(
             job.command(Path::new("/share")),
             "'/share/neighsteer-lab' 'twins' '--jobs=1' '--ovn' '26.03' '--replay' 'wait 1; wait 2'"
@@ -300,7 +305,7 @@ mod tests {
     fn parses_counts_and_done_marker() {
         let results = read(&[FAILED, "[end] 101"]);
         assert!(!results.done);
-        let counts = results.reader.counts;
+        let counts = results.parser.counts;
         assert_eq!((counts.passed, counts.failed), (1, 1));
         assert!(read(&[PASSED, "[end] 0", "[done]"]).done);
     }
@@ -309,7 +314,7 @@ mod tests {
     fn crash_is_reported_as_failure() {
         for status in ["134", "137", "127"] {
             let results = read(&[&format!("[end] {status}")]);
-            assert_eq!(results.reader.counts.failed, 1, "{status}");
+            assert_eq!(results.parser.counts.failed, 1, "{status}");
         }
     }
 }

@@ -43,7 +43,7 @@ pub(crate) enum Subcommand {
         #[arg(long, value_name = "TEXT")]
         filter: Option<String>,
     },
-    /// Play histories on twin labs with the kernel's datapath and the newest OVN
+    /// Run `cargo xtask twins` on the kernel datapath with the newest OVN
     Twins {
         /// The kernel
         #[arg(long, value_enum, default_value = "6.12")]
@@ -59,9 +59,9 @@ pub(crate) enum Subcommand {
 /// # Errors
 /// If the set-up or a build fails, or QEMU cannot be run; failed tests only affect the exit code.
 pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Result<ExitCode> {
-    trees::LAB.ensure(workspace)?;
-    build_ebpf::ensure(workspace)?;
-    let seed = harness::seed::inherited()?;
+    trees::LAB_TOOLS.ensure(workspace)?;
+    build_ebpf::rebuild_if_stale(workspace)?;
+    let seed = harness::seed::from_env()?;
     match subcommand {
         Subcommand::Run {
             kernel,
@@ -73,18 +73,24 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
             } else {
                 kernel.as_slice()
             };
-            let machines =
-                Machines::prepare(workspace, kernels, test, filter.as_deref(), seed, |_, _| {
-                    true
-                })?;
+            let run_everything = |_: Kernel, _: &str| true;
+            let machines = Machines::prepare(
+                workspace,
+                kernels,
+                test,
+                filter.as_deref(),
+                seed,
+                run_everything,
+            )?;
             ensure!(!machines.machines.is_empty(), "no matching tests");
-            Ok(harness::verdict(machines.run()?))
+            Ok(harness::report_totals(machines.run()?))
         }
         Subcommand::Twins { kernel, options } => {
-            let (dir, _lock) = lock_folder(workspace)?;
+            let (dir, _lock) = fetch_ovn_and_lock_dir(workspace)?;
             programs::stage_lab(workspace, &dir.join("share"))?;
             let counts =
-                Machine::prepare(workspace, *kernel, &dir, seed, &Job::twins(options))?.run()?;
+                Machine::prepare(workspace, *kernel, &dir, seed, &Job::for_twins(options))?
+                    .run()?;
             Ok(if counts.failed > 0 {
                 ExitCode::FAILURE
             } else {
@@ -95,10 +101,10 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
 }
 
 /// Downloads OVN for the VMs and locks their working directory.
-fn lock_folder(workspace: &Workspace) -> anyhow::Result<(PathBuf, File)> {
-    trees::NEWEST.ensure(workspace)?;
+fn fetch_ovn_and_lock_dir(workspace: &Workspace) -> anyhow::Result<(PathBuf, File)> {
+    trees::OVN_SID.ensure(workspace)?;
     let dir = workspace.target.join("vm");
-    files::make_folder(&dir)?;
+    files::create_dir(&dir)?;
     let lock = files::lock(&dir.join("lock"))?;
     Ok((dir, lock))
 }
@@ -121,7 +127,7 @@ impl Machines {
         seed: u64,
         should_run: impl Fn(Kernel, &str) -> bool,
     ) -> anyhow::Result<Self> {
-        let (dir, lock) = lock_folder(workspace)?;
+        let (dir, lock) = fetch_ovn_and_lock_dir(workspace)?;
         let mut tests = programs::stage_tests(workspace, tests, &dir.join("share"))?;
         if let Some(filter) = filter {
             tests.retain(|test| programs::has_test(&dir.join("share"), test, filter));
@@ -130,7 +136,7 @@ impl Machines {
         for kernel in kernels {
             // Each VM uses one host thread. One VM per test binary keeps all cores busy to the end.
             for test in tests.iter().filter(|test| should_run(*kernel, test)) {
-                let job = Job::test(test, filter);
+                let job = Job::for_test(test, filter);
                 machines.push(Machine::prepare(workspace, *kernel, &dir, seed, &job)?);
             }
         }
@@ -147,7 +153,7 @@ impl Machines {
             let mut queue = queue.lock().unwrap_or_else(PoisonError::into_inner);
             queue.next()
         };
-        let run = || {
+        let drain_queue = || {
             let mut sum = Counts::default();
             while let Some(machine) = next() {
                 sum += machine.run()?;
@@ -156,9 +162,11 @@ impl Machines {
         };
         let mut sum = Counts::default();
         thread::scope(|scope| {
-            let runs: Vec<_> = (0..max_parallel()).map(|_| scope.spawn(run)).collect();
-            for run in runs {
-                let result = run.join();
+            let workers: Vec<_> = (0..max_parallel())
+                .map(|_| scope.spawn(drain_queue))
+                .collect();
+            for worker in workers {
+                let result = worker.join();
                 sum += result.unwrap_or_else(|panic| panic::resume_unwind(panic))?;
             }
             anyhow::Ok(sum)

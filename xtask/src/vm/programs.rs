@@ -51,7 +51,7 @@ pub(super) fn stage_tests(
         .args(["build", "--workspace", "--locked", "--quiet"])
         .args(["--message-format=json", "--bin", AGENT])
         .args(tests);
-    let output = exec::stdout(&mut cargo)?;
+    let output = exec::capture(&mut cargo)?;
 
     // Tests look for the agent relative to their own executable.
     copy_agent(workspace, share)?;
@@ -92,7 +92,7 @@ fn copy_agent(workspace: &Workspace, share: &Path) -> anyhow::Result<()> {
 /// Returns whether a test binary in `share` has a test whose name contains `filter`.
 pub(super) fn has_test(share: &Path, name: &str, filter: &str) -> bool {
     let mut list = Command::new(share.join("deps").join(name));
-    let listing = exec::stdout(list.args(["--list", "--format=terse", filter]));
+    let listing = exec::capture(list.args(["--list", "--format=terse", filter]));
     // A binary that fails on the host may still run in the VM.
     listing.map_or(true, |names| !names.trim().is_empty())
 }

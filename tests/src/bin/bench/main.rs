@@ -27,7 +27,7 @@ use self::plan::Plan;
 
 /// Checkpoint file, written to the report directory after each step. If the suite is killed, pass
 /// it to `--from` to recover the results.
-const PARTIAL: &str = "partial.json";
+const CHECKPOINT_FILE: &str = "partial.json";
 
 /// Measures neighsteer and a baseline side by side, and prints the figures with their ratios.
 #[derive(Parser)]
@@ -84,6 +84,8 @@ impl Args {
 fn main() -> anyhow::Result<ExitCode> {
     let mut argv: Vec<_> = std::env::args_os().collect();
     match argv.get_mut(1) {
+        // The benchmarks re-execute this binary to run the baseline mirror. The subcommand takes
+        // the place of the program name.
         Some(word) if word == reference::COMMAND => {
             argv.remove(0);
             reference::run(reference::Args::parse_from(argv))?;
@@ -95,13 +97,13 @@ fn main() -> anyhow::Result<ExitCode> {
     }
 
     let args = Args::parse_from(argv);
-    let earlier = args.keep.as_deref().map(read).transpose()?;
+    let earlier = args.keep.as_deref().map(load_run).transpose()?;
     let (mut run, mut data) = match &args.from {
-        Some(file) => read(file)?,
+        Some(file) => load_run(file)?,
         None => measure(&args)?,
     };
     if let Some((earlier, _)) = earlier {
-        run.keep(&earlier);
+        run.carry_over(&earlier);
         data = to_json(&run)?;
     }
 
@@ -109,9 +111,9 @@ fn main() -> anyhow::Result<ExitCode> {
     if args.output == Output::Json {
         println!("{}", serde_json::to_string(&run)?);
     }
-    let is_report = args.report || args.docs || args.to.is_some();
-    let page = if is_report {
-        Some(report(&args, &run, &data)?)
+    let wants_report = args.report || args.docs || args.to.is_some();
+    let page = if wants_report {
+        Some(write_report(&args, &run, &data)?)
     } else {
         None
     };
@@ -136,7 +138,7 @@ fn main() -> anyhow::Result<ExitCode> {
 }
 
 /// Loads a previous run, returning both the parsed results and the raw JSON.
-fn read(file: &Path) -> anyhow::Result<(Run, String)> {
+fn load_run(file: &Path) -> anyhow::Result<(Run, String)> {
     let name = file.display();
     let data = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
     let run = Run::parse(&data).with_context(|| format!("{name} is not a benchmark run"))?;
@@ -160,17 +162,17 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
         Some(ovn) => ovn,
         None => "newest".parse()?,
     };
-    let partial = args.output_dir().join(PARTIAL);
-    let save = |run: &Run| {
+    let checkpoint_file = args.output_dir().join(CHECKPOINT_FILE);
+    let save_checkpoint = |run: &Run| {
         let data = serde_json::to_string(run).map_err(anyhow::Error::from);
-        if let Err(error) = data.and_then(|data| write(&partial, &data)) {
+        if let Err(error) = data.and_then(|data| write(&checkpoint_file, &data)) {
             eprintln!("{error:#}");
         }
     };
     let run = runner::run(
         Plan::new(args.quick, &args.networks, ovn, args.ovnkube),
         scenarios,
-        save,
+        save_checkpoint,
     )?;
     let data = to_json(&run)?;
     Ok((run, data))
@@ -182,7 +184,7 @@ fn to_json(run: &Run) -> serde_json::Result<String> {
 
 /// Writes the HTML report, plus the Markdown docs if `--docs` is set. Returns the path to the
 /// report.
-fn report(args: &Args, run: &Run, data: &str) -> anyhow::Result<PathBuf> {
+fn write_report(args: &Args, run: &Run, data: &str) -> anyhow::Result<PathBuf> {
     let output_dir = args.output_dir();
     let page = output_dir.join("index.html");
     write(&output_dir.join(DATA), data)?;

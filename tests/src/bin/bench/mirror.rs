@@ -1,5 +1,8 @@
 //! A common interface for starting and monitoring the mirror implementations that the benchmarks
 //! compare.
+//!
+//! With steering, only one gateway router (the source) receives ARP and NDP replies. A mirror makes
+//! its MAC bindings available to the other routers (the followers).
 
 use std::net::IpAddr;
 
@@ -12,38 +15,39 @@ use crate::{node, reference::Reference};
 
 /// Selects how the followers' MAC bindings are populated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum MirrorKind {
     /// No mirror. The fan-out flows deliver every frame to the routers.
     Legacy,
     /// No mirror, but the bridge is steered.
-    None,
+    SteeringOnly,
+    /// The baseline in [`crate::reference`], which copies every row to every follower.
     Reference,
     /// The agent with its default settings.
     Default,
-    /// The agent with `--mirror asked`.
-    Asked,
+    /// The agent with `--mirror asked`, which copies a row when a follower requests the address.
+    OnDemand,
     /// The agent with failover redirects disabled (`--no-redirect`).
-    RowsAlone,
+    NoRedirect,
 }
 
-impl Kind {
+impl MirrorKind {
     /// Returns the label used for this variant in the results.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Legacy => variant::LEGACY,
-            Self::None => variant::OVN_ALONE,
+            Self::SteeringOnly => variant::OVN_ALONE,
             Self::Reference => variant::REFERENCE,
             Self::Default => variant::DEFAULT,
-            Self::Asked => variant::ASKED,
-            Self::RowsAlone => variant::ROWS_ALONE,
+            Self::OnDemand => variant::ASKED,
+            Self::NoRedirect => variant::ROWS_ALONE,
         }
     }
 
     /// Returns the extra agent flags for this variant.
     fn flags(self) -> &'static [&'static str] {
         match self {
-            Self::Asked => &["--mirror=asked"],
-            Self::RowsAlone => &["--no-redirect"],
+            Self::OnDemand => &["--mirror=asked"],
+            Self::NoRedirect => &["--no-redirect"],
             _ => &[],
         }
     }
@@ -59,16 +63,19 @@ pub(crate) enum Mirror<'a> {
 impl<'a> Mirror<'a> {
     /// Resets the node, starts the mirror and waits until it is idle. `age` is the MAC binding age
     /// threshold in seconds.
-    pub(crate) fn start(lab: &'a Lab, kind: Kind, age: u32) -> anyhow::Result<Self> {
+    pub(crate) fn start(lab: &'a Lab, kind: MirrorKind, age: u32) -> anyhow::Result<Self> {
         let flows = match kind {
-            Kind::None | Kind::Reference => FlowSet::Steering,
-            Kind::Legacy | Kind::Default | Kind::Asked | Kind::RowsAlone => FlowSet::Legacy,
+            MirrorKind::SteeringOnly | MirrorKind::Reference => FlowSet::Steering,
+            MirrorKind::Legacy
+            | MirrorKind::Default
+            | MirrorKind::OnDemand
+            | MirrorKind::NoRedirect => FlowSet::Legacy,
         };
         node::reset(lab, flows)?;
         Ok(match kind {
-            Kind::Legacy | Kind::None => Self::None,
-            Kind::Reference => Self::Reference(Reference::start(lab, age)?),
-            Kind::Default | Kind::Asked | Kind::RowsAlone => {
+            MirrorKind::Legacy | MirrorKind::SteeringOnly => Self::None,
+            MirrorKind::Reference => Self::Reference(Reference::start(lab, age)?),
+            MirrorKind::Default | MirrorKind::OnDemand | MirrorKind::NoRedirect => {
                 Self::Agent(lab, node::start_agent(lab, kind.flags())?)
             }
         })
@@ -84,11 +91,11 @@ impl<'a> Mirror<'a> {
     }
 
     /// Returns the number of rows that the mirror has written.
-    pub(crate) fn written(&mut self) -> anyhow::Result<u64> {
+    pub(crate) fn rows_written(&mut self) -> anyhow::Result<u64> {
         Ok(match self {
             Self::None => 0,
             Self::Reference(reference) => reference.status()?.written,
-            Self::Agent(lab, _) => node::mirror_status(lab)?.written(),
+            Self::Agent(lab, _) => node::mirror_status(lab)?.rows_written(),
         })
     }
 

@@ -1,5 +1,8 @@
 //! Helpers shared by the benchmark scenarios for resetting the lab, starting agents and waiting for
 //! them to converge.
+//!
+//! A row is a `MAC_Binding` row. The agent's mirror copies the rows of the source (the default
+//! network's gateway router) to its followers (the routers of the UDNs).
 
 use std::{
     collections::BTreeMap,
@@ -22,11 +25,11 @@ use serde_json::json;
 /// How long the agent may take to converge.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// OVN-Kubernetes' `mac_binding_age_threshold`, in seconds.
-pub(crate) const AGE_S: u32 = 300;
+pub(crate) const AGE_THRESHOLD_SECS: u32 = 300;
 /// An age threshold high enough that rows never need refreshing during a scenario.
-pub(crate) const LONG_AGE_S: u32 = 36_000;
+pub(crate) const LONG_AGE_THRESHOLD_SECS: u32 = 36_000;
 /// How long newly created routers keep announcing their addresses.
-pub(crate) const ANNOUNCEMENTS: Duration = Duration::from_secs(35);
+pub(crate) const ANNOUNCEMENT_PERIOD: Duration = Duration::from_secs(35);
 /// The daemons involved in processing each row, with the labels used in the results.
 pub(crate) const DAEMONS: [(&str, Daemon); 4] = [
     ("southbound", Daemon::Southbound),
@@ -97,11 +100,13 @@ pub(crate) fn under_load<T>(
 ) -> anyhow::Result<T> {
     thread::scope(|scope| {
         let (stop, stop_rx) = channel();
-        let load = scope.spawn(move || load(&stop_rx));
+        let load_thread = scope.spawn(move || load(&stop_rx));
         let result = measure();
         drop(stop);
-        let load = load.join().map_err(|_| anyhow!("the load panicked"))?;
-        load.context("the load failed")?;
+        let load_result = load_thread
+            .join()
+            .map_err(|_| anyhow!("the load panicked"))?;
+        load_result.context("the load failed")?;
         result
     })
 }
@@ -132,6 +137,7 @@ pub(crate) fn spawn_agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProc
 /// Starts a steering agent, and waits until it has converged.
 pub(crate) fn start_agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProcess> {
     let mut agent = spawn_agent(lab, flags)?;
+    // Wait until the agent logs the bridge's group: the source and its followers.
     agent.wait_for_log("group", TIMEOUT)?;
     wait_until_settled(lab, |mirror| mirror.followers == lab.udns().count())?;
     Ok(agent)
@@ -166,7 +172,7 @@ fn status(lab: &Lab) -> anyhow::Result<Status> {
 
 impl MirrorStatus {
     /// Returns the number of rows written since the agent started.
-    pub(crate) fn written(&self) -> u64 {
+    pub(crate) fn rows_written(&self) -> u64 {
         self.counters.writes.values().sum()
     }
 }
@@ -183,6 +189,7 @@ pub(crate) fn mirror_status(lab: &Lab) -> anyhow::Result<MirrorStatus> {
 /// Waits until every router has a MAC binding for `host`.
 pub(crate) fn wait_for_copies(lab: &Lab, host: IpAddr) -> anyhow::Result<()> {
     wait_until(TIMEOUT, "a neighbour's copies", || {
+        // Retry only while rows are missing. A database error ends the wait, hence the `??`.
         match lab.mac_bindings(host) {
             Ok(rows) if rows.len() < lab.networks().count() => Err(rows.len()),
             result => Ok(result),

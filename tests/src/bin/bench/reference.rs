@@ -5,6 +5,8 @@
 //! source learns to all followers in a single transaction. One worker handles new neighbours and
 //! MAC changes while another refreshes rows before they expire. It reuses neighsteer's database
 //! client so that only the algorithm differs.
+//!
+//! The source is the default network's gateway router, and the followers are those of the UDNs.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -77,6 +79,7 @@ impl Reference {
             .spawn()
             .context("cannot start the reference mirror")?;
         let mut reference = Self { process: child };
+        // The first response arrives only once the mirror has read the database.
         reference.status()?;
         Ok(reference)
     }
@@ -133,11 +136,13 @@ type TransactResult = Result<Vec<OperationResult>, TransactError>;
 /// Writes queued neighbours one at a time.
 #[derive(Default)]
 struct Worker {
+    /// The IP addresses of the neighbours to write.
     queue: VecDeque<Arc<str>>,
     in_flight: Option<(Arc<str>, JoinHandle<TransactResult>)>,
 }
 
 impl Worker {
+    /// Waits for the write in flight, and returns its IP and result. Never completes without one.
     async fn finished(&mut self) -> (Arc<str>, TransactResult) {
         let Some((ip, response)) = &mut self.in_flight else {
             return pending().await;
@@ -156,7 +161,7 @@ impl Worker {
 struct Mirror {
     client: Client,
     source: String,
-    age: Duration,
+    age_threshold: Duration,
     /// Maps each follower's external port to its datapath.
     ports: BTreeMap<Arc<str>, Uuid>,
     neighbours: BTreeMap<Arc<str>, Neighbour>,
@@ -170,10 +175,10 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    runtime.block_on(mirror(args))
+    runtime.block_on(run_mirror(args))
 }
 
-async fn mirror(args: Args) -> anyhow::Result<()> {
+async fn run_mirror(args: Args) -> anyhow::Result<()> {
     let monitor = MonitorRequest::new()
         .table(TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS))
         .table(TableRequest::new(
@@ -186,7 +191,7 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
     let mut mirror = Mirror {
         client,
         source: args.source,
-        age: Duration::from_secs(args.age.into()),
+        age_threshold: Duration::from_secs(args.age.into()),
         ports: BTreeMap::new(),
         neighbours: BTreeMap::new(),
         change_worker: Worker::default(),
@@ -195,7 +200,7 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
     };
 
     let mut scan = tokio::time::interval(mirror.scan_interval());
-    let (sender, mut requests) = mpsc::unbounded_channel();
+    let (sender, mut status_requests) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
         for _line in std::io::stdin().lines().map_while(Result::ok) {
             if sender.send(()).is_err() {
@@ -217,8 +222,8 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
             },
             (ip, response) = mirror.change_worker.finished() => mirror.finish_write(&ip, response),
             (ip, response) = mirror.refresh_worker.finished() => mirror.finish_write(&ip, response),
-            _ = scan.tick() => mirror.scan(),
-            request = requests.recv(), if is_synced => {
+            _ = scan.tick() => mirror.queue_expiring(),
+            request = status_requests.recv(), if is_synced => {
                 if request.is_none() {
                     return Ok(());
                 }
@@ -232,7 +237,7 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
 impl Mirror {
     /// Returns the interval between refresh scans, which is 3/16 of the age threshold.
     fn scan_interval(&self) -> Duration {
-        self.age * 3 / 16
+        self.age_threshold * 3 / 16
     }
 
     fn status(&self) -> Status {
@@ -253,6 +258,7 @@ impl Mirror {
                     .new
                     .as_ref()
                     .and_then(|row| row.uuid("datapath").ok());
+                // `rtoe-` ("router to external") ports are the gateway routers' external ports.
                 if let Some(datapath) = datapath
                     && port.starts_with("rtoe-")
                     && *port != *self.source
@@ -260,13 +266,13 @@ impl Mirror {
                     self.ports.insert(port, datapath);
                 }
             } else if *port == *self.source {
-                self.learn(change);
+                self.on_source_row_change(change);
             }
         }
     }
 
     /// Handles a change to a source row. If the row was deleted, its copies are left to expire.
-    fn learn(&mut self, change: &Change) {
+    fn on_source_row_change(&mut self, change: &Change) {
         let string_column = |column| {
             let row = change.new.as_ref().or(change.old.as_ref())?;
             row.string(column).ok()
@@ -279,6 +285,7 @@ impl Mirror {
             return;
         }
         let neighbour = self.neighbours.entry(Arc::clone(&ip)).or_insert(Neighbour {
+            // Differs from any real MAC, so a new neighbour is queued below.
             mac: "".into(),
             last_written: None,
             needs_rewrite: false,
@@ -294,13 +301,13 @@ impl Mirror {
     }
 
     /// Queues the neighbours whose rows would expire before the next scan.
-    fn scan(&mut self) {
-        let next = self.scan_interval();
+    fn queue_expiring(&mut self) {
+        let scan_interval = self.scan_interval();
         let now = Instant::now();
         for (ip, neighbour) in &mut self.neighbours {
             let expires_soon = neighbour
                 .last_written
-                .is_some_and(|at| at + self.age < now + next);
+                .is_some_and(|at| at + self.age_threshold < now + scan_interval);
             if expires_soon && !neighbour.is_queued {
                 neighbour.is_queued = true;
                 self.refresh_worker.queue.push_back(Arc::clone(ip));
@@ -319,7 +326,7 @@ impl Mirror {
                     continue;
                 };
                 neighbour.is_queued = false;
-                let operations = operations(&self.ports, &ip, neighbour);
+                let operations = write_operations(&self.ports, &ip, neighbour);
                 let client = self.client.clone();
                 let response = tokio::spawn(async move { client.transact(&operations).await });
                 worker.in_flight = Some((ip, response));
@@ -342,11 +349,11 @@ impl Mirror {
         }
         self.written += u64::try_from(self.ports.len()).unwrap_or_default();
         let now = Instant::now();
-        // Stagger the initial refreshes across the row lifetime.
-        let jitter = self.age * 13 / 16 * fastrand::u32(..1_000) / 1_000;
-        let first = now.checked_sub(jitter).unwrap_or(now);
+        // Stagger the initial refreshes across the row lifetime, minus one scan interval (3/16).
+        let jitter = self.age_threshold * 13 / 16 * fastrand::u32(..1_000) / 1_000;
+        let backdated = now.checked_sub(jitter).unwrap_or(now);
         neighbour.last_written = Some(if neighbour.last_written.is_none() {
-            first
+            backdated
         } else {
             now
         });
@@ -355,7 +362,7 @@ impl Mirror {
 
 /// Builds the operations that write one neighbour to every follower. As in OVN-Kubernetes, rows are
 /// matched by port and address.
-fn operations(
+fn write_operations(
     ports: &BTreeMap<Arc<str>, Uuid>,
     ip: &Arc<str>,
     neighbour: &Neighbour,

@@ -16,7 +16,7 @@ use neighsteer_tests::{
 
 use crate::{
     machine,
-    plan::{Plan, active_udns},
+    plan::{ClusterSize, Plan, active_udns},
     scenarios::{
         busy, churn, files, frames, gateway, healing, hosts, nodes, pings, programs, rest, rows,
         start, zone,
@@ -41,9 +41,19 @@ const LAB_SCENARIOS: [(&str, LabScenario); 9] = [
 
 type Measure<'a> = Box<dyn Fn(&mut Runner<'_>) -> anyhow::Result<()> + 'a>;
 
+/// One scenario at one size.
+struct Step<'a> {
+    scenario: &'static str,
+    /// Describes the size in progress and failure messages.
+    label: String,
+    measure: Measure<'a>,
+}
+
 struct Runner<'a> {
     plan: &'a Plan,
+    /// The shared lab. A step with its own lab first sets this to `None`, which stops the daemons.
     lab: Option<Lab>,
+    /// The results so far.
     run: Run,
 }
 
@@ -61,7 +71,7 @@ pub(crate) fn run(
 ) -> anyhow::Result<Run> {
     lab::remove_labs_on_signals()?;
     let mut steps = steps(&plan);
-    steps.retain(|(scenario, ..)| scenarios.contains(scenario));
+    steps.retain(|step| scenarios.contains(step.scenario));
     let mut runner = Runner {
         plan: &plan,
         lab: None,
@@ -78,23 +88,28 @@ pub(crate) fn run(
     let mut progress = Progress::new();
     let start = Instant::now();
     progress.begin(u64::try_from(steps.len())?);
-    for (scenario, what, measure) in steps {
-        progress.step(format_args!("{scenario}, {what}"));
+    for Step {
+        scenario,
+        label,
+        measure,
+    } in steps
+    {
+        progress.step(format_args!("{scenario}, {label}"));
         let deadline = (Instant::now() + plan.step_timeout).min(start + plan.run_timeout);
-        lab::limit(Some(deadline));
+        lab::set_time_limit(Some(deadline));
         let result = if is_interrupted() {
             Err(LabError::Interrupted.into())
         } else {
             catch_unwind(AssertUnwindSafe(|| measure(&mut runner)))
                 .unwrap_or_else(|_| Err(anyhow!("the scenario panicked")))
         };
-        lab::limit(None);
+        lab::set_time_limit(None);
         if let Err(error) = result {
             let error = format!("{error:#}");
             report_activity(format_args!("not measured: {error}"));
             runner.run.failures.push(Failure {
                 section: scenario.to_owned(),
-                what,
+                what: label,
                 error,
             });
         }
@@ -113,50 +128,75 @@ fn is_interrupted() -> bool {
 }
 
 /// Returns one step per scenario and size, in execution order.
-fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
+fn steps(plan: &Plan) -> Vec<Step<'_>> {
     let programs: Measure<'_> =
         Box::new(|runner| programs::measure(runner.plan, &mut runner.run.figures));
-    let mut steps = vec![("programs", "tc and XDP".to_owned(), programs)];
+    let mut steps = vec![Step {
+        scenario: "programs",
+        label: "tc and XDP".to_owned(),
+        measure: programs,
+    }];
 
     for &udns in &plan.networks {
         for (scenario, measure) in LAB_SCENARIOS {
             if plan.sizes(scenario).contains(&udns) {
-                let measure: Measure<'_> = Box::new(move |runner| runner.on_lab(udns, measure));
-                steps.push((scenario, format!("UDNs: {udns}"), measure));
+                let measure: Measure<'_> =
+                    Box::new(move |runner| runner.run_on_shared_lab(udns, measure));
+                steps.push(Step {
+                    scenario,
+                    label: format!("UDNs: {udns}"),
+                    measure,
+                });
             }
         }
     }
 
     let measure: Measure<'_> = Box::new(|runner| {
         runner.lab = None;
-        let cases = rest::cases(runner.plan)?;
+        let cases = rest::start_cases(runner.plan)?;
         if let Some(case) = cases.first() {
             runner.record_versions(&case.lab)?;
         }
         rest::measure(&cases, runner.plan, &mut runner.run.figures)
     });
-    steps.push(("rest", format!("labs: {}", plan.rest.len()), measure));
+    steps.push(Step {
+        scenario: "rest",
+        label: format!("labs: {}", plan.rest.len()),
+        measure,
+    });
 
     let measure: Measure<'_> = Box::new(|runner| {
         runner.lab = None;
-        let lab = busy::lab(runner.plan)?;
+        let lab = busy::start_lab(runner.plan)?;
         runner.record_versions(&lab)?;
         busy::measure(&lab, &mut runner.run.figures)
     });
-    steps.push(("busy", "live datapath flows".to_owned(), measure));
+    steps.push(Step {
+        scenario: "busy",
+        label: "live datapath flows".to_owned(),
+        measure,
+    });
 
-    for &(ovn, followers, others) in &plan.nodes {
+    let ovn = plan.ovn;
+    for &ClusterSize {
+        followers,
+        other_nodes,
+    } in &plan.nodes
+    {
         let measure: Measure<'_> = Box::new(move |runner| {
             // Stop the previous lab, whose daemons would compete with the next one.
             runner.lab = None;
-            let lab = nodes::lab(ovn, runner.plan.ovnkube, followers)?;
-            if ovn == runner.plan.ovn {
-                runner.record_versions(&lab)?;
-            }
-            nodes::measure(&lab, ovn, others, &mut runner.run.figures)
+            let lab = nodes::start_lab(ovn, runner.plan.ovnkube, followers)?;
+            runner.record_versions(&lab)?;
+
+            nodes::measure(&lab, ovn, other_nodes, &mut runner.run.figures)
         });
-        let what = format!("OVN {ovn}, followers × nodes: {followers} × {others}");
-        steps.push(("nodes", what, measure));
+        let label = format!("OVN {ovn}, followers × nodes: {followers} × {other_nodes}");
+        steps.push(Step {
+            scenario: "nodes",
+            label,
+            measure,
+        });
     }
 
     let measure: Measure<'_> = Box::new(|runner| {
@@ -168,29 +208,29 @@ fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
         runner.record_versions(&lab)?;
         zone::measure(lab, runner.plan, &mut runner.run.figures)
     });
-    steps.push((
-        "zone",
-        format!("networks and nodes: {}", plan.zone),
+    steps.push(Step {
+        scenario: "zone",
+        label: format!("networks and nodes: {}", plan.zone),
         measure,
-    ));
+    });
     steps
 }
 
 impl Runner<'_> {
     /// Runs a scenario, reusing the previous lab if its size matches and starting a new one
     /// otherwise.
-    fn on_lab(&mut self, udns: u16, measure: LabScenario) -> anyhow::Result<()> {
+    fn run_on_shared_lab(&mut self, udns: u16, measure: LabScenario) -> anyhow::Result<()> {
         let lab = match self.lab.take().filter(|lab| lab.state().udns == udns) {
             Some(lab) => lab,
             None => {
                 report_activity("starting OVN");
-                let pods = active_udns(udns).max(together::UDNS).min(udns);
+                let udns_with_pods = active_udns(udns).max(together::UDNS).min(udns);
                 // Don't shuffle: the scenarios measure the first and last UDNs in the fan-out.
                 Lab::builder()
                     .udns(udns)
                     .shuffle(false)
                     .release(self.plan.ovnkube)
-                    .pods((0..=pods).chain([udns]))
+                    .pods_on_networks((0..=udns_with_pods).chain([udns]))
                     .version(self.plan.ovn)
                     .start()?
             }

@@ -5,11 +5,12 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use super::{
-    faults::{DUPLICATE, with_duplicate},
-    scene::Scene,
+    faults::{DUPLICATE_IP, with_duplicate_address},
+    scene::StepContext,
 };
 use crate::{
-    kubernetes::{node::Node, shape::POD, user::CommandOutput, wait::until},
+    exit_code::{EXIT_FAULT, EXIT_OK},
+    kubernetes::{node::Node, shape::POD, user::CommandOutput, wait::retry_until},
     lab::GATEWAY_IPV4,
 };
 
@@ -25,44 +26,46 @@ const RUN_ISOLATED: &str = r#"exec 3<"$(command -v neighsteer)" 4<"$0"
 /// JSON fields that change over time, including the incident description (`what`).
 const VOLATILE_FIELDS: [&str; 5] = ["age_ms", "changed_ms", "figures", "last_ms", "what"];
 
-pub(super) fn read_elsewhere(scene: &Scene) -> Result<()> {
+pub(super) fn compare_offline_with_live(context: &StepContext) -> Result<()> {
     let why = format!(
         "why {}/{} {GATEWAY_IPV4} --passive",
         POD.namespace, POD.name
     );
-    let last = scene.cluster.last()?;
-    with_duplicate(scene, "case", |announce| {
+    let last = context.cluster.last_node()?;
+    with_duplicate_address(context, "case", |announce| {
         // Retry, since a row may change between collecting the bundle and querying the live node.
-        until("the same answers from bundles and nodes", || {
+        retry_until("the same answers from bundles and nodes", || {
             announce()?;
-            let incidents = scene.plugin("incidents")?.expect_exit(1)?;
-            incidents.expect_output(&[&DUPLICATE.to_string()])?;
-            scene.cluster.user.run("rm -rf ~/case")?;
-            scene.plugin("bundle ~/case")?.expect_exit(0)?;
-            for node in &scene.cluster.nodes {
+            let incidents = context.run_plugin("incidents")?.expect_exit(EXIT_FAULT)?;
+            incidents.expect_output(&[&DUPLICATE_IP.to_string()])?;
+            context.cluster.user.run("rm -rf ~/case")?;
+            context.run_plugin("bundle ~/case")?.expect_exit(EXIT_OK)?;
+            for node in &context.cluster.nodes {
                 announce()?;
                 for (command, code) in [
-                    ("incidents", 1),
-                    ("topology", 0),
-                    ("audit", 0),
-                    ("bindings --all", 0),
+                    ("incidents", EXIT_FAULT),
+                    ("topology", EXIT_OK),
+                    ("audit", EXIT_OK),
+                    ("bindings --all", EXIT_OK),
                 ] {
-                    compare(scene, node, command, code)?;
+                    compare(context, node, command, code)?;
                 }
             }
-            compare(scene, last, &why, 0)
+            compare(context, last, &why, EXIT_OK)
         })
     })
 }
 
-fn compare(scene: &Scene, node: &Node, command: &str, code: i32) -> Result<()> {
+/// Runs `command` on the live node and on its bundle. Both must exit with `code` and print the
+/// same.
+fn compare(context: &StepContext, node: &Node, command: &str, code: i32) -> Result<()> {
     let name = &node.name;
     let command = format!("{command} --output json");
     let output = |result: CommandOutput| result.expect_exit(code)?.json().map(normalise);
-    let live = output(scene.on_node(node, &command)?)?;
+    let live = output(context.run_on_node(node, &command)?)?;
     let line =
         format!("unshare --mount --net sh -ec '{RUN_ISOLATED}' ~/case/{name}.tar.gz {command}");
-    let recorded = output(scene.cluster.user.attempt(&line)?)?;
+    let recorded = output(context.cluster.user.run_unchecked(&line)?)?;
     ensure!(
         live == recorded,
         "`{command}` on {name}: {live}\nfrom its bundle: {recorded}"

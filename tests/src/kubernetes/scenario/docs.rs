@@ -13,12 +13,12 @@ pub(super) const UPGRADE: &str = "helm upgrade … --set image.tag=TAG";
 pub(super) const ROLL_BACK: &str = "helm rollback neighsteer --namespace ovn-kubernetes";
 pub(super) const MAKE_ROOM: &str = "kubectl --namespace ovn-kubernetes delete pod \
     --selector k8s-app=neighsteer --field-selector spec.nodeName=NODE,status.phase=Running";
-pub(super) const WAIT: &str =
+pub(super) const WAIT_FOR_ROLLOUT: &str =
     "kubectl --namespace ovn-kubernetes rollout status daemonset --selector k8s-app=neighsteer";
 pub(super) const UNINSTALL: &str = "helm uninstall neighsteer --namespace ovn-kubernetes";
 pub(super) const REMOVE: [&str; 3] = [
     "helm upgrade … --set global.neighsteer.remove=true --set neighsteer-node.updateStrategy=RollingUpdate",
-    WAIT,
+    WAIT_FOR_ROLLOUT,
     UNINSTALL,
 ];
 pub(super) const GRANT: [&str; 3] = [
@@ -36,7 +36,11 @@ const RELEASE: &str = "neighsteer deploy/helm/neighsteer --namespace ovn-kuberne
 /// Fills in the placeholders of a documented command.
 pub(super) fn expand(command: &str) -> String {
     // Without a timeout, `rollout status` can block forever.
-    let timeout = if command == WAIT { " --timeout 6m" } else { "" };
+    let timeout = if command == WAIT_FOR_ROLLOUT {
+        " --timeout 6m"
+    } else {
+        ""
+    };
     command
         .replace('…', RELEASE)
         .replace("TAG", env!("CARGO_PKG_VERSION"))
@@ -56,7 +60,7 @@ mod tests {
             }
         };
         let install = include_str!("../../../../docs/install.md");
-        assert_documented("Install", install, &[INSTALL, WAIT]);
+        assert_documented("Install", install, &[INSTALL, WAIT_FOR_ROLLOUT]);
         let rollout = include_str!("../../../../docs/rollout.md");
         let steps = [STEER_ONE, STEER_ALL, OBSERVE, UPGRADE, ROLL_BACK];
         assert_documented("Roll out", rollout, &[&steps[..], &REMOVE].concat());

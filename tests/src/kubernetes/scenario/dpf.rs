@@ -3,6 +3,9 @@
 //!
 //! A single cluster acts as both the host cluster and the DPU cluster. The pod's service account
 //! has no permissions, so the agent must use the token from the Secret to read Nodes.
+//!
+//! DPF (NVIDIA's DOCA Platform Framework) deploys services on DPUs, the smart NICs that run Open
+//! vSwitch for their hosts.
 
 use std::fs;
 
@@ -11,10 +14,10 @@ use serde_json::{Value, json};
 
 use super::{
     docs, rollout,
-    scene::{KUBECTL, Scene},
+    scene::{KUBECTL, StepContext},
 };
 use crate::{
-    kubernetes::{network::API_SERVER, wait::until},
+    kubernetes::{network::API_SERVER, wait::retry_until},
     lab::BRIDGE,
 };
 
@@ -25,9 +28,9 @@ const ROLES: &str = "--filename deploy/dpf/hosts-rbac.yaml";
 const REPRESENTOR: &str = "pf0hpf";
 const DPF: &str = "kubectl --namespace dpf-operator-system";
 
-pub(super) fn install(scene: &Scene) -> Result<()> {
-    let node = scene.cluster.first()?;
-    let user = &scene.cluster.user;
+pub(super) fn install(context: &StepContext) -> Result<()> {
+    let node = context.cluster.first_node()?;
+    let user = &context.cluster.user;
     let (request, service) = SERVICE.split_once("\n---\n").context("no DPUService")?;
     let request: Value = serde_saphyr::from_str(request)?;
     let account = &request["spec"]["serviceAccount"]["name"];
@@ -41,6 +44,7 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
             --from-literal KUBERNETES_SERVICE_HOST={API_SERVER} --from-literal KUBERNETES_SERVICE_PORT=443"
     ))?;
 
+    // Take the DPUService's Helm values, and restrict the agent to one node.
     let mut values =
         serde_saphyr::from_str::<Value>(service)?["spec"]["helmChart"]["values"].take();
     let term = json!({ "matchExpressions": [{ "key": "kubernetes.io/hostname", "operator": "In", "values": [node.name] }] });
@@ -55,7 +59,7 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
     node.lab.vsctl(["add-port", BRIDGE, REPRESENTOR])?;
 
     // Make sure that no Node matches the chassis ID, forcing the agent to use the host's node name.
-    let host = &scene.cluster.last()?.name;
+    let host = &context.cluster.last_node()?.name;
     user.run(&format!(
         "kubectl annotate node {} --overwrite k8s.ovn.org/node-chassis-id=other",
         node.name
@@ -64,11 +68,11 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
     node.lab.vsctl(["set", "Open_vSwitch", ".", &id])?;
 
     user.run(&format!("{} --values ~/dpf.json", docs::INSTALL))?;
-    scene.follow_docs(docs::WAIT)?;
-    until("the agent to read the hosts' Nodes", || {
-        let status = scene.on_node(node, "status --output json")?.json()?;
+    context.run_documented(docs::WAIT_FOR_ROLLOUT)?;
+    retry_until("the agent to read the hosts' Nodes", || {
+        let status = context.run_on_node(node, "status --output json")?.json()?;
         let has_all_nodes =
-            status["nodes"]["source"]["nodes"]["known"] == scene.cluster.nodes.len();
+            status["nodes"]["source"]["nodes"]["known"] == context.cluster.nodes.len();
         ensure!(
             status["mode"] == "dpu" && status["node"] == **host && has_all_nodes,
             "{status}"
@@ -77,7 +81,7 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
     })?;
 
     let [start_removal, ..] = docs::REMOVE;
-    scene.follow_docs(start_removal)?;
+    context.run_documented(start_removal)?;
     user.run(&format!(
         "{KUBECTL} rollout status daemonset neighsteer-renamed-dpu --timeout 6m"
     ))?;
@@ -85,5 +89,5 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
         "kubectl delete {ROLES}; {DPF} delete serviceaccount {account}; \
          {KUBECTL} delete secret {secret}"
     ))?;
-    rollout::remove(scene)
+    rollout::remove(context)
 }

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 
 /// The version string reported by all affected releases.
-pub(super) const EARLIER_VERSION: &str = "0.1.0";
+pub(super) const AFFECTED_VERSION: &str = "0.1.0";
 /// Prefixes of the lab's masquerade addresses.
 const MASQUERADE: [&str; 2] = ["169.254.0.", "fd69::"];
 
@@ -33,11 +33,11 @@ pub(super) fn ensure_only_problem(status: &str) -> Result<()> {
 /// from older agents.
 pub(super) fn ensure_only_finding(status: &Value, incidents: &Value) -> Result<()> {
     let is_empty = |list: &Value| list.as_array().is_some_and(Vec::is_empty);
-    let is_earlier =
-        |node: &Value| node["version"] == EARLIER_VERSION && is_empty(&node["problems"]);
+    let is_healthy_old_agent =
+        |node: &Value| node["version"] == AFFECTED_VERSION && is_empty(&node["problems"]);
     let are_healthy = status["nodes"]
         .as_object()
-        .is_some_and(|nodes| nodes.values().all(is_earlier));
+        .is_some_and(|nodes| nodes.values().all(is_healthy_old_agent));
     let all_responded =
         status["unanswered"] == serde_json::json!({}) && is_empty(&status["without_agent"]);
     ensure!(are_healthy && all_responded, "{status}");

@@ -7,54 +7,59 @@ use anyhow::{Result, bail, ensure};
 use neighsteer::ids::Mac;
 use serde_json::{Value, json};
 
-use super::scene::{Scene, check_first_pings};
+use super::scene::{StepContext, check_first_pings};
 use crate::{
+    exit_code::{EXIT_FAULT, EXIT_OK},
     frames::arp_announcement,
     kubernetes::{
         network::{HOST_INTERFACE, with_port_down},
         shape::{POD, TENANT},
         user::CommandOutput,
-        wait::until,
+        wait::retry_until,
     },
     lab::{GATEWAY_IPV4, GATEWAY_MAC},
 };
 
 /// The address claimed by both hosts.
-pub(super) const DUPLICATE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
+pub(super) const DUPLICATE_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
 const HOSTS: [(&str, Mac); 2] = [
     ("host1", Mac([0x52, 0x54, 0, 0, 0, 0x0a])),
     ("host2", Mac([0x52, 0x54, 0, 0, 0, 0x0b])),
 ];
 
-pub(super) fn why(scene: &Scene) -> Result<()> {
-    let first = scene.cluster.first()?;
-    let last = scene.cluster.last()?;
-    let from = format!(
+/// Checks that `why` locates the tenant pod, and reports the gateway's MAC and another node.
+pub(super) fn why(context: &StepContext) -> Result<()> {
+    let first = context.cluster.first_node()?;
+    let last = context.cluster.last_node()?;
+    let pod_location = format!(
         "{}/{} on {}, network tenant-1",
         POD.namespace, POD.name, last.name
     );
-    let expected = [&from, &GATEWAY_MAC.to_string(), &first.name];
-    let why = why_gateway(scene)?.expect_exit(0)?;
+    let expected = [&pod_location, &GATEWAY_MAC.to_string(), &first.name];
+    let why = why_gateway(context)?.expect_exit(EXIT_OK)?;
     why.expect_output(&expected.map(String::as_str)).map(drop)
 }
 
-pub(super) fn duplicate_address(scene: &Scene) -> Result<()> {
-    let nodes = &scene.cluster.nodes;
+/// Checks that a duplicate address is reported as a single incident that lists every node.
+pub(super) fn duplicate_address(context: &StepContext) -> Result<()> {
+    let nodes = &context.cluster.nodes;
     let names = json!(nodes.iter().map(|node| &node.name).collect::<Vec<_>>());
-    with_duplicate(scene, "dup", |announce| {
-        until("one incident on all nodes", || {
+    with_duplicate_address(context, "dup", |announce| {
+        retry_until("one incident on all nodes", || {
             announce()?;
-            let incident = only_incident(scene)?;
+            let incident = only_incident(context)?;
             let is_expected = incident["cause"] == "address-disputed"
-                && incident["subject"] == DUPLICATE.to_string()
+                && incident["subject"] == DUPLICATE_IP.to_string()
                 && incident["nodes"] == names;
             ensure!(is_expected, "{incident}");
-            let all = format!("on {0} of {0} nodes", nodes.len());
-            scene.plugin("incidents")?.expect_output(&[&all])?;
-            let neighbors = scene.plugin(&format!("neighbors {DUPLICATE}"))?;
+            let on_all_nodes = format!("on {0} of {0} nodes", nodes.len());
+            context
+                .run_plugin("incidents")?
+                .expect_output(&[&on_all_nodes])?;
+            let neighbors = context.run_plugin(&format!("neighbors {DUPLICATE_IP}"))?;
             let macs = HOSTS.map(|(_, mac)| mac.to_string());
             neighbors
-                .expect_exit(1)?
+                .expect_exit(EXIT_FAULT)?
                 .expect_output(&[&macs[0], &macs[1]])
                 .map(drop)
         })
@@ -63,19 +68,20 @@ pub(super) fn duplicate_address(scene: &Scene) -> Result<()> {
 
 /// Creates two hosts with the same address and runs `action`, passing it a callback that makes them
 /// announce the address in turn. Then removes the hosts and waits for all incidents to close.
-pub(super) fn with_duplicate(
-    scene: &Scene,
+pub(super) fn with_duplicate_address(
+    context: &StepContext,
     prefix: &str,
     action: impl FnOnce(&dyn Fn() -> Result<()>) -> Result<()>,
 ) -> Result<()> {
-    let lab = &scene.cluster.first()?.lab;
-    let switches = &scene.cluster.switches;
+    let lab = &context.cluster.first_node()?.lab;
+    let switches = &context.cluster.switches;
     let mut hosts = Vec::new();
     for (name, mac) in HOSTS {
-        let host = switches.add_host(lab, &format!("{prefix}-{name}"), mac, DUPLICATE)?;
-        hosts.push((host, [arp_announcement(mac, DUPLICATE)]));
+        let host = switches.add_host(lab, &format!("{prefix}-{name}"), mac, DUPLICATE_IP)?;
+        hosts.push((host, [arp_announcement(mac, DUPLICATE_IP)]));
     }
     let result = action(&|| {
+        // Go through the hosts twice, so that the address flips back and forth.
         for (host, frames) in hosts.iter().chain(&hosts) {
             lab.send(host, HOST_INTERFACE, frames, Duration::ZERO)?;
         }
@@ -85,50 +91,53 @@ pub(super) fn with_duplicate(
         host.ip(&format!("link del {HOST_INTERFACE}\n"))?;
     }
     // Trigger a probe so that each agent sees that the conflict is resolved.
-    for node in &scene.cluster.nodes {
-        scene.on_node(node, &format!("why default {DUPLICATE}"))?;
+    for node in &context.cluster.nodes {
+        context.run_on_node(node, &format!("why default {DUPLICATE_IP}"))?;
     }
-    result.and(until_healthy(scene))
+    result.and(wait_until_healthy(context))
 }
 
-pub(super) fn cut_uplink(scene: &Scene) -> Result<()> {
-    let node = scene.cluster.last()?;
-    let others = scene.cluster.nodes.len() - 1;
+/// Disconnects one node from the external network, and checks that only that node is blamed.
+pub(super) fn cut_uplink(context: &StepContext) -> Result<()> {
+    let node = context.cluster.last_node()?;
+    let others = context.cluster.nodes.len() - 1;
     check_first_pings(node)?;
-    with_port_down(&scene.cluster.switches.segment, &node.name, || {
+    with_port_down(&context.cluster.switches.segment, &node.name, || {
         // The routers keep their bindings, so the fault only shows up through unanswered pings.
-        until("an incident on that node only", || {
-            for sender in scene.cluster.nodes.iter().chain([node; 3]) {
+        retry_until("an incident on that node only", || {
+            // Ping once from every node, and three more times from the disconnected one.
+            for sender in context.cluster.nodes.iter().chain([node; 3]) {
                 sender
                     .lab
                     .ping(TENANT, GATEWAY_IPV4.into(), Duration::from_secs(1))?;
             }
-            let open = open_incidents(scene)?;
+            let open = open_incidents(context)?;
             let is_only_on_node = |incident: &Value| incident["nodes"] == json!([node.name]);
             ensure!(open.iter().all(is_only_on_node), "{open:?}");
             let expected = ["reported by only 1 of", &format!("on {}:", node.name)];
-            scene
-                .plugin("incidents")?
+            context
+                .run_plugin("incidents")?
                 .expect_output(&expected)
                 .map(drop)
         })?;
-        let passes = format!("passes on {others} of {others} other");
+        let passes_elsewhere = format!("passes on {others} of {others} other");
         let advice = format!("look at {}", node.name);
-        let why = why_gateway(scene)?.expect_exit(1)?;
-        why.expect_output(&["has no carrier", &passes, &advice])
+        let why = why_gateway(context)?.expect_exit(EXIT_FAULT)?;
+        why.expect_output(&["has no carrier", &passes_elsewhere, &advice])
             .map(drop)
     })?;
-    until("the gateway to answer again", || check_first_pings(node))?;
-    until_healthy(scene)
+    retry_until("the gateway to answer again", || check_first_pings(node))?;
+    wait_until_healthy(context)
 }
 
-pub(super) fn unreachable_node(scene: &Scene) -> Result<()> {
-    let first = scene.cluster.first()?;
-    let last = scene.cluster.last()?;
-    with_port_down(&scene.cluster.switches.control, &first.name, || {
-        let status = scene
-            .plugin("status --output json")?
-            .expect_exit(1)?
+/// Disconnects one node from the control plane, and checks that `status` lists it as unanswered.
+pub(super) fn unreachable_node(context: &StepContext) -> Result<()> {
+    let first = context.cluster.first_node()?;
+    let last = context.cluster.last_node()?;
+    with_port_down(&context.cluster.switches.control, &first.name, || {
+        let status = context
+            .run_plugin("status --output json")?
+            .expect_exit(EXIT_FAULT)?
             .json()?;
         let unanswered = status["unanswered"].as_object().into_iter().flatten();
         let is_expected = unanswered.map(|(name, _)| name).eq([&first.name])
@@ -136,34 +145,34 @@ pub(super) fn unreachable_node(scene: &Scene) -> Result<()> {
         ensure!(is_expected, "{status}");
         Ok(())
     })?;
-    until_healthy(scene)
+    wait_until_healthy(context)
 }
 
-fn why_gateway(scene: &Scene) -> Result<CommandOutput> {
-    scene.plugin(&format!(
+fn why_gateway(context: &StepContext) -> Result<CommandOutput> {
+    context.run_plugin(&format!(
         "why {}/{} {GATEWAY_IPV4}",
         POD.namespace, POD.name
     ))
 }
 
-fn open_incidents(scene: &Scene) -> Result<Vec<Value>> {
-    let mut report = scene
-        .plugin("incidents --output json")?
-        .expect_exit(1)?
+fn open_incidents(context: &StepContext) -> Result<Vec<Value>> {
+    let mut report = context
+        .run_plugin("incidents --output json")?
+        .expect_exit(EXIT_FAULT)?
         .json()?;
     Ok(serde_json::from_value(report["open"].take())?)
 }
 
-fn only_incident(scene: &Scene) -> Result<Value> {
-    match <[Value; 1]>::try_from(open_incidents(scene)?) {
+fn only_incident(context: &StepContext) -> Result<Value> {
+    match <[Value; 1]>::try_from(open_incidents(context)?) {
         Ok([incident]) => Ok(incident),
         Err(open) => bail!("expected exactly one incident: {open:?}"),
     }
 }
 
-fn until_healthy(scene: &Scene) -> Result<()> {
-    until("the cluster to be healthy again", || {
-        scene.plugin("incidents")?.expect_exit(0)?;
-        scene.plugin("status")?.expect_exit(0).map(drop)
+fn wait_until_healthy(context: &StepContext) -> Result<()> {
+    retry_until("the cluster to be healthy again", || {
+        context.run_plugin("incidents")?.expect_exit(EXIT_OK)?;
+        context.run_plugin("status")?.expect_exit(EXIT_OK).map(drop)
     })
 }

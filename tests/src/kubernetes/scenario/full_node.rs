@@ -7,34 +7,37 @@ use serde_json::{Value, json};
 use super::{
     docs,
     rollout::IMAGE,
-    scene::{KUBECTL, Scene, check_first_pings},
+    scene::{KUBECTL, Mode, StepContext, check_first_pings},
 };
-use crate::kubernetes::{node::Node, shape::POD, wait::until};
+use crate::kubernetes::{node::Node, shape::POD, wait::retry_until};
 
 /// The new pod must stay pending while the old agent keeps steering, then start once the documented
 /// command frees up room. The tenant pod must not be evicted.
-pub(super) fn upgrade(scene: &Scene) -> Result<()> {
-    let node = scene.cluster.last()?;
-    let user = &scene.cluster.user;
+pub(super) fn upgrade(context: &StepContext) -> Result<()> {
+    let node = context.cluster.last_node()?;
+    let user = &context.cluster.user;
     let tenant = format!("kubectl --namespace {}", POD.namespace);
-    let pod = filler(scene, node)?;
+    let pod = cpu_filler_pod(context, node)?;
     user.run(&format!("echo '{pod}' | {tenant} create --filename -"))?;
-    user.until(&format!("{tenant} wait --for condition=Ready pod/filler"))?;
-    let old_pod = scene.pod_name(node)?;
+    user.run_until_success(&format!("{tenant} wait --for condition=Ready pod/filler"))?;
+    let old_pod = context.pod_name(node)?;
 
-    scene.follow_docs(docs::UPGRADE)?;
-    until("the scheduler to find no room for a new pod", || {
+    context.run_documented(docs::UPGRADE)?;
+    retry_until("the scheduler to find no room for a new pod", || {
         let reasons = format!("{KUBECTL} get pods --output 'jsonpath={{..conditions[*].message}}'");
-        user.attempt(&reasons)?
+        user.run_unchecked(&reasons)?
             .expect_output(&["Insufficient cpu", "preemptionPolicy=Never"])
     })?;
-    ensure!(scene.pod_name(node)? == old_pod, "the old pod was replaced");
+    ensure!(
+        context.pod_name(node)? == old_pod,
+        "the old pod was replaced"
+    );
     check_first_pings(node)?;
-    scene.follow_docs(&docs::MAKE_ROOM.replace("NODE", &node.name))?;
-    scene.expect_agents(true, IMAGE)?;
+    context.run_documented(&docs::MAKE_ROOM.replace("NODE", &node.name))?;
+    context.expect_agents(Mode::Steer, IMAGE)?;
 
     let pod = user
-        .attempt(&format!("{tenant} get pod filler --output json"))?
+        .run_unchecked(&format!("{tenant} get pod filler --output json"))?
         .json()?;
     let is_running =
         pod["status"]["phase"] == "Running" && pod["metadata"]["deletionTimestamp"].is_null();
@@ -42,11 +45,11 @@ pub(super) fn upgrade(scene: &Scene) -> Result<()> {
     user.run(&format!("{tenant} delete pod filler")).map(drop)
 }
 
-fn filler(scene: &Scene, node: &Node) -> Result<Value> {
+fn cpu_filler_pod(context: &StepContext, node: &Node) -> Result<Value> {
     let line = format!("kubectl get node {} --output json", node.name);
     let allocatable =
-        millicores(&scene.cluster.user.attempt(&line)?.json()?["status"]["allocatable"])?;
-    let agent = millicores(&scene.pod(node)?["spec"]["containers"][0]["resources"]["requests"])?;
+        millicores(&context.cluster.user.run_unchecked(&line)?.json()?["status"]["allocatable"])?;
+    let agent = millicores(&context.pod(node)?["spec"]["containers"][0]["resources"]["requests"])?;
     let requests = json!({ "cpu": format!("{}m", allocatable - agent) });
     Ok(json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "filler" },

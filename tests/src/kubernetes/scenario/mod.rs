@@ -17,7 +17,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use self::scene::Scene;
+use self::scene::StepContext;
 use super::{cluster::Cluster, node::Node, user::TRANSCRIPT};
 use crate::{demo::Progress, lab::check_interrupted};
 
@@ -28,125 +28,156 @@ enum OnFailure {
     Continue,
 }
 
-type Step = (&'static str, fn(&Scene) -> Result<()>, OnFailure);
+struct Step {
+    name: &'static str,
+    run: fn(&StepContext) -> Result<()>,
+    on_failure: OnFailure,
+}
 
+/// The steps in order. Each starts from the state that the previous one left.
 const STEPS: [Step; 28] = [
-    (
-        "audit runs once from the image, and gives a verdict",
-        one_off::audit,
-        OnFailure::Continue,
-    ),
-    (
-        "the chart is installed, and the agents observe",
-        rollout::install,
-        OnFailure::Stop,
-    ),
-    (
-        "check finds room on every node",
-        rollout::check,
-        OnFailure::Continue,
-    ),
-    ("one node steers", rollout::steer_one, OnFailure::Stop),
-    ("all nodes steer", rollout::steer_all, OnFailure::Stop),
-    ("why finds a pod's node", faults::why, OnFailure::Continue),
-    (
-        "the documented roles are necessary and sufficient",
-        rights::least_roles,
-        OnFailure::Continue,
-    ),
-    (
-        "a duplicate address is one incident",
-        faults::duplicate_address,
-        OnFailure::Continue,
-    ),
-    (
-        "a cut uplink is reported only for that node",
-        faults::cut_uplink,
-        OnFailure::Continue,
-    ),
-    (
-        "an unresponsive node is reported",
-        faults::unreachable_node,
-        OnFailure::Continue,
-    ),
-    (
-        "a bundle read offline matches the live node",
-        bundle::read_elsewhere,
-        OnFailure::Continue,
-    ),
-    (
-        "a tag that does not exist leaves the agents running",
-        upgrades::to_a_missing_tag,
-        OnFailure::Stop,
-    ),
-    (
-        "a failing agent leaves them running",
-        upgrades::to_a_failing_agent,
-        OnFailure::Stop,
-    ),
-    (
-        "the old agents resume if a new agent exits after taking over",
-        upgrades::to_agent_killed_after_takeover,
-        OnFailure::Stop,
-    ),
-    (
-        "no connection waits for a retry during an upgrade",
-        upgrades::to_another_build,
-        OnFailure::Stop,
-    ),
-    (
-        "an upgrade evicts no pod from a full node",
-        full_node::upgrade,
-        OnFailure::Stop,
-    ),
-    (
-        "the agents go back to observing",
-        rollout::go_back,
-        OnFailure::Stop,
-    ),
-    ("removal leaves nothing", rollout::remove, OnFailure::Stop),
-    (
-        "a minute after a plain uninstall, flows and flags are as before",
-        rollout::uninstall,
-        OnFailure::Stop,
-    ),
-    (
-        "0.1.0-alpha.2 steers, and the plugin reads it",
-        rollout::install_former,
-        OnFailure::Stop,
-    ),
-    ("it is upgraded", rollout::upgrade, OnFailure::Stop),
-    ("it is rolled back", rollout::roll_back, OnFailure::Stop),
-    (
-        "after another upgrade, removal leaves nothing",
-        rollout::upgrade_and_remove,
-        OnFailure::Stop,
-    ),
-    (
-        "0.1.0 is upgraded with the values that it ignored, and rolled back",
-        upgrades::from_0_1_0_and_back,
-        OnFailure::Stop,
-    ),
-    (
-        "0.2.0 is upgraded, and rolled back",
-        upgrades::from_0_2_0_and_back,
-        OnFailure::Stop,
-    ),
-    (
-        "0.3.0 is upgraded, and rolled back",
-        upgrades::from_0_3_0_and_back,
-        OnFailure::Stop,
-    ),
-    (
-        "0.4.0 is upgraded, and rolled back",
-        upgrades::from_0_4_0_and_back,
-        OnFailure::Stop,
-    ),
-    (
-        "with DPF's values, an agent has its host's name and the hosts' credentials",
-        dpf::install,
-        OnFailure::Stop,
-    ),
+    Step {
+        name: "audit runs once from the image, and gives a verdict",
+        run: one_off::audit,
+        on_failure: OnFailure::Continue,
+    },
+    Step {
+        name: "the chart is installed, and the agents observe",
+        run: rollout::install,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        // "Room" is headroom below the resubmit limit of Open vSwitch.
+        name: "check finds room on every node",
+        run: rollout::check,
+        on_failure: OnFailure::Continue,
+    },
+    Step {
+        name: "one node steers",
+        run: rollout::steer_one,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "all nodes steer",
+        run: rollout::steer_all,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "why finds a pod's node",
+        run: faults::why,
+        on_failure: OnFailure::Continue,
+    },
+    Step {
+        name: "the documented roles are necessary and sufficient",
+        run: rights::minimal_roles,
+        on_failure: OnFailure::Continue,
+    },
+    Step {
+        name: "a duplicate address is one incident",
+        run: faults::duplicate_address,
+        on_failure: OnFailure::Continue,
+    },
+    Step {
+        name: "a cut uplink is reported only for that node",
+        run: faults::cut_uplink,
+        on_failure: OnFailure::Continue,
+    },
+    Step {
+        name: "an unresponsive node is reported",
+        run: faults::unreachable_node,
+        on_failure: OnFailure::Continue,
+    },
+    Step {
+        name: "a bundle read offline matches the live node",
+        run: bundle::compare_offline_with_live,
+        on_failure: OnFailure::Continue,
+    },
+    Step {
+        name: "a tag that does not exist leaves the agents running",
+        run: upgrades::to_a_missing_tag,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "a failing agent leaves them running",
+        run: upgrades::to_a_failing_agent,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "the old agents resume if a new agent exits after taking over",
+        run: upgrades::to_agent_killed_after_takeover,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "no connection waits for a retry during an upgrade",
+        run: upgrades::to_another_build,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "an upgrade evicts no pod from a full node",
+        run: full_node::upgrade,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "the agents go back to observing",
+        run: rollout::return_to_observing,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "removal leaves nothing",
+        run: rollout::remove,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "a minute after a plain uninstall, flows and flags are as before",
+        run: rollout::uninstall,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "0.1.0-alpha.2 steers, and the plugin reads it",
+        run: rollout::install_alpha,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "it is upgraded",
+        run: rollout::upgrade,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "it is rolled back",
+        run: rollout::roll_back,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "after another upgrade, removal leaves nothing",
+        run: rollout::upgrade_and_remove,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "0.1.0 is upgraded with the values that it ignored, and rolled back",
+        run: upgrades::from_0_1_0_and_back,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "0.2.0 is upgraded, and rolled back",
+        run: upgrades::from_0_2_0_and_back,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "0.3.0 is upgraded, and rolled back",
+        run: upgrades::from_0_3_0_and_back,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        name: "0.4.0 is upgraded, and rolled back",
+        run: upgrades::from_0_4_0_and_back,
+        on_failure: OnFailure::Stop,
+    },
+    Step {
+        // DPF (DOCA Platform Framework) runs the agent on a DPU, on behalf of a host.
+        name: "with DPF's values, an agent has its host's name and the hosts' credentials",
+        run: dpf::install,
+        on_failure: OnFailure::Stop,
+    },
 ];
 
 /// Validates and returns the 1-based step numbers to run. An empty list selects every step.
@@ -159,22 +190,23 @@ pub(super) fn steps(numbers: &[usize]) -> Result<Vec<usize>> {
 }
 
 /// Runs the steps, and prints a line for each.
-pub(super) fn play(
+pub(super) fn run_steps(
     cluster: &Cluster,
     folder: &Path,
     numbers: &[usize],
-    stop_at_first: bool,
+    stop_at_first_failure: bool,
     progress: &mut Progress,
 ) -> Result<()> {
-    let before = cluster
+    // Record each node's flows, port flags and files, to check later that removal restores them.
+    let initial_inventories = cluster
         .nodes
         .iter()
         .map(Node::inventory)
         .collect::<Result<_>>()?;
-    let scene = Scene {
+    let context = StepContext {
         cluster,
         folder,
-        before,
+        initial_inventories,
     };
 
     let steps: Vec<_> = (1_usize..)
@@ -182,10 +214,11 @@ pub(super) fn play(
         .filter(|(number, _)| numbers.contains(number))
         .collect();
     let mut results = Vec::new();
-    for &(_, (name, step, on_failure)) in &steps {
-        progress.step(name);
-        let result = step(&scene);
-        let should_stop = result.is_err() && (stop_at_first || on_failure == OnFailure::Stop);
+    for (_, step) in &steps {
+        progress.step(step.name);
+        let result = (step.run)(&context);
+        let should_stop =
+            result.is_err() && (stop_at_first_failure || step.on_failure == OnFailure::Stop);
         results.push(result);
         if should_stop || check_interrupted().is_err() {
             break;
@@ -193,7 +226,7 @@ pub(super) fn play(
     }
     progress.end();
 
-    for (index, (number, (name, ..))) in steps.iter().enumerate() {
+    for (index, (number, Step { name, .. })) in steps.iter().enumerate() {
         match results.get(index) {
             Some(Ok(())) => println!("ok      {number:2} {name}"),
             Some(Err(error)) => println!("FAILED  {number:2} {name}: {error:#}"),

@@ -6,12 +6,12 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{
     rollout::{IMAGE, ensure_unchanged},
-    scene::{KUBECTL, Scene},
+    scene::{KUBECTL, StepContext},
 };
 
 const PAGE: &str = "docs/install.md";
 
-pub(super) fn audit(scene: &Scene) -> Result<()> {
+pub(super) fn audit(context: &StepContext) -> Result<()> {
     let page = fs::read_to_string(PAGE).with_context(|| format!("cannot read {PAGE}"))?;
     let block = page
         .split("```")
@@ -20,13 +20,13 @@ pub(super) fn audit(scene: &Scene) -> Result<()> {
     let (variables, command) = block
         .and_then(|block| block.split_once('\n'))
         .with_context(|| format!("{PAGE} has no command that runs neighsteer-audit"))?;
-    let node = &scene.cluster.first()?.name;
-    let user = &scene.cluster.user;
-    let output = user.attempt(&format!(
+    let node = &context.cluster.first_node()?.name;
+    let user = &context.cluster.user;
+    let output = user.run_unchecked(&format!(
         "{variables}\nNODE={node} IMAGE={IMAGE}\n{command}"
     ))?;
     output.expect_output(&["verdict: br-ex does not need steering"])?;
     let pods = user.run(&format!("{KUBECTL} get pods --output name"))?;
     ensure!(pods.is_empty(), "leftover pods: {pods}");
-    ensure_unchanged(scene, |_| true)
+    ensure_unchanged(context, |_| true)
 }

@@ -5,49 +5,52 @@ use anyhow::{Result, ensure};
 
 use super::{
     docs,
-    scene::{KUBECTL, Scene},
+    scene::{KUBECTL, StepContext},
 };
 use crate::{
-    kubernetes::{shape::POD, wait::until},
+    exit_code::{EXIT_ERROR, EXIT_OK},
+    kubernetes::{shape::POD, wait::retry_until},
     lab::GATEWAY_IPV4,
 };
 
-pub(super) fn least_roles(scene: &Scene) -> Result<()> {
-    let as_user = |arguments: &str| scene.plugin(&format!("--as USER {arguments}"));
+pub(super) fn minimal_roles(context: &StepContext) -> Result<()> {
+    let as_user = |arguments: &str| context.run_plugin(&format!("--as USER {arguments}"));
     let expect_denied = |arguments: &str, permission: &str| {
         let denial = as_user(arguments)?
-            .expect_exit(2)?
+            .expect_exit(EXIT_ERROR)?
             .expect_output(&[permission])?
             .stderr;
         ensure!(denial.lines().count() == 1, "expected one line:\n{denial}");
         Ok(())
     };
     // Retry, since role bindings take a moment to apply.
-    let expect_allowed = |arguments: &str| until(arguments, || as_user(arguments)?.expect_exit(0));
+    let expect_allowed =
+        |arguments: &str| retry_until(arguments, || as_user(arguments)?.expect_exit(EXIT_OK));
     let [apply, bind_role, bind_cluster_role] = docs::GRANT;
     let why = format!("why {}/{} {GATEWAY_IPV4}", POD.namespace, POD.name);
 
     expect_denied("status", "list pods")?;
-    scene.follow_docs(apply)?;
-    scene.follow_docs(bind_role)?;
+    context.run_documented(apply)?;
+    context.run_documented(bind_role)?;
     expect_allowed("status")?;
     expect_denied(&why, "get pods")?;
-    scene.follow_docs(bind_cluster_role)?;
+    context.run_documented(bind_cluster_role)?;
     expect_allowed(&why)?;
-    let node = scene.cluster.last()?;
+    let node = context.cluster.last_node()?;
     let owner = format!("belongs to: Node {}", node.name);
     expect_allowed(&format!("neighbors {}", node.addresses.ipv4))?.expect_output(&[&owner])?;
 
     let delete = "kubectl delete --filename deploy/krew/rbac.yaml
         kubectl -n ovn-kubernetes delete rolebinding,clusterrolebinding neighsteer-user";
-    scene.cluster.user.run(delete)?;
-    viewer(scene, &why)
+    context.cluster.user.run(delete)?;
+    check_viewer_role(context, &why)
 }
 
-fn viewer(scene: &Scene, why: &str) -> Result<()> {
-    let as_viewer = |arguments: &str| scene.plugin(&format!("--as VIEWER {arguments}"));
+/// Checks that a viewer can run the read-only commands, but nothing that needs `pods/exec`.
+fn check_viewer_role(context: &StepContext, why: &str) -> Result<()> {
+    let as_viewer = |arguments: &str| context.run_plugin(&format!("--as VIEWER {arguments}"));
     for command in docs::GRANT_VIEWER {
-        scene.follow_docs(command)?;
+        context.run_documented(command)?;
     }
     let neighbors = format!("neighbors {GATEWAY_IPV4}");
     for arguments in [
@@ -56,18 +59,18 @@ fn viewer(scene: &Scene, why: &str) -> Result<()> {
         &neighbors,
         &format!("{why} --passive"),
     ] {
-        until(arguments, || as_viewer(arguments)?.expect_exit(0))?;
+        retry_until(arguments, || as_viewer(arguments)?.expect_exit(EXIT_OK))?;
     }
     for arguments in ["pause --all-nodes", why] {
         as_viewer(arguments)?
-            .expect_exit(2)?
+            .expect_exit(EXIT_ERROR)?
             .expect_output(&["pods/exec"])?;
     }
-    let pod = scene.pod_name(scene.cluster.first()?)?;
+    let pod = context.pod_name(context.cluster.first_node()?)?;
     let exec = format!("{KUBECTL} --as VIEWER exec {pod} -- neighsteer status");
-    let denial = scene.cluster.user.attempt(&exec)?.expect_exit(1)?;
+    let denial = context.cluster.user.run_unchecked(&exec)?.expect_exit(1)?;
     denial.expect_output(&["pods/exec"])?;
     let delete =
         "kubectl -n ovn-kubernetes delete rolebinding,clusterrolebinding neighsteer-viewer";
-    scene.cluster.user.run(delete).map(drop)
+    context.cluster.user.run(delete).map(drop)
 }

@@ -7,75 +7,87 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{
     docs, false_alarm,
-    scene::{KUBECTL, Scene, check_first_pings},
+    scene::{KUBECTL, Mode, StepContext, check_first_pings},
 };
 use crate::{
     kubernetes::{
         shape::{POD, TENANT},
-        wait::until,
+        wait::retry_until,
     },
     lab::{GATEWAY_IPV4, GATEWAY_MAC, run, wait_until},
 };
 
 pub(super) const IMAGE: &str = concat!("neighsteer:", env!("CARGO_PKG_VERSION"));
-const FORMER_IMAGE: &str = "neighsteer:0.1.0-a98ed01";
+const ALPHA_IMAGE: &str = "neighsteer:0.1.0-a98ed01";
 
-pub(super) fn install(scene: &Scene) -> Result<()> {
-    scene.follow_docs(docs::INSTALL)?;
-    scene.expect_agents(false, IMAGE)?;
-    ensure_bridges_unchanged(scene)
+pub(super) fn install(context: &StepContext) -> Result<()> {
+    context.run_documented(docs::INSTALL)?;
+    context.expect_agents(Mode::Observe, IMAGE)?;
+    ensure_bridges_unchanged(context)
 }
 
-pub(super) fn check(scene: &Scene) -> Result<()> {
-    expect_fleet(scene, 0)?;
-    let names: Vec<_> = scene.cluster.nodes.iter().map(|node| &*node.name).collect();
-    scene
-        .plugin("check")?
+/// Runs the plugin's `check`, which must list every node and change nothing.
+pub(super) fn check(context: &StepContext) -> Result<()> {
+    expect_steering_count(context, 0)?;
+    let names: Vec<_> = context
+        .cluster
+        .nodes
+        .iter()
+        .map(|node| &*node.name)
+        .collect();
+    context
+        .run_plugin("check")?
         .expect_exit(0)?
         .expect_output(&names)?;
-    ensure_bridges_unchanged(scene)
+    ensure_bridges_unchanged(context)
 }
 
-pub(super) fn steer_one(scene: &Scene) -> Result<()> {
-    let first = scene.cluster.first()?;
-    scene.follow_docs(docs::STEER_ONE)?;
+/// Enables steering, and restarts only the first node's pod so that the others keep observing.
+pub(super) fn steer_one(context: &StepContext) -> Result<()> {
+    let first = context.cluster.first_node()?;
+    context.run_documented(docs::STEER_ONE)?;
     let delete = format!(
         "{KUBECTL} delete pod --field-selector spec.nodeName={}",
         first.name
     );
-    scene.cluster.user.run(&delete)?;
-    for node in &scene.cluster.nodes {
-        scene.expect_agent(node, node.name == first.name)?;
+    context.cluster.user.run(&delete)?;
+    for node in &context.cluster.nodes {
+        let mode = if node.name == first.name {
+            Mode::Steer
+        } else {
+            Mode::Observe
+        };
+        context.expect_agent(node, mode)?;
     }
     for command in ["audit", "bindings"] {
-        until(&format!("`{command}` to find nothing"), || {
-            scene.on_node(first, command)?.expect_exit(0)
+        retry_until(&format!("`{command}` to find nothing"), || {
+            context.run_on_node(first, command)?.expect_exit(0)
         })?;
     }
-    expect_fleet(scene, 1)
+    expect_steering_count(context, 1)
 }
 
-pub(super) fn steer_all(scene: &Scene) -> Result<()> {
-    scene.follow_docs(docs::STEER_ALL)?;
-    scene.expect_agents(true, IMAGE)?;
-    expect_fleet(scene, scene.cluster.nodes.len())
+pub(super) fn steer_all(context: &StepContext) -> Result<()> {
+    context.run_documented(docs::STEER_ALL)?;
+    context.expect_agents(Mode::Steer, IMAGE)?;
+    expect_steering_count(context, context.cluster.nodes.len())
 }
 
-pub(super) fn go_back(scene: &Scene) -> Result<()> {
-    scene.follow_docs(docs::OBSERVE)?;
-    scene.expect_agents(false, IMAGE)?;
-    ensure_bridges_unchanged(scene)
+pub(super) fn return_to_observing(context: &StepContext) -> Result<()> {
+    context.run_documented(docs::OBSERVE)?;
+    context.expect_agents(Mode::Observe, IMAGE)?;
+    ensure_bridges_unchanged(context)
 }
 
-pub(super) fn remove(scene: &Scene) -> Result<()> {
+pub(super) fn remove(context: &StepContext) -> Result<()> {
     for command in docs::REMOVE {
-        scene.follow_docs(command)?;
+        context.run_documented(command)?;
     }
 
     let kinds = "pods,daemonsets,controllerrevisions,configmaps,secrets,serviceaccounts,\
                  roles,rolebindings,clusterroles,clusterrolebindings,priorityclasses";
-    until("the chart's objects to be removed", || {
-        let names = scene.cluster.user.run(&format!(
+    retry_until("the chart's objects to be removed", || {
+        let names = context.cluster.user.run(&format!(
             "kubectl get {kinds} --all-namespaces --output name"
         ))?;
         let leftovers: Vec<_> = names
@@ -85,60 +97,63 @@ pub(super) fn remove(scene: &Scene) -> Result<()> {
         ensure!(leftovers.is_empty(), "{}", leftovers.join(", "));
         Ok(())
     })?;
-    ensure_unchanged(scene, |_| true)?;
-    scene.cluster.nodes.iter().try_for_each(check_first_pings)
+    let any_added_line = |_: &str| true;
+    ensure_unchanged(context, any_added_line)?;
+    context.cluster.nodes.iter().try_for_each(check_first_pings)
 }
 
 /// Runs a plain `helm uninstall` while the agents are steering, skipping the cleanup pods.
-pub(super) fn uninstall(scene: &Scene) -> Result<()> {
-    scene.follow_docs(&format!("{} --set steer=true", docs::INSTALL))?;
-    scene.expect_agents(true, IMAGE)?;
-    scene.follow_docs(docs::UNINSTALL)?;
+pub(super) fn uninstall(context: &StepContext) -> Result<()> {
+    context.run_documented(&format!("{} --set steer=true", docs::INSTALL))?;
+    context.expect_agents(Mode::Steer, IMAGE)?;
+    context.run_documented(docs::UNINSTALL)?;
     wait_until(
         Duration::from_mins(1),
         "our flows and flags to be removed",
         || {
-            ensure_unchanged(scene, |line| {
+            ensure_unchanged(context, |line| {
+                // Only inventory lines for flows and port flags count.
                 line.contains("actions=") || line.starts_with("no-flood ")
             })
         },
     )?;
-    for node in &scene.cluster.nodes {
+    for node in &context.cluster.nodes {
         check_first_pings(node)?;
     }
 
     // Remove the leftover eBPF programs and meters before the next step.
-    scene.follow_docs(&format!(
+    context.run_documented(&format!(
         "{} --set global.neighsteer.remove=true",
         docs::INSTALL
     ))?;
-    remove(scene)
+    remove(context)
 }
 
 /// Installs an older release's chart with steering enabled. The release directory is named after
 /// the image tag.
-pub(super) fn install_release(scene: &Scene, image: &str, options: &str) -> Result<()> {
-    let name = image.trim_start_matches("neighsteer:");
-    let mut helm = scene.cluster.user.command("sh");
+pub(super) fn install_release(context: &StepContext, image: &str, options: &str) -> Result<()> {
+    let tag = image.trim_start_matches("neighsteer:");
+    let mut helm = context.cluster.user.command("sh");
     let line = format!(
-        "{} --values deploy/helm/neighsteer/values-steer.yaml --set global.neighsteer.image.tag={name} {options}",
+        "{} --values deploy/helm/neighsteer/values-steer.yaml --set global.neighsteer.image.tag={tag} {options}",
         docs::INSTALL
     );
     helm.args(["-c", &line])
-        .current_dir(scene.folder.join(name));
+        .current_dir(context.folder.join(tag));
     run(&mut helm)
         .context("cannot install an earlier chart")
         .map(drop)
 }
 
-pub(super) fn install_former(scene: &Scene) -> Result<()> {
-    install_release(scene, FORMER_IMAGE, "")?;
-    scene.expect_agents(true, FORMER_IMAGE)?;
-    scene
-        .plugin("check")?
+/// Installs the alpha release, and checks that the current plugin works with its agents.
+pub(super) fn install_alpha(context: &StepContext) -> Result<()> {
+    install_release(context, ALPHA_IMAGE, "")?;
+    context.expect_agents(Mode::Steer, ALPHA_IMAGE)?;
+    context
+        .run_plugin("check")?
         .expect_exit(0)?
         .expect_output(&["steered"])?;
-    let gateway = scene.plugin(&format!("neighbors {GATEWAY_IPV4}"))?;
+    let gateway = context.run_plugin(&format!("neighbors {GATEWAY_IPV4}"))?;
     gateway
         .expect_exit(0)?
         .expect_output(&[&GATEWAY_MAC.to_string()])?;
@@ -147,38 +162,38 @@ pub(super) fn install_former(scene: &Scene) -> Result<()> {
         "why {}/{} {GATEWAY_IPV4} --passive",
         POD.namespace, POD.name
     );
-    scene
-        .plugin(&why)?
+    context
+        .run_plugin(&why)?
         .expect_exit(0)?
         .expect_output(&[&TENANT.gateway_router()])?;
-    let bundle = scene.plugin("bundle ~/former-case")?;
+    let bundle = context.run_plugin("bundle ~/former-case")?;
     bundle.expect_exit(0)?.expect_output(&["too old"])?;
-    expect_fleet(scene, scene.cluster.nodes.len())
+    expect_steering_count(context, context.cluster.nodes.len())
 }
 
-pub(super) fn upgrade(scene: &Scene) -> Result<()> {
-    scene.follow_docs(docs::UPGRADE)?;
-    scene.expect_agents(true, IMAGE)?;
-    expect_fleet(scene, scene.cluster.nodes.len())
+pub(super) fn upgrade(context: &StepContext) -> Result<()> {
+    context.run_documented(docs::UPGRADE)?;
+    context.expect_agents(Mode::Steer, IMAGE)?;
+    expect_steering_count(context, context.cluster.nodes.len())
 }
 
-pub(super) fn roll_back(scene: &Scene) -> Result<()> {
-    scene.follow_docs(docs::ROLL_BACK)?;
-    scene.expect_agents(true, FORMER_IMAGE)
+pub(super) fn roll_back(context: &StepContext) -> Result<()> {
+    context.run_documented(docs::ROLL_BACK)?;
+    context.expect_agents(Mode::Steer, ALPHA_IMAGE)
 }
 
-pub(super) fn upgrade_and_remove(scene: &Scene) -> Result<()> {
-    upgrade(scene)?;
-    remove(scene)
+pub(super) fn upgrade_and_remove(context: &StepContext) -> Result<()> {
+    upgrade(context)?;
+    remove(context)
 }
 
 /// Waits until the plugin reports every node as healthy, with the first `steering` nodes in
 /// steering mode.
-fn expect_fleet(scene: &Scene, steering: usize) -> Result<()> {
-    until("the plugin to report a healthy cluster", || {
-        let output = scene.plugin("status")?;
+fn expect_steering_count(context: &StepContext, steering: usize) -> Result<()> {
+    retry_until("the plugin to report a healthy cluster", || {
+        let output = context.run_plugin("status")?;
         let status = &output.stdout;
-        for (index, node) in scene.cluster.nodes.iter().enumerate() {
+        for (index, node) in context.cluster.nodes.iter().enumerate() {
             let mode = if index < steering {
                 "steering"
             } else {
@@ -189,27 +204,42 @@ fn expect_fleet(scene: &Scene, steering: usize) -> Result<()> {
                 .any(|line| line.starts_with(&node.name) && line.contains(mode));
             ensure!(has_line, "no line has {} as {mode}:\n{status}", node.name);
         }
+        // Exit code 1 reports a fault. Tolerate only the known false alarm of an older release.
         if output.code == Some(1) {
-            let json = |command| scene.plugin(&format!("{command} --output json"))?.json();
+            let json = |command| {
+                context
+                    .run_plugin(&format!("{command} --output json"))?
+                    .json()
+            };
             return false_alarm::ensure_only_finding(&json("status")?, &json("incidents")?);
         }
         output.expect_exit(0)?;
-        scene.plugin("incidents")?.expect_exit(0).map(drop)
+        context.run_plugin("incidents")?.expect_exit(0).map(drop)
     })
 }
 
 /// Checks that the nodes are unchanged, ignoring the eBPF program and state file that an observer
 /// adds.
-fn ensure_bridges_unchanged(scene: &Scene) -> Result<()> {
-    ensure_unchanged(scene, |line| {
+fn ensure_bridges_unchanged(context: &StepContext) -> Result<()> {
+    ensure_unchanged(context, |line| {
         !["pin ", "state ", "filter "]
             .iter()
             .any(|kind| line.starts_with(kind))
     })
 }
 
-pub(super) fn ensure_unchanged(scene: &Scene, is_relevant: impl Fn(&str) -> bool) -> Result<()> {
-    for (node, before) in scene.cluster.nodes.iter().zip(&scene.before) {
+/// Compares each node's inventory with the initial one. Any lost line is an error; an added line is
+/// an error only if it satisfies `is_relevant`.
+pub(super) fn ensure_unchanged(
+    context: &StepContext,
+    is_relevant: impl Fn(&str) -> bool,
+) -> Result<()> {
+    for (node, before) in context
+        .cluster
+        .nodes
+        .iter()
+        .zip(&context.initial_inventories)
+    {
         let now = node.inventory()?;
         let added = now
             .difference(before)

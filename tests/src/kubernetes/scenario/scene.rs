@@ -9,31 +9,41 @@ use serde_json::Value;
 
 use super::{docs, false_alarm};
 use crate::{
-    kubernetes::{cluster::Cluster, node::Node, shape::TENANT, user::CommandOutput, wait::until},
+    kubernetes::{
+        cluster::Cluster, node::Node, shape::TENANT, user::CommandOutput, wait::retry_until,
+    },
     lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, Network},
 };
 
 pub(super) const KUBECTL: &str = "kubectl --namespace ovn-kubernetes";
 
-/// The context that is passed to every step.
-pub(super) struct Scene<'a> {
-    pub(super) cluster: &'a Cluster,
-    pub(super) folder: &'a Path,
-    /// Each node's inventory before the first step.
-    pub(super) before: Vec<BTreeSet<String>>,
+/// The mode that an agent is expected to run in.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Mode {
+    Observe,
+    Steer,
 }
 
-impl Scene<'_> {
+/// The context that is passed to every step.
+pub(super) struct StepContext<'a> {
+    pub(super) cluster: &'a Cluster,
+    /// The run's directory, which holds the transcript and the older releases.
+    pub(super) folder: &'a Path,
+    /// Each node's inventory (one line per flow, port flag, pin and so on) before the first step.
+    pub(super) initial_inventories: Vec<BTreeSet<String>>,
+}
+
+impl StepContext<'_> {
     /// Runs a command from the documentation.
-    pub(super) fn follow_docs(&self, command: &str) -> Result<()> {
+    pub(super) fn run_documented(&self, command: &str) -> Result<()> {
         self.cluster.user.run(&docs::expand(command)).map(drop)
     }
 
     /// Runs `kubectl neighsteer`.
-    pub(super) fn plugin(&self, arguments: &str) -> Result<CommandOutput> {
+    pub(super) fn run_plugin(&self, arguments: &str) -> Result<CommandOutput> {
         self.cluster
             .user
-            .attempt(&format!("kubectl neighsteer {arguments}"))
+            .run_unchecked(&format!("kubectl neighsteer {arguments}"))
     }
 
     /// Fetches the agent's Pod object for `node`.
@@ -41,7 +51,12 @@ impl Scene<'_> {
         let name = &node.name;
         let line =
             format!("{KUBECTL} get pods --field-selector spec.nodeName={name} --output json");
-        let mut pods = self.cluster.user.attempt(&line)?.expect_exit(0)?.json()?;
+        let mut pods = self
+            .cluster
+            .user
+            .run_unchecked(&line)?
+            .expect_exit(0)?
+            .json()?;
         match pods["items"].as_array_mut().map(Vec::as_mut_slice) {
             Some([pod]) => Ok(pod.take()),
             _ => anyhow::bail!("{name} does not have exactly one agent"),
@@ -55,31 +70,37 @@ impl Scene<'_> {
     }
 
     /// Runs `neighsteer` in the agent pod on `node`.
-    pub(super) fn on_node(&self, node: &Node, arguments: &str) -> Result<CommandOutput> {
+    pub(super) fn run_on_node(&self, node: &Node, arguments: &str) -> Result<CommandOutput> {
         let pod = self.pod_name(node)?;
         self.cluster
             .user
-            .attempt(&format!("{KUBECTL} exec {pod} -- neighsteer {arguments}"))
+            .run_unchecked(&format!("{KUBECTL} exec {pod} -- neighsteer {arguments}"))
     }
 
     /// Waits until the agent on `node` is healthy, has discovered all nodes and is in the expected
     /// mode. Then checks that it has never restarted and that pods can reach the gateway.
-    pub(super) fn expect_agent(&self, node: &Node, steers: bool) -> Result<()> {
+    pub(super) fn expect_agent(&self, node: &Node, mode: Mode) -> Result<()> {
         let name = &node.name;
-        let mode = if steers { "steer" } else { "observe" };
-        until(&format!("the agent on {name} to {mode}"), || {
-            let output = self.on_node(node, "status --output json")?;
+        let steers = mode == Mode::Steer;
+        let verb = if steers { "steer" } else { "observe" };
+        retry_until(&format!("the agent on {name} to {verb}"), || {
+            let output = self.run_on_node(node, "status --output json")?;
             let status = output.json()?;
-            if output.code == Some(1) && status["version"] == false_alarm::EARLIER_VERSION {
-                false_alarm::ensure_only_problem(&self.on_node(node, "status")?.stdout)?;
+            // One older release exits with 1 because of a known false alarm. Tolerate only that.
+            if output.code == Some(1) && status["version"] == false_alarm::AFFECTED_VERSION {
+                false_alarm::ensure_only_problem(&self.run_on_node(node, "status")?.stdout)?;
             } else {
                 output.expect_exit(0)?;
             }
+
+            // `steering_gate` shows whether steering is enabled. The datapath has a mode once the
+            // eBPF program is attached.
             let is_ready = status["steering_gate"] == steers
                 && status["steering"][0]["converged"] == true
                 && status["datapath"][0]["mode"].is_string()
                 && status["nodes"]["source"]["nodes"]["known"] == self.cluster.nodes.len();
             ensure!(is_ready, "{status}");
+
             let our_cookie = format!("cookie={COOKIE}");
             let has_flows = node
                 .lab
@@ -103,10 +124,10 @@ impl Scene<'_> {
 
     /// Waits for the rollout to finish, then checks that every node runs `image` and passes
     /// [`Self::expect_agent`].
-    pub(super) fn expect_agents(&self, steer: bool, image: &str) -> Result<()> {
-        self.follow_docs(docs::WAIT)?;
+    pub(super) fn expect_agents(&self, mode: Mode, image: &str) -> Result<()> {
+        self.run_documented(docs::WAIT_FOR_ROLLOUT)?;
         for node in &self.cluster.nodes {
-            self.expect_agent(node, steer)?;
+            self.expect_agent(node, mode)?;
             let actual_image = &self.pod(node)?["spec"]["containers"][0]["image"];
             ensure!(
                 actual_image == image,

@@ -1,5 +1,7 @@
 //! Tests upgrades where the new pod starts alongside the old one, including failed upgrades and
 //! rollbacks to older releases.
+//!
+//! In a command, `…` stands for the usual Helm arguments, which `docs::expand` fills in.
 
 use std::{net::Ipv4Addr, sync::mpsc, thread};
 
@@ -9,10 +11,10 @@ use serde_json::Value;
 
 use super::{
     docs, full_node, rollout,
-    scene::{KUBECTL, Scene, check_first_pings},
+    scene::{KUBECTL, Mode, StepContext, check_first_pings},
 };
 use crate::{
-    kubernetes::{network::HOST_INTERFACE, shape::TENANT, wait::until},
+    kubernetes::{network::HOST_INTERFACE, shape::TENANT, wait::retry_until},
     lab::BRIDGE,
     new_neighbours::NewNeighbours,
 };
@@ -25,21 +27,22 @@ const HOST_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 60);
 const FALLBACK_FLOWS: &str = "cookie=0x6e65696766616c6c/-1";
 const SHARED_LOOKUP_FLOWS: &str = "cookie=0x6e6569676c6f6f6b/-1";
 
-pub(super) fn to_another_build(scene: &Scene) -> Result<()> {
-    let lab = &scene.cluster.last()?.lab;
-    let switches = &scene.cluster.switches;
+/// Upgrades while a pod keeps connecting to new neighbours. No connection may need a TCP retry.
+pub(super) fn to_another_build(context: &StepContext) -> Result<()> {
+    let lab = &context.cluster.last_node()?.lab;
+    let switches = &context.cluster.switches;
     let host = switches.add_host(lab, "neighbours", HOST_MAC, HOST_IPV4)?;
     let neighbours = NewNeighbours::prepare(lab, TENANT)?.on_host(&host, HOST_INTERFACE);
     let retries = thread::scope(|scope| {
         let (stop, stop_rx) = mpsc::channel();
         let neighbours = &neighbours;
         let client_thread = scope.spawn(move || neighbours.connect_until(&stop_rx));
-        scene.follow_docs(&docs::UPGRADE.replace("TAG", "next"))?;
-        scene.follow_docs(docs::WAIT)?;
+        context.run_documented(&docs::UPGRADE.replace("TAG", "next"))?;
+        context.run_documented(docs::WAIT_FOR_ROLLOUT)?;
         // The rollout is reported as complete while the last old pod is still terminating.
-        for node in &scene.cluster.nodes {
-            until("a node's new agent to run alone", || {
-                scene.on_node(node, "status")?.expect_exit(0)
+        for node in &context.cluster.nodes {
+            retry_until("a node's new agent to run alone", || {
+                context.run_on_node(node, "status")?.expect_exit(0)
             })?;
         }
         drop(stop);
@@ -53,39 +56,46 @@ pub(super) fn to_another_build(scene: &Scene) -> Result<()> {
         total > 0 && retries.is_empty(),
         "of {total} connections, these waited for a retry: {retries:?}"
     );
-    scene.expect_agents(true, "neighsteer:next")
+    context.expect_agents(Mode::Steer, "neighsteer:next")
 }
 
-pub(super) fn to_a_missing_tag(scene: &Scene) -> Result<()> {
+pub(super) fn to_a_missing_tag(context: &StepContext) -> Result<()> {
     // Keep the kubelets from pulling the image.
     let upgrade = docs::UPGRADE.replace("TAG", "missing") + " --set image.pullPolicy=Never";
     ensure_old_agents_survive(
-        scene,
+        context,
         &upgrade,
-        &pod_status_check(scene, "ErrImageNeverPull"),
+        &pod_status_check(context, "ErrImageNeverPull"),
     )
 }
 
-pub(super) fn to_a_failing_agent(scene: &Scene) -> Result<()> {
+pub(super) fn to_a_failing_agent(context: &StepContext) -> Result<()> {
     let upgrade = "helm upgrade … --set global.neighsteer.settings.ovn-nb=unix:/nowhere";
-    ensure_old_agents_survive(scene, upgrade, &pod_status_check(scene, "CrashLoopBackOff"))
+    ensure_old_agents_survive(
+        context,
+        upgrade,
+        &pod_status_check(context, "CrashLoopBackOff"),
+    )
 }
 
-pub(super) fn to_agent_killed_after_takeover(scene: &Scene) -> Result<()> {
+pub(super) fn to_agent_killed_after_takeover(context: &StepContext) -> Result<()> {
     // The failing liveness probe makes the kubelet kill each new agent after 15 to 20 s.
     let upgrade = "helm upgrade … --set livenessProbe.httpGet.path=/nowhere \
         --set livenessProbe.failureThreshold=4";
-    ensure_old_agents_survive(scene, upgrade, &|| {
-        let logs = format!("{KUBECTL} logs --selector k8s-app=neighsteer --tail -1");
-        let logs = scene.cluster.user.attempt(&logs)?;
+    ensure_old_agents_survive(context, upgrade, &|| {
+        let logs_command = format!("{KUBECTL} logs --selector k8s-app=neighsteer --tail -1");
+        let logs = context.cluster.user.run_unchecked(&logs_command)?;
         logs.expect_output(&["taking the node back"]).map(drop)
     })
 }
 
 /// Returns a check that passes once `kubectl get pods` shows `status`.
-fn pod_status_check(scene: &Scene, status: &str) -> impl Fn() -> Result<()> {
+fn pod_status_check(context: &StepContext, status: &str) -> impl Fn() -> Result<()> {
     move || {
-        let output = scene.cluster.user.attempt(&format!("{KUBECTL} get pods"))?;
+        let output = context
+            .cluster
+            .user
+            .run_unchecked(&format!("{KUBECTL} get pods"))?;
         output.expect_exit(0)?.expect_output(&[status]).map(drop)
     }
 }
@@ -93,46 +103,52 @@ fn pod_status_check(scene: &Scene, status: &str) -> impl Fn() -> Result<()> {
 /// Starts an upgrade, waits for `has_failed` to pass, then rolls back. The old pods must keep
 /// running throughout.
 fn ensure_old_agents_survive(
-    scene: &Scene,
+    context: &StepContext,
     upgrade: &str,
     has_failed: &dyn Fn() -> Result<()>,
 ) -> Result<()> {
-    let pods = || -> Result<Vec<Value>> {
-        scene
+    let pod_uids = || -> Result<Vec<Value>> {
+        context
             .cluster
             .nodes
             .iter()
-            .map(|node| scene.pod(node))
+            .map(|node| context.pod(node))
             .map(|pod| Ok(pod?["metadata"]["uid"].clone()))
             .collect()
     };
-    let before = pods()?;
-    scene.follow_docs(upgrade)?;
-    until("a new pod to fail", has_failed)?;
+    let before = pod_uids()?;
+    context.run_documented(upgrade)?;
+    retry_until("a new pod to fail", has_failed)?;
     // Wait longer than the readiness probe delay, so that a pod wrongly reported as ready would
     // have replaced the old one.
     let rollout = format!("{KUBECTL} rollout status daemonset neighsteer --timeout 60s");
-    scene.cluster.user.attempt(&rollout)?.expect_exit(1)?;
-    scene.follow_docs(docs::ROLL_BACK)?;
-    let after = until("the new pod to be removed", pods)?;
+    context
+        .cluster
+        .user
+        .run_unchecked(&rollout)?
+        .expect_exit(1)?;
+    context.run_documented(docs::ROLL_BACK)?;
+    // `pod_uids` fails while a node has two agent pods.
+    let after = retry_until("the new pod to be removed", pod_uids)?;
     ensure!(after == before, "an old pod was replaced");
-    scene
+    context
         .cluster
         .nodes
         .iter()
-        .try_for_each(|node| scene.expect_agent(node, true))
+        .try_for_each(|node| context.expect_agent(node, Mode::Steer))
 }
 
-pub(super) fn from_0_1_0_and_back(scene: &Scene) -> Result<()> {
+pub(super) fn from_0_1_0_and_back(context: &StepContext) -> Result<()> {
     let image = "neighsteer:0.1.0-5ecc4e67";
-    let user = &scene.cluster.user;
+    let user = &context.cluster.user;
+    // The 0.1.0 chart ignores all of these. `monitorng` is a deliberate typo.
     let ignored_values = "--set fullnameOverride=other,namespaceOverride=shop,rbac.create=false,\
         commonLabels.team=net,monitorng=1";
-    rollout::install_release(scene, image, ignored_values)?;
-    scene.expect_agents(true, image)?;
+    rollout::install_release(context, image, ignored_values)?;
+    context.expect_agents(Mode::Steer, image)?;
 
     // Use the current chart with the old image, whose agent cannot wait for another agent to hand
-    // over.
+    // over. Helm's output must mention that (`maxSurge`) and the ignored values.
     let expected_mentions = [
         "fullnameOverride",
         "namespaceOverride",
@@ -140,95 +156,103 @@ pub(super) fn from_0_1_0_and_back(scene: &Scene) -> Result<()> {
         "monitorng",
         "maxSurge",
     ];
-    user.attempt(&docs::expand("helm upgrade …"))?
+    user.run_unchecked(&docs::expand("helm upgrade …"))?
         .expect_exit(0)?
         .expect_output(&expected_mentions)?;
-    scene.expect_agents(true, image)?;
+    context.expect_agents(Mode::Steer, image)?;
     let list_by_label = format!("{KUBECTL} get daemonsets --selector team=net --output name");
-    user.attempt(&list_by_label)?
+    user.run_unchecked(&list_by_label)?
         .expect_output(&["/neighsteer"])?;
 
-    rollout::upgrade(scene)?;
-    scene.follow_docs(&format!("{} 1", docs::ROLL_BACK))?;
-    scene.expect_agents(true, image)?;
-    rollout::upgrade_and_remove(scene)
+    rollout::upgrade(context)?;
+    // Revision 1 is the original installation.
+    context.run_documented(&format!("{} 1", docs::ROLL_BACK))?;
+    context.expect_agents(Mode::Steer, image)?;
+    rollout::upgrade_and_remove(context)
 }
 
-pub(super) fn from_0_2_0_and_back(scene: &Scene) -> Result<()> {
+pub(super) fn from_0_2_0_and_back(context: &StepContext) -> Result<()> {
     let image = "neighsteer:0.2.0-15b93395";
-    rollout::install_release(scene, image, "")?;
-    scene.expect_agents(true, image)?;
+    rollout::install_release(context, image, "")?;
+    context.expect_agents(Mode::Steer, image)?;
     // `--reuse-values` carries over the old chart's priority class, which allows preemption.
-    full_node::upgrade(scene)?;
-    scene.follow_docs(docs::ROLL_BACK)?;
-    scene.expect_agents(true, image)?;
-    for node in &scene.cluster.nodes {
+    full_node::upgrade(context)?;
+    context.run_documented(docs::ROLL_BACK)?;
+    context.expect_agents(Mode::Steer, image)?;
+    for node in &context.cluster.nodes {
         // `audit` in 0.2.0 flags the fallback flows, so delete them before checking that it is
         // otherwise clean.
         node.lab
             .ofctl_on(BRIDGE, &["del-flows"], &[FALLBACK_FLOWS])?;
-        until("`audit` to find nothing", || {
-            scene.on_node(node, "audit")?.expect_exit(0)
+        retry_until("`audit` to find nothing", || {
+            context.run_on_node(node, "audit")?.expect_exit(0)
         })?;
     }
-    rollout::upgrade_and_remove(scene)
+    rollout::upgrade_and_remove(context)
 }
 
-pub(super) fn from_0_3_0_and_back(scene: &Scene) -> Result<()> {
+pub(super) fn from_0_3_0_and_back(context: &StepContext) -> Result<()> {
     let image = "neighsteer:0.3.0-cc9940c3";
-    rollout::install_release(scene, image, "")?;
-    scene.expect_agents(true, image)?;
-    rollout::upgrade(scene)?;
-    expect_shared_lookup(scene, true)?;
-    scene.follow_docs(docs::ROLL_BACK)?;
-    scene.expect_agents(true, image)?;
+    rollout::install_release(context, image, "")?;
+    context.expect_agents(Mode::Steer, image)?;
+    rollout::upgrade(context)?;
+    expect_shared_lookup(context, Flows::Present)?;
+    context.run_documented(docs::ROLL_BACK)?;
+    context.expect_agents(Mode::Steer, image)?;
     // 0.3.0 is unaware of our flows in br-int, so they have to expire on their own.
-    expect_shared_lookup(scene, false)?;
-    expect_healthy_nodes(scene)?;
-    rollout::upgrade_and_remove(scene)
+    expect_shared_lookup(context, Flows::Absent)?;
+    expect_healthy_nodes(context)?;
+    rollout::upgrade_and_remove(context)
 }
 
-pub(super) fn from_0_4_0_and_back(scene: &Scene) -> Result<()> {
+pub(super) fn from_0_4_0_and_back(context: &StepContext) -> Result<()> {
     let image = "neighsteer:0.4.0-ca3b8118";
-    rollout::install_release(scene, image, "")?;
-    scene.expect_agents(true, image)?;
-    rollout::upgrade(scene)?;
+    rollout::install_release(context, image, "")?;
+    context.expect_agents(Mode::Steer, image)?;
+    rollout::upgrade(context)?;
     // The reused values don't configure healing, so it is enabled along with steering by default.
-    until("every agent to heal", || {
-        for node in &scene.cluster.nodes {
-            let pod = scene.pod(node)?;
+    retry_until("every agent to heal", || {
+        for node in &context.cluster.nodes {
+            let pod = context.pod(node)?;
             let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-            let log = scene
+            let log = context
                 .cluster
                 .user
-                .attempt(&format!("{KUBECTL} logs {name}"))?;
+                .run_unchecked(&format!("{KUBECTL} logs {name}"))?;
             log.expect_output(&["healing is active"])?;
         }
         Ok(())
     })?;
 
-    scene.follow_docs(docs::ROLL_BACK)?;
-    scene.expect_agents(true, image)?;
-    expect_shared_lookup(scene, true)?;
-    expect_healthy_nodes(scene)?;
-    rollout::upgrade_and_remove(scene)
+    context.run_documented(docs::ROLL_BACK)?;
+    context.expect_agents(Mode::Steer, image)?;
+    expect_shared_lookup(context, Flows::Present)?;
+    expect_healthy_nodes(context)?;
+    rollout::upgrade_and_remove(context)
 }
 
 /// Waits until `audit` finds nothing on any node, and checks the pods' first pings.
-fn expect_healthy_nodes(scene: &Scene) -> Result<()> {
-    for node in &scene.cluster.nodes {
-        until("`audit` to find nothing", || {
-            scene.on_node(node, "audit")?.expect_exit(0)
+fn expect_healthy_nodes(context: &StepContext) -> Result<()> {
+    for node in &context.cluster.nodes {
+        retry_until("`audit` to find nothing", || {
+            context.run_on_node(node, "audit")?.expect_exit(0)
         })?;
         check_first_pings(node)?;
     }
     Ok(())
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Flows {
+    Present,
+    Absent,
+}
+
 /// Waits until the shared lookup flows are present on, or absent from, every node.
-fn expect_shared_lookup(scene: &Scene, expect_present: bool) -> Result<()> {
-    scene.cluster.nodes.iter().try_for_each(|node| {
-        until("the shared lookup's flows to be added or removed", || {
+fn expect_shared_lookup(context: &StepContext, expected: Flows) -> Result<()> {
+    let expect_present = expected == Flows::Present;
+    context.cluster.nodes.iter().try_for_each(|node| {
+        retry_until("the shared lookup's flows to be added or removed", || {
             let flows = node
                 .lab
                 .ofctl_on("br-int", &["dump-flows"], &[SHARED_LOOKUP_FLOWS])?;

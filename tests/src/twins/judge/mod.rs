@@ -1,5 +1,10 @@
 //! Compares the records from both labs and reports where the node did worse with the agent, unless
 //! a known limit explains the difference.
+//!
+//! Throughout, `without` is the baseline lab and `with` is the lab with the agent. A *limit* is a
+//! documented case in which the agent may do worse. The *source* is the default network's gateway
+//! router, the *followers* are the UDNs' routers, and a *row* is a router's MAC binding. See
+//! `control.rs` for control runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,12 +19,12 @@ use super::record::{Observation, Record};
 
 /// A longer delay means that a pod has waited for a retry or a timer, which take at least half a
 /// second.
-const NOTICEABLE: Duration = Duration::from_millis(400);
+const NOTICEABLE_DELAY: Duration = Duration::from_millis(400);
 /// Maximum delay that may be blamed on a busy machine. Stall time is summed over all threads, so it
 /// has to be capped to avoid hiding a retry.
 const MAX_STALL: Duration = Duration::from_millis(400);
 /// Number of pings in a `talk` step that may be lost or late. This many are sent within
-/// [`NOTICEABLE`].
+/// [`NOTICEABLE_DELAY`].
 const TALK_TOLERANCE: usize = 2;
 
 /// How the node did worse.
@@ -73,10 +78,10 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
     let mut tracker = LimitTracker::new(history);
     let mut control = Control::default();
     let mut needs_control = false;
-    let mut counts: BTreeMap<Option<Address>, Requests> = BTreeMap::new();
+    let mut counts: BTreeMap<Option<Address>, RequestCounts> = BTreeMap::new();
 
-    let seen = without.steps.iter().zip(&with.steps);
-    for (index, (step, (without, with))) in history.steps.iter().zip(seen).enumerate() {
+    let observations = without.steps.iter().zip(&with.steps);
+    for (index, (step, (without, with))) in history.steps.iter().zip(observations).enumerate() {
         for (target, requests) in &without.requests {
             counts.entry(*target).or_default().without += requests;
         }
@@ -84,15 +89,16 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
             counts.entry(*target).or_default().with += requests;
         }
 
+        // Work out how many extra requests the known limits allow in this step.
         tracker.record(step, without, with);
-        for (address, probes) in tracker.node_probes(step, with) {
+        for (address, probes) in tracker.allowed_node_probes(step, with) {
             let count = counts.entry(Some(address)).or_default();
-            *count.explained.entry(Limit::NodeProbes).or_default() += probes;
+            *count.allowances.entry(Limit::NodeProbes).or_default() += probes;
         }
         if history.has_timers() {
-            for address in tracker.staggered() {
+            for address in tracker.addresses_with_staggered_rows() {
                 let count = counts.entry(Some(address)).or_default();
-                *count.explained.entry(Limit::StaggeredRows).or_default() +=
+                *count.allowances.entry(Limit::StaggeredRows).or_default() +=
                     with.requests_for(Some(address));
             }
         }
@@ -112,10 +118,10 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
             });
         }
         let count = counts.entry(Some(address)).or_default();
-        *count.explained.entry(Limit::OldMacProbes).or_default() +=
-            tracker.old_mac_probes(step, address, with);
-        *count.explained.entry(Limit::HealingProbes).or_default() +=
-            tracker.healing_probes(step, address, with);
+        *count.allowances.entry(Limit::OldMacProbes).or_default() +=
+            tracker.allowed_old_mac_probes(step, address, with);
+        *count.allowances.entry(Limit::HealingProbes).or_default() +=
+            tracker.allowed_healing_probes(step, address, with);
 
         // Handle the source last, because its control run depends on what the followers did.
         for &network in with.echoes.keys().rev() {
@@ -125,9 +131,11 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
                 without,
                 with,
             };
+            // Note which followers send no request with the agent (`silent`) and which send an
+            // extra one (`resolving`), so that a control run can imitate them.
             if tracker.leaves_source_stale(&pings) {
                 control.silent.entry(index).or_default().insert(network);
-            } else if tracker.explains_request_to_proxy(&pings).is_some() {
+            } else if tracker.limit_for_proxy_request(&pings).is_some() {
                 control.resolving.entry(index).or_default().insert(network);
             }
 
@@ -139,13 +147,13 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
                     .excuse(&pings)
                     .filter(covers_loss)
                     .map(|excuse| excuse.limit),
-                None => tracker.explains_requests(&pings),
+                None => tracker.limit_for_extra_requests(&pings),
             };
             if let Some(limit) = limit {
                 // Until a router has a row, every ping triggers one ARP request or NS.
                 let sent = with.echoes_of(network).count();
                 let requests = sent.min(with.requests_for(Some(address)));
-                *count.explained.entry(limit).or_default() += requests;
+                *count.allowances.entry(limit).or_default() += requests;
                 if regression.is_some() {
                     verdict.limits.insert(limit);
                 }
@@ -172,11 +180,11 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
 
 /// Number of requests that the node sent for one target over a whole history.
 #[derive(Debug, Default)]
-struct Requests {
+struct RequestCounts {
     without: usize,
     with: usize,
     /// The maximum share of `with` that each limit can account for.
-    explained: BTreeMap<Limit, usize>,
+    allowances: BTreeMap<Limit, usize>,
 }
 
 impl Verdict {
@@ -192,7 +200,12 @@ impl Verdict {
         }
     }
 
-    fn check_requests(&mut self, history: &History, address: Option<Address>, count: &Requests) {
+    fn check_requests(
+        &mut self,
+        history: &History,
+        address: Option<Address>,
+        count: &RequestCounts,
+    ) {
         // OVN's timers are not in phase between the labs, so the probe counts can differ.
         let tolerance = if history.has_timers() {
             count.without / 2 + 4
@@ -203,9 +216,9 @@ impl Verdict {
         if excess == 0 {
             return;
         }
-        if excess <= count.explained.values().sum() {
+        if excess <= count.allowances.values().sum() {
             let used = count
-                .explained
+                .allowances
                 .iter()
                 .filter(|(_, allowance)| **allowance > 0);
             self.limits.extend(used.map(|(limit, _)| *limit));
@@ -229,6 +242,7 @@ impl Verdict {
 /// worse than in the control run, if there is one.
 fn regression_against_baselines(step: &Step, pings: &PingComparison<'_>) -> Option<String> {
     if let (SOURCE, Some(without)) = (pings.network, pings.without.control.as_deref()) {
+        // Return `None` if the pings did no worse than in the control run.
         describe_regression(step, &PingComparison { without, ..*pings }, Duration::ZERO)?;
     }
     describe_regression(step, pings, Duration::ZERO)
@@ -243,15 +257,16 @@ fn describe_regression(
     let without = pings.without;
     let with = pings.with;
     let network = pings.network;
-    let noticeable = NOTICEABLE + with.stall.min(MAX_STALL);
+    let noticeable = NOTICEABLE_DELAY + with.stall.min(MAX_STALL);
     if matches!(step, Step::Talk(..)) {
-        let missed = |seen: &Observation, late: Duration| {
-            seen.echoes_of(network)
+        let missed = |observation: &Observation, late: Duration| {
+            observation
+                .echoes_of(network)
                 .filter(|echo| echo.sent >= outage)
                 .filter(|echo| echo.answered.is_none_or(|time| time > echo.sent + late))
                 .count()
         };
-        let baseline = missed(without, NOTICEABLE);
+        let baseline = missed(without, NOTICEABLE_DELAY);
         let actual = missed(with, noticeable);
         if actual <= baseline + TALK_TOLERANCE {
             return None;
@@ -268,9 +283,10 @@ fn describe_regression(
     // The meter drops connections at random, so compare them by rank: fastest with fastest, and so
     // on.
     let replies = with.first_replies(network);
-    let mut baseline = without.first_replies(network).into_iter().enumerate();
-    baseline.find_map(|(nth, baseline)| {
+    let mut baseline_replies = without.first_replies(network).into_iter().enumerate();
+    baseline_replies.find_map(|(nth, baseline)| {
         let outcome = match replies.get(nth) {
+            // After the outage, even a reply as fast as the baseline would come too late.
             None if !first_try.is_zero() && first_try + baseline >= RETRY * TRIES => return None,
             None => "no reply".to_owned(),
             Some(time) if *time > first_try + baseline + noticeable => {

@@ -1,10 +1,14 @@
 //! Feeds synthetic records to the judge and checks which differences it reports or excuses.
+//!
+//! Histories use the syntax in `text.rs`. For example, `move a4 h2; ping a4 1` moves the IPv4
+//! address `a4` to host 2 and then pings it from network 1. Pairs such as `[H2, H1]` give the value
+//! without the agent and then with it. A *pool* is several connections opened at once.
 
 use super::*;
 use crate::twins::history::Host;
 use crate::twins::record::Echo;
 
-const NEVER: Option<u64> = None;
+const LOST: Option<u64> = None;
 /// The network that sends the pings.
 const FOLLOWER: u8 = 1;
 
@@ -53,9 +57,9 @@ impl Twins {
     }
 
     /// Adds a ping from network 1 with the given reply times in milliseconds.
-    fn echo(self, replies: [Option<u64>; 2]) -> Self {
-        self.update_last_step(replies, |seen, reply| {
-            let connections = seen
+    fn reply_ms(self, replies: [Option<u64>; 2]) -> Self {
+        self.update_last_step(replies, |observation, reply| {
+            let connections = observation
                 .echoes
                 .entry(FOLLOWER)
                 .or_insert_with(|| vec![Vec::new()]);
@@ -68,16 +72,23 @@ impl Twins {
 
     /// Adds a connection from network 1 with a single ping.
     fn connection(self, replies: [Option<u64>; 2]) -> Self {
-        let open =
-            |seen: &mut Observation, ()| seen.echoes.entry(FOLLOWER).or_default().push(Vec::new());
-        self.update_last_step([(); 2], open).echo(replies)
+        let open = |observation: &mut Observation, ()| {
+            observation
+                .echoes
+                .entry(FOLLOWER)
+                .or_default()
+                .push(Vec::new())
+        };
+        self.update_last_step([(); 2], open).reply_ms(replies)
     }
 
     /// Points a network's row at the given hosts, or removes it.
     fn row(self, network: u8, hosts: [Option<Host>; 2]) -> Self {
-        self.update_last_step(hosts, |seen, host| {
-            seen.rows.remove(&network);
-            seen.rows.extend(host.map(|host| (network, host.mac())));
+        self.update_last_step(hosts, |observation, host| {
+            observation.rows.remove(&network);
+            if let Some(host) = host {
+                observation.rows.insert(network, host.mac());
+            }
         })
     }
 
@@ -89,39 +100,52 @@ impl Twins {
         self.row(FOLLOWER, hosts)
     }
 
+    /// Sets the number of ARP requests that the node sent for `a4`.
     fn requests(self, requests: [usize; 2]) -> Self {
-        self.update_last_step(requests, |seen, requests| {
-            seen.requests.insert(Some(Address::A4), requests);
+        self.update_last_step(requests, |observation, requests| {
+            observation.requests.insert(Some(Address::A4), requests);
         })
     }
 
     fn stall_ms(self, milliseconds: u64) -> Self {
-        self.update_last_step([0, milliseconds], |seen, stall| {
-            seen.stall = Duration::from_millis(stall);
+        self.update_last_step([0, milliseconds], |observation, stall| {
+            observation.stall = Duration::from_millis(stall);
         })
     }
 
+    /// Marks the agent as writing a row only when a follower requests it.
     fn on_demand(self) -> Self {
-        self.update_last_step([false, true], |seen, on_demand| seen.on_demand = on_demand)
+        self.update_last_step([false, true], |observation, on_demand| {
+            observation.on_demand = on_demand
+        })
     }
 
+    /// Lets followers (the UDNs' routers) use the rows of the source (the default network's router).
     fn shared_lookup(self) -> Self {
-        self.update_last_step([false, true], |seen, has| seen.shared_lookup = has)
+        self.update_last_step([false, true], |observation, is_active| {
+            observation.shared_lookup = is_active
+        })
     }
 
     fn static_binding(self, host: Host) -> Self {
-        self.update_last_step([None, Some(host.mac())], |seen, mac| seen.static_mac = mac)
+        self.update_last_step([None, Some(host.mac())], |observation, mac| {
+            observation.static_mac = mac
+        })
     }
 
     /// Sets the start time of the last step.
     fn starting_at_second(self, seconds: u64) -> Self {
-        self.update_last_step([Duration::from_secs(seconds); 2], |seen, at| seen.at = at)
+        self.update_last_step([Duration::from_secs(seconds); 2], |observation, at| {
+            observation.at = at
+        })
     }
 
     /// Copies network 1's ping results to the source.
     fn copy_echoes_to_source(self) -> Self {
-        self.update_last_step([(); 2], |seen, ()| {
-            seen.echoes.insert(SOURCE, seen.echoes[&FOLLOWER].clone());
+        self.update_last_step([(); 2], |observation, ()| {
+            observation
+                .echoes
+                .insert(SOURCE, observation.echoes[&FOLLOWER].clone());
         })
     }
 
@@ -148,22 +172,22 @@ fn ping() -> Twins {
 
 /// Builds records in which, only with the agent, network 1 loses its ping because its row still
 /// points at host 1.
-fn stale(text: &str) -> Twins {
-    let twins = Twins::parse(text).echo([Some(5), NEVER]);
+fn stale_row(text: &str) -> Twins {
+    let twins = Twins::parse(text).reply_ms([Some(5), LOST]);
     twins.source_row([H2, H2]).follower_row([H2, H1])
 }
 
 #[test]
 fn loss_or_retry_is_reported_only_if_worse_than_baseline() {
     for (replies, expected) in [
-        ([Some(30), NEVER], differs(Kind::Reach)),
+        ([Some(30), LOST], differs(Kind::Reach)),
         ([Some(30), Some(530)], differs(Kind::Reach)),
         ([Some(30), Some(300)], NO_DIFFERENCE),
         ([Some(1030), Some(1100)], NO_DIFFERENCE),
-        ([NEVER, Some(2030)], NO_DIFFERENCE),
-        ([NEVER, NEVER], NO_DIFFERENCE),
+        ([LOST, Some(2030)], NO_DIFFERENCE),
+        ([LOST, LOST], NO_DIFFERENCE),
     ] {
-        assert_eq!(ping().echo(replies).verdict(), expected, "{replies:?}");
+        assert_eq!(ping().reply_ms(replies).verdict(), expected, "{replies:?}");
     }
 }
 
@@ -173,24 +197,24 @@ fn connections_are_compared_regardless_of_order() {
     let fast = Some(30);
     let retried = Some(1030);
     assert_eq!(verdict([fast, fast], [fast, retried]), differs(Kind::Reach));
-    assert_eq!(
-        verdict([fast, fast], [retried, NEVER]),
-        differs(Kind::Reach)
-    );
+    assert_eq!(verdict([fast, fast], [retried, LOST]), differs(Kind::Reach));
     assert_eq!(verdict([fast, retried], [retried, fast]), NO_DIFFERENCE);
 }
 
 #[test]
 fn peer_move_behind_fabric_does_not_excuse_loss() {
     let twins = Twins::parse("fabric; agent start; move peer4 h3; ping peer4 1");
-    assert_eq!(twins.echo([Some(5), NEVER]).verdict(), differs(Kind::Reach));
+    assert_eq!(
+        twins.reply_ms([Some(5), LOST]).verdict(),
+        differs(Kind::Reach)
+    );
 }
 
 #[test]
 fn cpu_stall_excuses_delay_but_not_retry() {
     let verdict = |reply| {
         ping()
-            .echo([Some(30), Some(reply)])
+            .reply_ms([Some(30), Some(reply)])
             .stall_ms(5000)
             .verdict()
     };
@@ -200,10 +224,15 @@ fn cpu_stall_excuses_delay_but_not_retry() {
 
 #[test]
 fn talk_tolerates_up_to_two_extra_lost_pings() {
-    let talk = Twins::parse("agent start; move a4 h1; talk a4 1 1").echo([Some(5), Some(5)]);
-    let talk = talk.echo([Some(5), NEVER]).echo([Some(5), Some(900)]);
+    let talk = Twins::parse("agent start; move a4 h1; talk a4 1 1").reply_ms([Some(5), Some(5)]);
+    let talk = talk
+        .reply_ms([Some(5), LOST])
+        .reply_ms([Some(5), Some(900)]);
     assert_eq!(talk.verdict(), NO_DIFFERENCE);
-    assert_eq!(talk.echo([Some(5), NEVER]).verdict(), differs(Kind::Reach));
+    assert_eq!(
+        talk.reply_ms([Some(5), LOST]).verdict(),
+        differs(Kind::Reach)
+    );
 }
 
 #[test]
@@ -217,10 +246,10 @@ fn extra_requests_are_only_tolerated_with_ovn_timers() {
 
 #[test]
 fn pool_retry_is_only_excused_in_on_demand_mode() {
-    let pool = |size, last| {
+    let pool = |size, last_reply| {
         let twins = (1..size).fold(ping(), |twins, _| twins.connection([Some(5), Some(30)]));
         twins
-            .connection([Some(5), last])
+            .connection([Some(5), last_reply])
             .source_row([H1, H1])
             .follower_row([H1, NO_ROW])
     };
@@ -229,7 +258,7 @@ fn pool_retry_is_only_excused_in_on_demand_mode() {
         pool(5, Some(1005)).on_demand().verdict(),
         excused_by(Limit::OnDemand)
     );
-    assert_eq!(pool(5, NEVER).on_demand().verdict(), differs(Kind::Reach));
+    assert_eq!(pool(5, LOST).on_demand().verdict(), differs(Kind::Reach));
     assert_eq!(
         pool(4, Some(1005)).on_demand().verdict(),
         differs(Kind::Reach)
@@ -254,7 +283,7 @@ fn request_from_new_mac_excuses_up_to_three_probes() {
 #[test]
 fn stray_or_proxy_mac_is_not_treated_as_silent_move() {
     for step in ["stray a4 h1 request-for-node", "proxy a4 h1"] {
-        let twins = stale(&format!("agent start; move a4 h2; {step}; ping a4 1"));
+        let twins = stale_row(&format!("agent start; move a4 h2; {step}; ping a4 1"));
         assert_eq!(
             twins
                 .source_row([H1, H1])
@@ -269,7 +298,7 @@ fn stray_or_proxy_mac_is_not_treated_as_silent_move() {
 fn on_demand_mode_allows_one_request_per_missing_row() {
     let resolved = |requests| {
         let twins = ping()
-            .echo([Some(5), Some(30)])
+            .reply_ms([Some(5), Some(30)])
             .source_row([H1, H1])
             .follower_row([H1, NO_ROW]);
         twins.requests([0, requests])
@@ -285,10 +314,10 @@ fn on_demand_mode_allows_one_request_per_missing_row() {
 #[test]
 fn missed_failover_is_not_excused_after_restart() {
     let failover = "agent start; agent kill; move a4 h2; send a4 h2 announcement";
-    let dead = stale(&format!("{failover}; ping a4 1"));
+    let dead = stale_row(&format!("{failover}; ping a4 1"));
     assert_eq!(dead.verdict(), excused_by(Limit::AgentDead));
-    let back = stale(&format!("{failover}; agent start; ping a4 1"));
-    assert_eq!(back.verdict(), differs(Kind::Reach));
+    let restarted = stale_row(&format!("{failover}; agent start; ping a4 1"));
+    assert_eq!(restarted.verdict(), differs(Kind::Reach));
 }
 
 #[test]
@@ -298,7 +327,7 @@ fn follower_must_resolve_without_running_agent() {
             "agent start; agent kill; move a4 {owner}; ping a4 1"
         ));
         twins
-            .echo([Some(5), NEVER])
+            .reply_ms([Some(5), LOST])
             .starting_at_second(4)
             .requests([1, 1])
             .verdict()
@@ -309,7 +338,7 @@ fn follower_must_resolve_without_running_agent() {
 
 #[test]
 fn stale_copy_is_excused_unless_baseline_source_is_correct() {
-    let moved = || stale("agent start; move a4 h2; ping a4 1");
+    let moved = || stale_row("agent start; move a4 h2; ping a4 1");
     let copied = moved().source_row([H1, H1]).follower_row([NO_ROW, H1]);
     assert_eq!(copied.verdict(), excused_by(Limit::SilentMove));
     assert_eq!(copied.on_demand().verdict(), differs(Kind::Reach));
@@ -317,14 +346,14 @@ fn stale_copy_is_excused_unless_baseline_source_is_correct() {
         .source_row([NO_ROW, NO_ROW])
         .follower_row([NO_ROW, H1]);
     assert_eq!(outlived.verdict(), excused_by(Limit::SilentMove));
-    let own = moved().source_row([H2, H1]).follower_row([NO_ROW, H1]);
-    assert_eq!(own.verdict(), differs(Kind::Reach));
+    let correct_baseline = moved().source_row([H2, H1]).follower_row([NO_ROW, H1]);
+    assert_eq!(correct_baseline.verdict(), differs(Kind::Reach));
 }
 
 #[test]
 fn stale_static_binding_only_excuses_unannounced_move() {
-    let moved = |then| stale(&format!("agent start; move peer4 h3; {then}; ping peer4 1"));
-    let verdict = |then, host| moved(then).static_binding(host).verdict();
+    let moved = |step| stale_row(&format!("agent start; move peer4 h3; {step}; ping peer4 1"));
+    let verdict = |step, host| moved(step).static_binding(host).verdict();
     assert_eq!(verdict("wait 1", Host(2)), excused_by(Limit::StaticBinding));
     assert_eq!(verdict("wait 1", Host(3)), differs(Kind::Reach));
     assert_eq!(
@@ -335,10 +364,10 @@ fn stale_static_binding_only_excuses_unannounced_move() {
 
 #[test]
 fn stray_mac_is_excused_until_orphaned_lookup_expires() {
-    let verdict = |then, seconds| {
+    let verdict = |step, seconds| {
         let text =
-            format!("agent start; move a4 h2; {then}; stray a4 h1 request-for-node; ping a4 1");
-        stale(&text)
+            format!("agent start; move a4 h2; {step}; stray a4 h1 request-for-node; ping a4 1");
+        stale_row(&text)
             .shared_lookup()
             .source_row([H1, H1])
             .follower_row([H2, NO_ROW])
@@ -352,17 +381,21 @@ fn stray_mac_is_excused_until_orphaned_lookup_expires() {
 
 #[test]
 fn move_back_excuses_loss_only_if_unannounced() {
-    let verdict = |then| {
-        let history = format!("agent start; move a4 h2; ping a4 1; move a4 h1; {then}; ping a4 1");
-        let mut twins = stale(&history).source_row([H1, H2]).follower_row([H1, H2]);
-        let outage = stale("ping a4 1")
+    let verdict = |step| {
+        let history = format!("agent start; move a4 h2; ping a4 1; move a4 h1; {step}; ping a4 1");
+        let mut twins = stale_row(&history)
+            .source_row([H1, H2])
+            .follower_row([H1, H2]);
+        // Make the first ping fail in both labs, so that the agent replaces the MAC of host 1.
+        let outage = stale_row("ping a4 1")
             .source_row([H1, H1])
             .follower_row([H1, H1])
             .with
             .steps
             .remove(0);
-        twins.without.steps[2] = outage.clone();
-        twins.with.steps[2] = outage;
+        let first_ping = 2;
+        twins.without.steps[first_ping] = outage.clone();
+        twins.with.steps[first_ping] = outage;
         twins.verdict()
     };
     assert_eq!(verdict("wait 1"), excused_by(Limit::MovedBack));
@@ -371,13 +404,13 @@ fn move_back_excuses_loss_only_if_unannounced() {
 
 #[test]
 fn departed_co_owner_does_not_excuse_loss() {
-    let twins = stale("agent start; move a4 h1; share a4 h2; leave a4 h1; ping a4 1");
+    let twins = stale_row("agent start; move a4 h1; share a4 h2; leave a4 h1; ping a4 1");
     assert_eq!(twins.verdict(), differs(Kind::Reach));
 }
 
 #[test]
 fn silent_move_is_excused_until_expiry_or_source_update() {
-    let moved = || stale("threshold 5; agent start; move a4 h2; ping a4 1").shared_lookup();
+    let moved = || stale_row("threshold 5; agent start; move a4 h2; ping a4 1").shared_lookup();
     assert_eq!(
         moved()
             .source_row([H1, H1])
@@ -405,7 +438,7 @@ fn silent_move_is_excused_until_expiry_or_source_update() {
 
 #[test]
 fn source_loss_is_judged_against_control_run() {
-    let twins = stale("agent start; move a4 h2; ping a4 0,1").shared_lookup();
+    let twins = stale_row("agent start; move a4 h2; ping a4 0,1").shared_lookup();
     let mut twins = twins
         .source_row([H1, H1])
         .follower_row([NO_ROW, NO_ROW])
@@ -430,13 +463,13 @@ fn source_loss_is_judged_against_control_run() {
 
 #[test]
 fn pool_may_retry_once_after_shared_lookup_is_removed() {
-    for (then, reply, expected) in [
+    for (step, reply, expected) in [
         ("agent pause", 1005, excused_by(Limit::AgentLeft)),
         ("agent pause", 2005, differs(Kind::Reach)),
         ("agent stop", 1005, differs(Kind::Reach)),
         ("wait 1", 1005, differs(Kind::Reach)),
     ] {
-        let twins = Twins::parse(&format!("agent start; move a4 h1; {then}; ping a4 1 x5"));
+        let twins = Twins::parse(&format!("agent start; move a4 h1; {step}; ping a4 1 x5"));
         let twins = (0..4).fold(twins, |twins, _| twins.connection([Some(5); 2]));
         let twins = twins.connection([Some(5), Some(reply)]).shared_lookup();
         assert_eq!(
@@ -445,7 +478,7 @@ fn pool_may_retry_once_after_shared_lookup_is_removed() {
                 .follower_row([H1, NO_ROW])
                 .verdict(),
             expected,
-            "{then}"
+            "{step}"
         );
     }
 }
@@ -454,7 +487,7 @@ fn pool_may_retry_once_after_shared_lookup_is_removed() {
 fn dispute_does_not_excuse_retry() {
     let twins = Twins::parse("agent start; move a4 h2; dispute a4 h1 1; ping a4 1");
     let twins = twins
-        .echo([Some(5), Some(1005)])
+        .reply_ms([Some(5), Some(1005)])
         .source_row([H2, H2])
         .follower_row([H2, H1]);
     assert_eq!(twins.verdict(), differs(Kind::Reach));
@@ -466,10 +499,10 @@ fn loss_after_kill_is_excused_until_lease_expires() {
         let twins = Twins::parse("agent start; move a4 h1; agent kill; ping a4 1");
         twins
             .starting_at_second(seconds)
-            .echo([Some(5), reply])
+            .reply_ms([Some(5), reply])
             .verdict()
     };
-    assert_eq!(verdict(0, NEVER), excused_by(Limit::AgentDead));
+    assert_eq!(verdict(0, LOST), excused_by(Limit::AgentDead));
     assert_eq!(verdict(3, Some(1005)), excused_by(Limit::AgentDead));
     assert_eq!(verdict(3, Some(2005)), differs(Kind::Reach));
     assert_eq!(verdict(4, Some(1005)), differs(Kind::Reach));
@@ -481,11 +514,11 @@ fn node_probes_excuse_retry_but_not_loss() {
         let text = "agent start; move peer4 h3; send peer4 h3 announcement; ping peer4 1";
         Twins::parse(text)
             .static_binding(Host(2))
-            .echo([Some(5), reply])
+            .reply_ms([Some(5), reply])
             .verdict()
     };
     assert_eq!(verdict(Some(1005)), excused_by(Limit::NodeProbes));
-    assert_eq!(verdict(NEVER), differs(Kind::Reach));
+    assert_eq!(verdict(LOST), differs(Kind::Reach));
 }
 
 #[test]
@@ -493,12 +526,12 @@ fn redirect_only_excuses_move_after_agent_died() {
     let verdict = |steps: &str| {
         let twins = Twins::parse(&format!("agent start; move a4 h1; {steps}; ping a4 1"));
         let twins = twins
-            .echo([Some(5), NEVER])
+            .reply_ms([Some(5), LOST])
             .source_row([H2, H2])
             .follower_row([H2, H2]);
         twins
-            .update_last_step([false, true], |seen, redirected| {
-                seen.redirected = redirected
+            .update_last_step([false, true], |observation, redirected| {
+                observation.redirected = redirected
             })
             .verdict()
     };
@@ -516,7 +549,7 @@ fn redirect_only_excuses_move_after_agent_died() {
 
 #[test]
 fn missed_failover_is_excused_until_lease_expires() {
-    for (leave, differences) in [
+    for (agent_steps, differences) in [
         ("kill", 0),
         ("freeze", 0),
         ("stop", 1),
@@ -530,14 +563,15 @@ fn missed_failover_is_excused_until_lease_expires() {
         ("steer-off", 1),
         ("cleanup", 1),
     ] {
-        let text =
-            format!("agent start; agent {leave}; move a4 h2; send a4 h2 announcement; ping a4 1");
+        let text = format!(
+            "agent start; agent {agent_steps}; move a4 h2; send a4 h2 announcement; ping a4 1"
+        );
         let twins = Twins::parse(&text)
             .source_row([H2, H2])
             .follower_row([H2, H1])
-            .echo([Some(1), NEVER]);
+            .reply_ms([Some(1), LOST]);
         let verdict = judge(&twins.history, &twins.without, &twins.with);
-        assert_eq!(verdict.differences.len(), differences, "{leave}");
+        assert_eq!(verdict.differences.len(), differences, "{agent_steps}");
     }
 }
 
@@ -551,7 +585,8 @@ fn missing_reply_from_node_is_reported() {
         let twins = Twins::parse("agent start; send gateway4 h1 request-for-node");
         assert_eq!(
             twins
-                .update_last_step(replies, |seen, reply| seen.has_replied = reply)
+                .update_last_step(replies, |observation, reply| observation.has_replied =
+                    reply)
                 .verdict(),
             expected
         );

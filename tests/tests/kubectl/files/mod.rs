@@ -1,5 +1,9 @@
 //! Tests `check --from`, which analyses nodes offline using database files from a must-gather, a
 //! sosreport or `kubectl cp`.
+//!
+//! In the sample, worker-1 is healthy, worker-2 has routers with a stale gateway MAC, and worker-3
+//! is over Open vSwitch's resubmit limit. An expected table row such as `worker-1 br-ex 5 nothing`
+//! starts with the node, the bridge, the number of networks and the recommended action.
 
 mod partial;
 mod verdicts;
@@ -14,6 +18,7 @@ use std::{
 
 use flate2::read::GzDecoder;
 use lzma_rust2::{XzOptions, XzWriter};
+use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 use neighsteer_tests::lab::{cpu_time, memory_bytes, wait_until};
 use serde_json::json;
 use sha1::{Digest as _, Sha1};
@@ -30,11 +35,11 @@ const DISAGREEMENT: &str =
 const RESUBMIT_WARNING: &str = "|00007|ofproto_dpif_xlate(handler1)|WARN|over 4096 resubmit actions on bridge br-int while processing";
 
 /// A temporary directory containing the unpacked sample databases.
-struct Case {
+struct Workdir {
     dir: TempDir,
 }
 
-impl Case {
+impl Workdir {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let tarball = fs::File::open(format!("{SAMPLE}/network_logs/ovnk_database_store.tar.gz"));
@@ -43,7 +48,7 @@ impl Case {
         Self { dir }
     }
 
-    fn read(&self, pod: &str, database: &str) -> String {
+    fn read_database(&self, pod: &str, database: &str) -> String {
         fs::read_to_string(self.dir.path().join(format!("{pod}_{database}db"))).unwrap()
     }
 
@@ -55,9 +60,9 @@ impl Case {
 
     /// Copies a node's two databases into `dir`, applying the `(old, new)` replacements in
     /// `changes`.
-    fn copy(&self, pod: &str, dir: &str, changes: &[(&str, &str)]) {
+    fn copy_databases(&self, pod: &str, dir: &str, changes: &[(&str, &str)]) {
         for database in ["nb", "sb"] {
-            let mut file = self.read(pod, database);
+            let mut file = self.read_database(pod, database);
             for (old, new) in changes {
                 file = replace_in_records(&file, old, new);
             }
@@ -74,7 +79,7 @@ impl Case {
         command
     }
 
-    fn check(&self, from: &str) -> PluginOutput {
+    fn check_from(&self, from: &str) -> PluginOutput {
         let mut command = self.command(binary(), &format!("check --from {from}"));
         command.output().unwrap().into()
     }
@@ -86,12 +91,12 @@ fn replace_in_records(file: &str, old: &str, new: &str) -> String {
     file.lines()
         .skip(1)
         .step_by(2)
-        .map(|json| record(&json.replace(old, new)))
+        .map(|json| ovsdb_record(&json.replace(old, new)))
         .collect()
 }
 
 /// Formats an OVSDB file record, with its length and SHA-1 header.
-fn record(json: &str) -> String {
+fn ovsdb_record(json: &str) -> String {
     let body = format!("{json}\n");
     let hash: Vec<_> = Sha1::digest(&body)
         .iter()
@@ -102,7 +107,7 @@ fn record(json: &str) -> String {
 
 #[test]
 fn sample_shows_healthy_stale_and_over_limit_nodes() {
-    let case = Case::new();
+    let workdir = Workdir::new();
     let expected = [
         "worker-1 br-ex 5 nothing 5 ~",
         "worker-2 br-ex 46 steer 0 ~",
@@ -112,15 +117,15 @@ fn sample_shows_healthy_stale_and_over_limit_nodes() {
         DISAGREEMENT,
         "worker-2, worker-3: steer: ",
     ];
-    case.check(SAMPLE).expect(1, &expected);
-    case.check(". -o wide").expect(
-        1,
+    workdir.check_from(SAMPLE).expect(EXIT_FAULT, &expected);
+    workdir.check_from(". -o wide").expect(
+        EXIT_FAULT,
         &[
             "worker-1, worker-2, worker-3: whether br-ex is steered already",
             "only 25 of 46",
         ],
     );
-    let report = case.check(&format!("{SAMPLE} -o json")).json();
+    let report = workdir.check_from(&format!("{SAMPLE} -o json")).json();
 
     for (node, answer, errors) in [
         ("worker-1", "no", 0),
@@ -133,20 +138,26 @@ fn sample_shows_healthy_stale_and_over_limit_nodes() {
         assert_eq!(node["errors"].as_array().unwrap().len(), errors);
     }
 
-    let older = &report["nodes"]["worker-2"]["disagreements"][0]["macs"][1];
-    assert_eq!(older["networks"].as_array().unwrap().len(), 21);
-    case.check(". --node worker-1")
-        .expect(0, &["0 of 1 node in need"]);
-    case.check(". --node worker-9")
-        .expect(2, &["no readable database for worker-9"]);
+    let stale_mac = &report["nodes"]["worker-2"]["disagreements"][0]["macs"][1];
+    assert_eq!(stale_mac["networks"].as_array().unwrap().len(), 21);
+    workdir
+        .check_from(". --node worker-1")
+        .expect(EXIT_OK, &["0 of 1 node in need"]);
+    workdir
+        .check_from(". --node worker-9")
+        .expect(EXIT_ERROR, &["no readable database for worker-9"]);
 }
 
 #[test]
 fn meter_rate_is_read_from_database() {
-    let case = Case::new();
-    let faster = replace_in_records(&case.read(WORKER_2, "nb"), r#""rate":25"#, r#""rate":200"#);
-    case.write(&format!("{WORKER_2}_nbdb"), faster);
-    let report = case.check(". -o json").json();
+    let workdir = Workdir::new();
+    let faster = replace_in_records(
+        &workdir.read_database(WORKER_2, "nb"),
+        r#""rate":25"#,
+        r#""rate":200"#,
+    );
+    workdir.write(&format!("{WORKER_2}_nbdb"), faster);
+    let report = workdir.check_from(". -o json").json();
     let need = &report["nodes"]["worker-2"]["bridges"][0]["need"];
     assert_eq!(
         (&need["meter_rate"], &need["routers_within_meter"]),
@@ -156,17 +167,21 @@ fn meter_rate_is_read_from_database() {
 
 #[test]
 fn databases_are_detected_by_content_and_usable_separately() {
-    let case = Case::new();
-    case.write("north", case.read(WORKER_2, "nb").replace('\n', "\r\n"));
-    case.write("south", case.read(WORKER_2, "sb"));
-    case.check("south --from north")
-        .expect(1, &["worker-2 br-ex 46", DISAGREEMENT]);
-    case.check("north").expect(
-        1,
+    let workdir = Workdir::new();
+    workdir.write(
+        "north",
+        workdir.read_database(WORKER_2, "nb").replace('\n', "\r\n"),
+    );
+    workdir.write("south", workdir.read_database(WORKER_2, "sb"));
+    workdir
+        .check_from("south --from north")
+        .expect(EXIT_FAULT, &["worker-2 br-ex 46", DISAGREEMENT]);
+    workdir.check_from("north").expect(
+        EXIT_FAULT,
         &["worker-2 physnet 46", "no southbound database was read"],
     );
-    case.check("south").expect(
-        1,
+    workdir.check_from("south").expect(
+        EXIT_FAULT,
         &[
             "worker-2 br-ex 46",
             "on 21 networks",
@@ -177,17 +192,17 @@ fn databases_are_detected_by_content_and_usable_separately() {
 
 #[test]
 fn unreadable_file_is_reported_without_blocking_other_nodes() {
-    let case = Case::new();
-    let south = case.read(WORKER_2, "sb");
-    case.write(&format!("{WORKER_2}_sbdb"), &south[..south.len() - 5]);
-    case.write(&format!("{WORKER_1}_nbdb"), "");
-    case.write(&format!("{WORKER_1}_sbdb"), "OVSDB CLUSTER 2 0\n{}");
-    let damaged = case
-        .read(WORKER_3, "sb")
+    let workdir = Workdir::new();
+    let south = workdir.read_database(WORKER_2, "sb");
+    workdir.write(&format!("{WORKER_2}_sbdb"), &south[..south.len() - 5]);
+    workdir.write(&format!("{WORKER_1}_nbdb"), "");
+    workdir.write(&format!("{WORKER_1}_sbdb"), "OVSDB CLUSTER 2 0\n{}");
+    let damaged = workdir
+        .read_database(WORKER_3, "sb")
         .replace("172.18.0.1", "172.18.0.2");
-    case.write(&format!("{WORKER_3}_sbdb"), damaged);
+    workdir.write(&format!("{WORKER_3}_sbdb"), damaged);
     let expected = [
-        "of 2 nodes in need of steering, 0 soon; 3 paths not read",
+        "of 2 nodes in need of steering, 0 will need it soon; 3 paths not read",
         "worker-3: MAC bindings are not checked",
         DISAGREEMENT,
         "worker-3 physnet 101",
@@ -196,38 +211,54 @@ fn unreadable_file_is_reported_without_blocking_other_nodes() {
         "7xk2p_sbdb: it is a clustered database",
         "m5t8w_sbdb: its record 2 is damaged",
     ];
-    case.check(".").expect(1, &expected);
-    case.check(&format!("{WORKER_1}_sbdb"))
-        .expect(2, &["clustered", "no node can be judged"]);
-    fs::create_dir(case.dir.path().join("folder")).unwrap();
-    case.write("file", "");
-    case.check(&format!("{WORKER_2}_nbdb --from folder --from file"))
-        .expect(1, &["folder: it has no files", "file: it is empty"]);
+    workdir.check_from(".").expect(EXIT_FAULT, &expected);
+    workdir
+        .check_from(&format!("{WORKER_1}_sbdb"))
+        .expect(EXIT_ERROR, &["clustered", "no node can be judged"]);
+    fs::create_dir(workdir.dir.path().join("folder")).unwrap();
+    workdir.write("file", "");
+    workdir
+        .check_from(&format!("{WORKER_2}_nbdb --from folder --from file"))
+        .expect(
+            EXIT_FAULT,
+            &["folder: it has no files", "file: it is empty"],
+        );
 }
 
 #[test]
 fn trailing_zeros_are_treated_as_truncation() {
-    let case = Case::new();
-    case.write("south", case.read(WORKER_2, "sb") + &"\0".repeat(100));
-    case.check("south")
-        .expect(1, &["on 21 networks", "south is cut off"]);
+    let workdir = Workdir::new();
+    workdir.write(
+        "south",
+        workdir.read_database(WORKER_2, "sb") + &"\0".repeat(100),
+    );
+    workdir
+        .check_from("south")
+        .expect(EXIT_FAULT, &["on 21 networks", "south is cut off"]);
 }
 
 #[test]
 fn newer_database_copy_wins() {
-    let case = Case::new();
-    let older = replace_in_records(&case.read(WORKER_2, "sb"), r#""_date":17"#, r#""_date":16"#);
-    case.write(
+    let workdir = Workdir::new();
+    // Backdate every record by lowering the leading digits of its timestamp.
+    let older = replace_in_records(
+        &workdir.read_database(WORKER_2, "sb"),
+        r#""_date":17"#,
+        r#""_date":16"#,
+    );
+    workdir.write(
         "a.backup",
         replace_in_records(&older, "02:aa:00:00:00:02", "02:42:ac:12:00:01"),
     );
-    case.check(".")
-        .expect(1, &["of 3 nodes", DISAGREEMENT, "a.backup is ignored"]);
+    workdir.check_from(".").expect(
+        EXIT_FAULT,
+        &["of 3 nodes", DISAGREEMENT, "a.backup is ignored"],
+    );
 }
 
 #[test]
 fn sosreport_logs_and_flows_are_used() {
-    let case = Case::new();
+    let workdir = Workdir::new();
     let log = format!(
         "2026-01-01T09:00:00.000Z{RESUBMIT_WARNING} arp,in_port=1\n2026-01-01T09:00:01.000Z{RESUBMIT_WARNING} udp,in_port=1\n"
     );
@@ -237,8 +268,14 @@ fn sosreport_logs_and_flows_are_used() {
     for (path, content) in [
         ("sos_commands/openvswitch/ovs-ofctl_dump-flows_br-ex", flows),
         ("sos_reports/manifest.json", r#"{"version": "4.8"}"#),
-        ("var/lib/ovn-ic/etc/ovnnb_db.db", &case.read(WORKER_3, "nb")),
-        ("var/lib/ovn-ic/etc/ovnsb_db.db", &case.read(WORKER_3, "sb")),
+        (
+            "var/lib/ovn-ic/etc/ovnnb_db.db",
+            &workdir.read_database(WORKER_3, "nb"),
+        ),
+        (
+            "var/lib/ovn-ic/etc/ovnsb_db.db",
+            &workdir.read_database(WORKER_3, "sb"),
+        ),
         ("var/log/openvswitch/ovs-vswitchd.log", &log),
     ] {
         let mut header = tar::Header::new_gnu();
@@ -250,7 +287,7 @@ fn sosreport_logs_and_flows_are_used() {
     let mut xz = XzWriter::new(Vec::new(), XzOptions::with_preset(0)).unwrap();
     xz.write_all(&tar.into_inner().unwrap()).unwrap();
     let xz = xz.finish().unwrap();
-    case.write(
+    workdir.write(
         "sos.tar.xz",
         [&xz[..], b"\nRemoving debug pod ...\n"].concat(),
     );
@@ -260,16 +297,18 @@ fn sosreport_logs_and_flows_are_used() {
         "the lines may be older than the verdict",
         "for other frames",
     ];
-    case.check("sos.tar.xz").expect(1, &expected);
+    workdir
+        .check_from("sos.tar.xz")
+        .expect(EXIT_FAULT, &expected);
     let program = neighsteer_tests::lab::binary().unwrap();
-    let audit = case
+    let audit = workdir
         .command(program, "audit --from sos.tar.xz")
         .output()
         .unwrap();
-    PluginOutput::from(audit).expect(2, &["`kubectl neighsteer check --from` judges"]);
-    case.write("sos.tar.xz", &xz[..xz.len() / 2]);
-    case.check(".").expect(
-        1,
+    PluginOutput::from(audit).expect(EXIT_ERROR, &["`kubectl neighsteer check --from` analyses"]);
+    workdir.write("sos.tar.xz", &xz[..xz.len() / 2]);
+    workdir.check_from(".").expect(
+        EXIT_FAULT,
         &[
             "of 3 nodes",
             "not read:",
@@ -280,13 +319,13 @@ fn sosreport_logs_and_flows_are_used() {
 
 #[test]
 fn journal_lines_are_attributed_by_hostname() {
-    let case = Case::new();
+    let workdir = Workdir::new();
     let line = |host| {
         format!(
             "Jan 01 09:00:00 {host} ovs-vswitchd[9]: ovs{RESUBMIT_WARNING} icmp6,icmp_type=136,icmp_code=0\n"
         )
     };
-    case.write(
+    workdir.write(
         "masters/ovs-vswitchd_service.log",
         ["worker-3.lan", "worker-3.lan", "master-0"]
             .map(line)
@@ -297,33 +336,35 @@ fn journal_lines_are_attributed_by_hostname() {
         "in other logs:\n master-0: 1 line",
         "up to Jan 01 09:00:00",
     ];
-    case.check(".").expect(1, &expected);
+    workdir.check_from(".").expect(EXIT_FAULT, &expected);
 }
 
 #[test]
 fn bundle_is_accepted_as_input() {
-    let case = Case::new();
+    let workdir = Workdir::new();
     let bundle = include_bytes!("../../bundles/format-1.tar.gz");
-    case.write("bundle.tar.gz", bundle);
-    case.check("bundle.tar.gz")
-        .expect(0, &["worker-7 br-ex 3 steered - - -"]);
-    case.write("bundle.tar.gz", &bundle[..bundle.len() / 4]);
-    case.check(".")
-        .expect(1, &["of 3 nodes", "bundle.tar.gz: it is damaged"]);
+    workdir.write("bundle.tar.gz", bundle);
+    workdir
+        .check_from("bundle.tar.gz")
+        .expect(EXIT_OK, &["worker-7 br-ex 3 steered - - -"]);
+    workdir.write("bundle.tar.gz", &bundle[..bundle.len() / 4]);
+    workdir
+        .check_from(".")
+        .expect(EXIT_FAULT, &["of 3 nodes", "bundle.tar.gz: it is damaged"]);
 }
 
 #[test]
 fn check_runs_in_linear_time_and_constant_memory() {
-    let case = Case::new();
+    let workdir = Workdir::new();
     let measure = |nodes: usize| {
         for database in ["nb", "sb"] {
-            let file = case.read(WORKER_2, database);
+            let file = workdir.read_database(WORKER_2, database);
             for node in 0..nodes {
                 let file = replace_in_records(&file, "worker-2", &format!("node-{node}"));
-                case.write(&format!("{nodes}/{node}_{database}db"), file);
+                workdir.write(&format!("{nodes}/{node}_{database}db"), file);
             }
         }
-        let mut command = case.command(binary(), &format!("check --from {nodes}"));
+        let mut command = workdir.command(binary(), &format!("check --from {nodes}"));
         let child = command.stdout(Stdio::piped()).spawn().unwrap();
         let mut bytes = 0;
         // Memory statistics disappear when the process exits, but its CPU time is readable until it
@@ -337,9 +378,9 @@ fn check_runs_in_linear_time_and_constant_memory() {
         })
         .unwrap();
         let cpu = cpu_time(child.id()).unwrap();
-        let all = format!("{nodes} of {nodes} nodes in need");
+        let summary = format!("{nodes} of {nodes} nodes in need");
         PluginOutput::from(child.wait_with_output().unwrap())
-            .check(1, &[&all])
+            .check(EXIT_FAULT, &[&summary])
             .unwrap();
         println!("| {nodes} nodes | {cpu:?} | {} KiB |", bytes / 1024);
         (cpu, bytes)
@@ -347,6 +388,7 @@ fn check_runs_in_linear_time_and_constant_memory() {
 
     let (few_cpu, few_bytes) = measure(4);
     let (many_cpu, many_bytes) = measure(40);
+    // Ten times the nodes may take up to 25 times the CPU, to allow for noise.
     assert!(many_cpu < (few_cpu + Duration::from_millis(20)) * 25);
     assert!(many_bytes < few_bytes + 8 * 1024 * 1024);
 }

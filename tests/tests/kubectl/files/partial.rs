@@ -1,22 +1,29 @@
 //! Tests `check --from` with incomplete or damaged input. Missing data must never produce a clean
 //! result, and irrelevant files must not affect the verdict.
+//!
+//! In the sample, worker-1 is healthy, worker-2 has routers with a stale gateway MAC, and worker-3
+//! is over Open vSwitch's resubmit limit. An expected table row such as `worker-1 br-ex 5 nothing`
+//! starts with the node, the bridge, the number of networks and the recommended action.
 
-use super::{Case, RESUBMIT_WARNING, WORKER_1, WORKER_3, record, replace_in_records};
+use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
+
+use super::{RESUBMIT_WARNING, WORKER_1, WORKER_3, Workdir, ovsdb_record, replace_in_records};
 
 const HEALTHY_ROW: &str = "worker-1 br-ex 5 nothing";
 const UNKNOWN_ROW: &str = "worker-1 br-ex 5 unknown";
 
 #[test]
 fn router_count_mismatch_is_an_error() {
-    let case = Case::new();
-    case.copy(
+    let workdir = Workdir::new();
+    // Disguise worker-1 as worker-3, then swap in worker-3's real southbound database.
+    workdir.copy_databases(
         WORKER_1,
         "n",
         &[("worker-1", "worker-3"), ("08bebfc0", "08bebfc2")],
     );
-    case.write("n/a_sbdb", case.read(WORKER_3, "sb"));
-    case.check("n").expect(
-        1,
+    workdir.write("n/a_sbdb", workdir.read_database(WORKER_3, "sb"));
+    workdir.check_from("n").expect(
+        EXIT_FAULT,
         &[
             "worker-3 br-ex 101 steer",
             "northbound one has 5, the southbound one 101",
@@ -26,135 +33,164 @@ fn router_count_mismatch_is_an_error() {
 
 #[test]
 fn damaged_or_missing_database_fails_selected_node() {
-    let case = Case::new();
-    case.write(&format!("{WORKER_1}_nbdb"), "");
-    case.check(". --node worker-1").expect(
-        1,
+    let workdir = Workdir::new();
+    workdir.write(&format!("{WORKER_1}_nbdb"), "");
+    workdir.check_from(". --node worker-1").expect(
+        EXIT_FAULT,
         &[UNKNOWN_ROW, "<unread> - - unknown", "nbdb: it is empty"],
     );
-    case.check(&format!("{WORKER_1}_sbdb"))
-        .expect(1, &[UNKNOWN_ROW, "1 not judged"]);
+    workdir
+        .check_from(&format!("{WORKER_1}_sbdb"))
+        .expect(EXIT_FAULT, &[UNKNOWN_ROW, "1 not assessed"]);
 }
 
 #[test]
 fn duplicate_node_name_is_reported() {
-    let case = Case::new();
-    case.copy(WORKER_1, "n/one", &[]);
-    case.copy(WORKER_1, "n/two", &[]);
-    case.check("n").expect(0, &[HEALTHY_ROW]);
-    case.copy(WORKER_3, "n/two", &[("worker-3", "worker-1")]);
-    case.check("n").expect(
-        1,
+    let workdir = Workdir::new();
+    workdir.copy_databases(WORKER_1, "n/one", &[]);
+    workdir.copy_databases(WORKER_1, "n/two", &[]);
+    workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
+    workdir.copy_databases(WORKER_3, "n/two", &[("worker-3", "worker-1")]);
+    workdir.check_from("n").expect(
+        EXIT_FAULT,
         &["two nodes have this name, in n/one/a_nbdb and n/two/a_nbdb"],
     );
 }
 
 #[test]
 fn harmless_damage_is_ignored_but_missing_node_is_reported() {
-    let case = Case::new();
-    let north = case.read(WORKER_1, "nb");
-    case.copy(WORKER_1, "n/network_logs", &[]);
-    case.write(
+    let workdir = Workdir::new();
+    let north = workdir.read_database(WORKER_1, "nb");
+    workdir.copy_databases(WORKER_1, "n/network_logs", &[]);
+    workdir.write(
         "n/network_logs/a_nbdb",
         format!("{north}OVSDB JSON 900 0\n{{\"Logerror: unexpected EOF\n"),
     );
-    case.write("n/network_logs/a_nbdb.tmp", &north[..25_000]);
-    case.write("n/network_logs/conf.db", &north[..100]);
-    case.write("n/insights/report.tar.gz", "");
-    case.write("n/etc/usb.db", "text");
+    workdir.write("n/network_logs/a_nbdb.tmp", &north[..25_000]);
+    workdir.write("n/network_logs/conf.db", &north[..100]);
+    workdir.write("n/insights/report.tar.gz", "");
+    workdir.write("n/etc/usb.db", "text");
     let nodes = "n/cluster-scoped-resources/core/nodes";
-    case.write(&format!("{nodes}/worker-1.yaml"), "kind: Node");
-    case.write(
+    workdir.write(&format!("{nodes}/worker-1.yaml"), "kind: Node");
+    workdir.write(
         &format!("{nodes}/win.yaml"),
         "    kubernetes.io/os: windows\n",
     );
-    case.check("n").expect(0, &[HEALTHY_ROW]);
-    case.write(&format!("{nodes}/worker-9.yaml"), "kind: Node");
-    case.check("n")
-        .expect(1, &[HEALTHY_ROW, "worker-9 - - unknown"]);
+    workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
+    workdir.write(&format!("{nodes}/worker-9.yaml"), "kind: Node");
+    workdir
+        .check_from("n")
+        .expect(EXIT_FAULT, &[HEALTHY_ROW, "worker-9 - - unknown"]);
 }
 
 #[test]
 fn obfuscated_and_headless_files_are_recognised() {
-    let case = Case::new();
-    let north = case.read(WORKER_1, "nb");
-    case.write(
+    let workdir = Workdir::new();
+    let north = workdir.read_database(WORKER_1, "nb");
+    workdir.write(
         "n/a_nbdb",
         north.replace("172.18.0.3", "x-ipv4-0000000001-x"),
     );
-    case.check("n")
-        .expect(2, &["it is obfuscated", "on the original"]);
-    case.write("n/a_nbdb", &north[25_000..]);
-    case.check("n").expect(2, &["only the end of a database"]);
+    workdir
+        .check_from("n")
+        .expect(EXIT_ERROR, &["it is obfuscated", "on the original"]);
+    workdir.write("n/a_nbdb", &north[25_000..]);
+    workdir
+        .check_from("n")
+        .expect(EXIT_ERROR, &["only the end of a database"]);
 }
 
 #[test]
 fn utf16_database_and_log_are_used_for_verdict() {
-    let case = Case::new();
+    let workdir = Workdir::new();
     let utf16 = |text: String| -> Vec<u8> {
         format!("\u{feff}{text}")
             .encode_utf16()
             .flat_map(u16::to_le_bytes)
             .collect()
     };
-    case.copy(WORKER_1, "n", &[]);
-    case.write(
+    workdir.copy_databases(WORKER_1, "n", &[]);
+    workdir.write(
         "n/a_nbdb",
         utf16(replace_in_records(
-            &case.read(WORKER_1, "nb"),
+            &workdir.read_database(WORKER_1, "nb"),
             "layer3",
             "läyer3",
         )),
     );
-    case.check("n").expect(0, &[HEALTHY_ROW]);
-    case.write(
+    workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
+    workdir.write(
         "n/log",
         utf16(format!("2026{RESUBMIT_WARNING} arp,in_port=1\r\n")),
     );
-    case.check("n")
-        .expect(1, &[UNKNOWN_ROW, "1 line \"over 4096"]);
+    workdir
+        .check_from("n")
+        .expect(EXIT_FAULT, &[UNKNOWN_ROW, "1 line \"over 4096"]);
 }
 
 #[test]
 fn database_truncated_before_routers_is_reported() {
-    let case = Case::new();
-    let schema = record(case.read(WORKER_1, "sb").lines().nth(1).unwrap());
-    case.write("south", schema + &record("{}") + "OVSDB JSON 900 0\n{");
-    case.check("south").expect(2, &["south: it is cut off"]);
+    let workdir = Workdir::new();
+    let schema = ovsdb_record(
+        workdir
+            .read_database(WORKER_1, "sb")
+            .lines()
+            .nth(1)
+            .unwrap(),
+    );
+    workdir.write(
+        "south",
+        schema + &ovsdb_record("{}") + "OVSDB JSON 900 0\n{",
+    );
+    workdir
+        .check_from("south")
+        .expect(EXIT_ERROR, &["south: it is cut off"]);
 }
 
 #[test]
 fn same_named_node_is_not_mistaken_for_older_copy() {
-    let case = Case::new();
-    case.copy(WORKER_1, "n", &[]);
-    let twin = replace_in_records(&case.read(WORKER_3, "sb"), "worker-3", "worker-1");
-    case.write(
-        "n/b_sbdb",
-        replace_in_records(&twin, r#""_date":17"#, r#""_date":16"#),
+    let workdir = Workdir::new();
+    workdir.copy_databases(WORKER_1, "n", &[]);
+    let same_named_node = replace_in_records(
+        &workdir.read_database(WORKER_3, "sb"),
+        "worker-3",
+        "worker-1",
     );
-    case.check("n")
-        .expect(1, &[UNKNOWN_ROW, "two nodes have this name"]);
-    assert!(case.check("n").check(1, &["copy is newer"]).is_err());
+    // Backdate the records, so that the file looks like an older copy.
+    workdir.write(
+        "n/b_sbdb",
+        replace_in_records(&same_named_node, r#""_date":17"#, r#""_date":16"#),
+    );
+    workdir
+        .check_from("n")
+        .expect(EXIT_FAULT, &[UNKNOWN_ROW, "two nodes have this name"]);
+    assert!(
+        workdir
+            .check_from("n")
+            .check(EXIT_FAULT, &["copy is newer"])
+            .is_err()
+    );
 }
 
 #[test]
 fn router_mismatch_is_reported_when_counts_are_equal() {
-    let case = Case::new();
-    case.copy(WORKER_1, "n", &[]);
-    case.write(
+    let workdir = Workdir::new();
+    workdir.copy_databases(WORKER_1, "n", &[]);
+    workdir.write(
         "n/a_sbdb",
-        replace_in_records(&case.read(WORKER_1, "sb"), "GR_u1", "GR_u9"),
+        replace_in_records(&workdir.read_database(WORKER_1, "sb"), "GR_u1", "GR_u9"),
     );
-    case.check("n")
-        .expect(1, &["each has 1 that the other lacks"]);
+    workdir
+        .check_from("n")
+        .expect(EXIT_FAULT, &["each has 1 that the other lacks"]);
 }
 
 /// Builds a tar file containing worker-1's databases followed by a 9,000-byte log.
-fn build_tar(case: &Case) -> Vec<u8> {
+fn build_tar(workdir: &Workdir) -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
     for (path, content) in [
-        ("a_nbdb", case.read(WORKER_1, "nb")),
-        ("a_sbdb", case.read(WORKER_1, "sb")),
+        ("a_nbdb", workdir.read_database(WORKER_1, "nb")),
+        ("a_sbdb", workdir.read_database(WORKER_1, "sb")),
         ("log", "x".repeat(9_000)),
     ] {
         let mut header = tar::Header::new_gnu();
@@ -167,9 +203,9 @@ fn build_tar(case: &Case) -> Vec<u8> {
 
 #[test]
 fn unreadable_databases_and_archives_are_errors() {
-    let case = Case::new();
-    let north = case.read(WORKER_3, "nb");
-    let tar = build_tar(&case);
+    let workdir = Workdir::new();
+    let north = workdir.read_database(WORKER_3, "nb");
+    let tar = build_tar(&workdir);
     let files: [(&str, &[u8]); 7] = [
         ("ovnnb_db-worker-3.db", b""),
         ("north", &north.as_bytes()[..8_192]),
@@ -179,82 +215,99 @@ fn unreadable_databases_and_archives_are_errors() {
         ("download", &tar[..600]),
         ("m/network_logs/infra-0.tar.gz", b""),
     ];
-    for (dir, (name, content)) in files.into_iter().enumerate() {
-        case.copy(WORKER_1, &format!("{dir}/m/network_logs"), &[]);
-        case.write(&format!("{dir}/{name}"), content);
-        case.check(&dir.to_string())
-            .expect(1, &[HEALTHY_ROW, "<unread>", name]);
+    for (case, (name, content)) in files.into_iter().enumerate() {
+        workdir.copy_databases(WORKER_1, &format!("{case}/m/network_logs"), &[]);
+        workdir.write(&format!("{case}/{name}"), content);
+        workdir
+            .check_from(&case.to_string())
+            .expect(EXIT_FAULT, &[HEALTHY_ROW, "<unread>", name]);
     }
 }
 
 #[test]
 fn irrelevant_files_are_ignored_unless_passed_explicitly() {
-    let case = Case::new();
-    case.copy(WORKER_1, "n/sos/var/lib/ovn-ic/etc", &[]);
-    case.write("n/sos/var/lib/ovn/etc/ovnnb_db.db", "OVSDB CLUSTER 2 0\n{}");
+    let workdir = Workdir::new();
+    workdir.copy_databases(WORKER_1, "n/sos/var/lib/ovn-ic/etc", &[]);
+    workdir.write("n/sos/var/lib/ovn/etc/ovnnb_db.db", "OVSDB CLUSTER 2 0\n{}");
     for name in ["screenshots.7z", "sos/tsdb.tar.gz", "sos.tar.xz.sha256"] {
-        case.write(&format!("n/{name}"), "");
+        workdir.write(&format!("n/{name}"), "");
     }
-    case.check("n").expect(0, &[HEALTHY_ROW]);
-    case.check("n/sos --from n/screenshots.7z")
-        .expect(1, &["<unread>"]);
+    workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
+    workdir
+        .check_from("n/sos --from n/screenshots.7z")
+        .expect(EXIT_FAULT, &["<unread>"]);
 }
 
 #[test]
 fn tty_mangled_archive_error_mentions_tty_flag() {
-    let case = Case::new();
-    let tar = String::from_utf8(build_tar(&case)).unwrap();
-    case.write("n.tar", tar.replace('\n', "\r\n"));
-    case.check("n.tar").expect(1, &["or ssh without -t"]);
+    let workdir = Workdir::new();
+    let tar = String::from_utf8(build_tar(&workdir)).unwrap();
+    workdir.write("n.tar", tar.replace('\n', "\r\n"));
+    workdir
+        .check_from("n.tar")
+        .expect(EXIT_FAULT, &["or ssh without -t"]);
 }
 
 #[test]
 fn unfollowed_symlink_is_an_error_outside_sosreports() {
-    let case = Case::new();
-    let link = |target, path| std::os::unix::fs::symlink(target, case.dir.path().join(path));
-    case.copy(WORKER_1, "n", &[]);
-    case.copy(WORKER_1, "other", &[("worker-1", "worker-4")]);
+    let workdir = Workdir::new();
+    let link = |target, path| std::os::unix::fs::symlink(target, workdir.dir.path().join(path));
+    workdir.copy_databases(WORKER_1, "n", &[]);
+    workdir.copy_databases(WORKER_1, "other", &[("worker-1", "worker-4")]);
     link("../other", "n/b").unwrap();
-    case.check("n").expect(1, &["n/b: it is a link"]);
-    case.check("n --from other").expect(0, &["of 2 nodes"]);
+    workdir
+        .check_from("n")
+        .expect(EXIT_FAULT, &["n/b: it is a link"]);
+    workdir
+        .check_from("n --from other")
+        .expect(EXIT_OK, &["of 2 nodes"]);
     link("gone", "n/c_nbdb").unwrap();
-    case.check("n --from other")
-        .expect(1, &["n/c_nbdb: it is a link"]);
-    case.write("n/sos_commands/date", "");
-    case.check("n").expect(0, &[HEALTHY_ROW]);
+    workdir
+        .check_from("n --from other")
+        .expect(EXIT_FAULT, &["n/c_nbdb: it is a link"]);
+    // This makes the directory look like a sosreport.
+    workdir.write("n/sos_commands/date", "");
+    workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
 }
 
 #[test]
 fn log_in_other_directory_applies_to_candidate_nodes() {
-    let case = Case::new();
-    case.copy(WORKER_1, "n", &[]);
-    case.write(
+    let workdir = Workdir::new();
+    workdir.copy_databases(WORKER_1, "n", &[]);
+    workdir.write(
         "n/logs/log",
         format!("2026{RESUBMIT_WARNING} arp,in_port=1\n"),
     );
-    case.check("n --node worker-1").expect(1, &[UNKNOWN_ROW]);
-    case.copy(WORKER_3, "n/3", &[]);
-    case.check("n --node worker-1")
-        .expect(1, &["in other logs"]);
+    workdir
+        .check_from("n --node worker-1")
+        .expect(EXIT_FAULT, &[UNKNOWN_ROW]);
+    workdir.copy_databases(WORKER_3, "n/3", &[]);
+    workdir
+        .check_from("n --node worker-1")
+        .expect(EXIT_FAULT, &["in other logs"]);
 }
 
 #[test]
 fn node_filter_does_not_hide_truncated_archive() {
-    let case = Case::new();
-    let tar = build_tar(&case);
-    case.write("n.tar", &tar[..tar.len() - 5_000]);
-    case.check("n.tar --node worker-1")
-        .expect(1, &["n.tar: it is damaged or cut off"]);
+    let workdir = Workdir::new();
+    let tar = build_tar(&workdir);
+    workdir.write("n.tar", &tar[..tar.len() - 5_000]);
+    workdir
+        .check_from("n.tar --node worker-1")
+        .expect(EXIT_FAULT, &["n.tar: it is damaged or cut off"]);
 }
 
 #[test]
 fn only_wide_output_lists_all_skipped_files() {
-    let case = Case::new();
-    case.copy(WORKER_1, "n/network_logs", &[]);
+    let workdir = Workdir::new();
+    workdir.copy_databases(WORKER_1, "n/network_logs", &[]);
     for number in 1..=9 {
-        case.write(&format!("n/{number}.tgz"), "");
+        workdir.write(&format!("n/{number}.tgz"), "");
     }
-    case.check("n").expect(0, &["not searched: 4 more"]);
-    case.check("n -o wide")
-        .expect(0, &["not searched: n/9.tgz"]);
+    workdir
+        .check_from("n")
+        .expect(EXIT_OK, &["not searched: 4 more"]);
+    workdir
+        .check_from("n -o wide")
+        .expect(EXIT_OK, &["not searched: n/9.tgz"]);
 }

@@ -1,33 +1,38 @@
 //! Tests how the gateway mode, the IP families and the other nodes affect the verdict from
 //! `check --from`.
+//!
+//! In the sample, worker-1 is healthy, worker-2 has routers with a stale gateway MAC, and worker-3
+//! is over Open vSwitch's resubmit limit. An expected table row such as `worker-1 br-ex 5 nothing`
+//! starts with the node, the bridge, the number of networks and the recommended action.
 
 use std::fs;
 
 use flate2::read::GzDecoder;
+use neighsteer_tests::exit_code::{EXIT_FAULT, EXIT_OK};
 use serde_json::json;
 
-use super::{Case, WORKER_1, WORKER_2, record};
+use super::{WORKER_1, WORKER_2, Workdir, ovsdb_record};
 use crate::plugin::PluginOutput;
 
 #[test]
 fn meter_only_affects_egress_ips_in_local_gateway_mode() {
-    let case = Case::new();
-    case.copy(WORKER_2, "n", &[("02:aa:00:00:00:02", "02:42:ac:12:00:01")]);
+    let workdir = Workdir::new();
+    workdir.copy_databases(WORKER_2, "n", &[("02:aa:00:00:00:02", "02:42:ac:12:00:01")]);
     let route = json!({"ip_prefix": "10.244.0.0/24", "nexthop": "10.244.0.2", "policy": "src-ip"});
     let rows =
         json!({"Logical_Router_Static_Route": {"00000000-0000-0000-0000-000000000001": route}});
-    case.write(
+    workdir.write(
         "n/a_nbdb",
-        case.read(WORKER_2, "nb") + &record(&rows.to_string()),
+        workdir.read_database(WORKER_2, "nb") + &ovsdb_record(&rows.to_string()),
     );
-    case.check("n").expect(
-        0,
+    workdir.check_from("n").expect(
+        EXIT_OK,
         &[
             "worker-2 br-ex 46 heal",
             "only EgressIP and external gateway traffic",
         ],
     );
-    let report = case.check("n -o json").json().to_string();
+    let report = workdir.check_from("n -o json").json().to_string();
     assert!(
         !report.contains("old MAC") && !report.contains("request for the node"),
         "{report}"
@@ -36,56 +41,59 @@ fn meter_only_affects_egress_ips_in_local_gateway_mode() {
 
 #[test]
 fn arp_meter_does_not_apply_to_ipv6_only_node() {
-    let case = Case::new();
+    let workdir = Workdir::new();
     let low_rate = (r#""rate":25"#, r#""rate":2"#);
-    case.copy(WORKER_1, "dual", &[low_rate]);
-    case.check("dual").expect(1, &["worker-1 br-ex 5 steer"]);
-    case.copy(
+    workdir.copy_databases(WORKER_1, "dual", &[low_rate]);
+    workdir
+        .check_from("dual")
+        .expect(EXIT_FAULT, &["worker-1 br-ex 5 steer"]);
+    workdir.copy_databases(
         WORKER_1,
         "ipv6",
         &[low_rate, ("172.18.0.3/16", "fd00:9::3/64")],
     );
-    case.check("ipv6")
-        .expect(0, &["worker-1 br-ex 5 nothing -"]);
+    workdir
+        .check_from("ipv6")
+        .expect(EXIT_OK, &["worker-1 br-ex 5 nothing -"]);
 }
 
 #[test]
 fn gateway_mac_mismatch_only_warns_within_subnet() {
-    let case = Case::new();
+    let workdir = Workdir::new();
     let changes = [
         ("worker-1", "worker-4"),
         ("02:aa:04:0e:00:01", "02:aa:00:00:00:02"),
         ("172.18.0.3/16", "172.18.0.3/24"),
     ];
-    case.copy(WORKER_1, "n/1", &[]);
-    case.copy(WORKER_1, "n/4", &changes[..2]);
-    case.check("n").expect(
-        0,
+    workdir.copy_databases(WORKER_1, "n/1", &[]);
+    workdir.copy_databases(WORKER_1, "n/4", &changes[..2]);
+    workdir.check_from("n").expect(
+        EXIT_OK,
         &[
             "worker-1, worker-4: nodes disagree on the next hop 172.18.0.1",
             "load sharing",
         ],
     );
-    case.copy(WORKER_1, "n/4", &changes);
+    workdir.copy_databases(WORKER_1, "n/4", &changes);
     assert_eq!(
-        case.check("n -o json").json()["nodes"]["worker-4"]["warnings"],
+        workdir.check_from("n -o json").json()["nodes"]["worker-4"]["warnings"],
         json!([])
     );
 }
 
 #[test]
 fn explanations_are_grouped_despite_different_numbers() {
-    let case = Case::new();
+    let workdir = Workdir::new();
     for rate in 1..=30 {
         let node = format!("node-{rate}");
         let rate = format!(r#""rate":{rate}"#);
-        case.copy(
+        workdir.copy_databases(
             WORKER_1,
             &format!("n/{node}"),
             &[("worker-1", &node), (r#""rate":25"#, &rate)],
         );
     }
-    let output = case
+    let output = workdir
         .command(super::binary(), "check --from n")
         .output()
         .unwrap();
@@ -101,8 +109,8 @@ fn explanations_are_grouped_despite_different_numbers() {
 
 #[test]
 fn bundle_without_meter_assumes_default_rate() {
-    let case = Case::new();
-    let dir = case.dir.path().join("n");
+    let workdir = Workdir::new();
+    let dir = workdir.dir.path().join("n");
     let tarball = include_bytes!("../../bundles/format-1.tar.gz");
     tar::Archive::new(GzDecoder::new(&tarball[..]))
         .unpack(&dir)
@@ -113,10 +121,11 @@ fn bundle_without_meter_assumes_default_rate() {
         "priority=0 actions=NORMAL\n",
     )
     .unwrap();
-    case.check("n").expect(
-        0,
+    workdir.check_from("n").expect(
+        EXIT_OK,
         &["worker-7 br-ex 3 nothing 8 ~195 22", "rate is assumed"],
     );
-    let mut audit = case.command(neighsteer_tests::lab::binary().unwrap(), "audit --from n");
-    PluginOutput::from(audit.output().unwrap()).expect(1, &["25 packets a second (assumed"]);
+    let mut audit = workdir.command(neighsteer_tests::lab::binary().unwrap(), "audit --from n");
+    PluginOutput::from(audit.output().unwrap())
+        .expect(EXIT_FAULT, &["25 packets a second (assumed"]);
 }

@@ -3,12 +3,12 @@
 
 use neighsteer_tests::{exit_code::EXIT_ERROR, lab::BRIDGE_MAC};
 
-use super::support::{attached, wait_for_attachments};
+use super::support::{attached_interfaces, wait_for_attachments};
 use crate::rig::{Rig, STEER, TIMEOUT, eventually};
 
 #[test]
 fn steering_gate_is_rejected_in_dpu_host_mode() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let mut agent = rig.agent(&[&STEER[..], &["--mode", "dpu-host"]].concat());
     let status = agent.wait(TIMEOUT).unwrap();
     assert_eq!(status.code(), Some(EXIT_ERROR));
@@ -17,12 +17,12 @@ fn steering_gate_is_rejected_in_dpu_host_mode() {
         log.contains("disable-udn-arp-ndp-flood cannot be used with --mode dpu-host"),
         "{log}"
     );
-    assert!(attached(&rig).is_empty());
+    assert!(attached_interfaces(&rig).is_empty());
 }
 
 #[test]
 fn host_interface_is_tracked_across_creation_and_rename() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     let _agent = rig.agent(&[
         "--mode",
         "dpu-host",
@@ -32,7 +32,7 @@ fn host_interface_is_tracked_across_creation_and_rename() {
         "3600",
     ]);
     rig.wait_until_status("the agent to start", |status| status["mode"] == "dpu-host");
-    assert!(attached(&rig).is_empty());
+    assert!(attached_interfaces(&rig).is_empty());
 
     let ip = |arguments: &str| {
         let mut command = rig.lab.node_netns().command("ip");
@@ -46,7 +46,7 @@ fn host_interface_is_tracked_across_creation_and_rename() {
     ip("link del later");
     eventually(
         "the program to be removed with its interface",
-        || match attached(&rig) {
+        || match attached_interfaces(&rig) {
             none if none.is_empty() => Ok(()),
             some => Err(format!("{some:?}")),
         },
@@ -65,7 +65,7 @@ fn host_interface_is_tracked_across_creation_and_rename() {
 
 #[test]
 fn database_commands_fail_with_hint_to_run_on_dpu() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::with_udns(1);
     for command in ["flows", "topology", "bindings", "audit"] {
         let output = rig.run(&[command, "--mode", "dpu-host"]);
         let text = String::from_utf8_lossy(&output.stderr);

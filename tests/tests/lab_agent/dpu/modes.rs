@@ -4,24 +4,24 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use neighsteer_tests::lab::{
-    AgentProcess, BRIDGE, BRIDGE_MAC, NODE_IPV4, NODE_IPV6, node_manifest,
+    AgentProcess, BRIDGE, BRIDGE_MAC, Lab, NODE_IPV4, NODE_IPV6, node_manifest,
 };
 
-use super::support::{agent, attached, dpu, wait_for_attachments};
+use super::support::{attached_interfaces, dpu_with_udns, start_dpu_agent, wait_for_attachments};
 use crate::rig::{Rig, STEER, eventually};
 
 const REPRESENTOR: &str = "pf0hpf";
-/// A neighbour that the source learns.
+/// A neighbour learnt by the source, the router whose MAC bindings are mirrored to the others.
 const NEIGHBOUR: &str = "172.18.0.77";
 
 /// A mode and gate setting with the expected behaviour, matching one row in the documented table.
 #[derive(Clone, Copy)]
 struct Case {
     mode: &'static str,
-    gate: bool,
+    steering_gate: bool,
     /// Interfaces that should have an eBPF program attached. `UPLINK` is a placeholder for the
     /// uplink's name.
-    datapath: &'static [&'static str],
+    interfaces: &'static [&'static str],
     flows: usize,
     databases: &'static [&'static str],
     mirrors: bool,
@@ -33,10 +33,10 @@ const ALL_DATABASES: &[&str] = &["db.sock", "nb.sock", "sb.sock"];
 
 #[test]
 fn full_mode_only_observes_with_gate_off() {
-    check(Case {
+    assert_mode_behaviour(Case {
         mode: "full",
-        gate: false,
-        datapath: &[UPLINK],
+        steering_gate: false,
+        interfaces: &[UPLINK],
         flows: 0,
         databases: ALL_DATABASES,
         mirrors: false,
@@ -46,10 +46,10 @@ fn full_mode_only_observes_with_gate_off() {
 
 #[test]
 fn full_mode_enables_all_features_with_gate_on() {
-    check(Case {
+    assert_mode_behaviour(Case {
         mode: "full",
-        gate: true,
-        datapath: &[UPLINK],
+        steering_gate: true,
+        interfaces: &[UPLINK],
         flows: crate::rig::FLOWS,
         databases: ALL_DATABASES,
         mirrors: true,
@@ -59,10 +59,10 @@ fn full_mode_enables_all_features_with_gate_on() {
 
 #[test]
 fn dpu_mode_observes_uplink_and_host_with_gate_off() {
-    check(Case {
+    assert_mode_behaviour(Case {
         mode: "dpu",
-        gate: false,
-        datapath: &[UPLINK, REPRESENTOR],
+        steering_gate: false,
+        interfaces: &[UPLINK, REPRESENTOR],
         flows: 0,
         databases: ALL_DATABASES,
         mirrors: false,
@@ -72,10 +72,10 @@ fn dpu_mode_observes_uplink_and_host_with_gate_off() {
 
 #[test]
 fn dpu_steers_and_mirrors_ipv4_with_gate_on() {
-    check(Case {
+    assert_mode_behaviour(Case {
         mode: "dpu",
-        gate: true,
-        datapath: &[UPLINK, REPRESENTOR],
+        steering_gate: true,
+        interfaces: &[UPLINK, REPRESENTOR],
         flows: super::support::DPU_FLOWS,
         databases: ALL_DATABASES,
         mirrors: true,
@@ -85,10 +85,10 @@ fn dpu_steers_and_mirrors_ipv4_with_gate_on() {
 
 #[test]
 fn dpu_host_mode_observes_without_opening_connections() {
-    check(Case {
+    assert_mode_behaviour(Case {
         mode: "dpu-host",
-        gate: false,
-        datapath: &[UPLINK],
+        steering_gate: false,
+        interfaces: &[UPLINK],
         flows: 0,
         databases: &[],
         mirrors: false,
@@ -98,17 +98,19 @@ fn dpu_host_mode_observes_without_opening_connections() {
 
 #[test]
 fn audit_and_doctor_detect_dpu_mode_from_running_agent() {
-    let rig = dpu(2, REPRESENTOR);
+    let rig = dpu_with_udns(2, REPRESENTOR);
     let sysfs = rig.lab.sysfs().display().to_string();
     let flags = ["--mode", "dpu", "--sysfs", &sysfs];
     let _agent = rig.agent(&[&["--steer"], &flags[..]].concat());
     eventually("audit to detect DPU mode", || {
-        let (plain, _) = rig.query_json(&["audit"]);
-        let flagged = rig.json(&[&["audit"], &flags[..]].concat());
-        if plain[0]["steered"] == true && plain[0]["findings"] == flagged[0]["findings"] {
+        let (without_flags, _) = rig.query_json(&["audit"]);
+        let with_flags = rig.json(&[&["audit"], &flags[..]].concat());
+        if without_flags[0]["steered"] == true
+            && without_flags[0]["findings"] == with_flags[0]["findings"]
+        {
             Ok(())
         } else {
-            Err(plain)
+            Err(without_flags)
         }
     });
     let (checks, _) = rig.query_json(&["doctor"]);
@@ -121,27 +123,27 @@ fn audit_and_doctor_detect_dpu_mode_from_running_agent() {
 
 #[test]
 fn dpu_mode_reads_host_node_name_from_open_vswitch() {
-    let rig = dpu(1, REPRESENTOR);
+    let rig = dpu_with_udns(1, REPRESENTOR);
     let file = rig.lab.directory().join("host.json");
     let host = node_manifest("host-7", "replaced-dpu", BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
     std::fs::write(&file, host.to_string()).unwrap();
-    let _agent = agent(&rig, &["--nodes", file.to_str().unwrap()]);
+    let _agent = start_dpu_agent(&rig, &["--nodes", file.to_str().unwrap()]);
     for (name, has_node_object) in [("host-6", false), ("host-7", true)] {
         let id = format!("external_ids:host-k8s-nodename={name}");
         rig.lab.vsctl(["set", "Open_vSwitch", ".", &id]).unwrap();
         rig.wait_until_status("the host's name", |status| {
-            let is_unknown = status["nodes"]["warnings"]
+            let is_known = !status["nodes"]["warnings"]
                 .to_string()
                 .contains("no node has this chassis");
-            status["node"] == name && is_unknown != has_node_object
+            status["node"] == name && is_known == has_node_object
         });
     }
 }
 
-fn check(case: Case) {
+fn assert_mode_behaviour(case: Case) {
     let rig = match case.mode {
-        "dpu" => dpu(2, REPRESENTOR),
-        _ => Rig::unmanaged(2, &[]),
+        "dpu" => dpu_with_udns(2, REPRESENTOR),
+        _ => Rig::new(Lab::builder().manager(false).udns(2)),
     };
     let peer = rig.lab.add_peer_node(1).unwrap();
     let manifests = rig.lab.manifests().unwrap();
@@ -149,14 +151,14 @@ fn check(case: Case) {
     rig.lab
         .add_host_neighbours(BRIDGE, peer.addresses(), peer.mac())
         .unwrap();
-    let agent = start(&rig, case, &manifests.directory().display().to_string());
+    let agent = start_agent(&rig, case, &manifests.directory().display().to_string());
     let uplink = rig.lab.uplink();
-    let datapath: Vec<&str> = case
-        .datapath
+    let interfaces: Vec<&str> = case
+        .interfaces
         .iter()
         .map(|name| if *name == UPLINK { &*uplink } else { *name })
         .collect();
-    wait_for_attachments(&rig, &datapath);
+    wait_for_attachments(&rig, &interfaces);
     eventually(format_args!("{} flows", case.flows), || {
         let flows = rig.our_flows();
         if flows.len() == case.flows {
@@ -204,11 +206,11 @@ fn check(case: Case) {
         assert_eq!(rig.lab.static_bindings().unwrap(), masquerade);
     }
     assert_eq!(rig.our_flows().len(), case.flows);
-    assert_eq!(attached(&rig).len(), case.datapath.len());
+    assert_eq!(attached_interfaces(&rig).len(), case.interfaces.len());
     wait_for_connections(&rig, &agent, case.databases);
 }
 
-fn start(rig: &Rig, case: Case, nodes: &str) -> AgentProcess {
+fn start_agent(rig: &Rig, case: Case, nodes: &str) -> AgentProcess {
     let sysfs = rig.lab.sysfs().display().to_string();
     let uplink = rig.lab.uplink();
     let mut flags = vec!["--mode", case.mode, "--sysfs", &sysfs, "--nodes", nodes];
@@ -216,15 +218,15 @@ fn start(rig: &Rig, case: Case, nodes: &str) -> AgentProcess {
     if case.mode == "dpu-host" {
         flags.extend(["--host-interface", &uplink]);
     }
-    if case.gate {
+    if case.steering_gate {
         flags.extend(STEER);
     }
     let agent = rig.agent(&flags);
     rig.wait_until_status("the expected mode and gate", |status| {
-        let Some(gate) = status["steering_gate"].as_bool() else {
+        let Some(steering_gate) = status["steering_gate"].as_bool() else {
             return false;
         };
-        status["mode"] == case.mode && gate == case.gate
+        status["mode"] == case.mode && steering_gate == case.steering_gate
     });
     agent
 }
@@ -237,13 +239,13 @@ fn wait_for_connections(rig: &Rig, agent: &AgentProcess, expected: &[&str]) {
         let servers = connections
             .iter()
             .filter_map(|path| path.rsplit('/').next());
-        let is_control = |name: &str| {
+        let is_control_socket = |name: &str| {
             ["ovs-vswitchd.", "ovn-controller."]
                 .iter()
                 .any(|daemon| name.starts_with(daemon))
         };
         let databases: BTreeSet<&str> = servers
-            .filter(|name| !name.ends_with(".mgmt") && !is_control(name))
+            .filter(|name| !name.ends_with(".mgmt") && !is_control_socket(name))
             .collect();
         if databases == expected {
             Ok(())

@@ -9,8 +9,8 @@ use neighsteer_tests::{
 };
 
 use super::support::{
-    agent, attached, dpu, packet_counts, wait_for_attachments, wait_for_fdb_entry,
-    wait_until_skipped, wait_until_steered,
+    attached_interfaces, dpu_with_udns, packet_counts, start_dpu_agent, wait_for_attachments,
+    wait_for_fdb_entry, wait_until_skipped, wait_until_steered,
 };
 use crate::rig::{Rig, STEER, eventually, now_ms};
 
@@ -52,8 +52,8 @@ fn send(rig: &Rig, host: &Namespace, frames: &[Vec<u8>]) {
 
 #[test]
 fn steered_replies_reach_host_behind_representor() {
-    let rig = dpu(3, REPRESENTOR);
-    let _agent = agent(&rig, &STEER);
+    let rig = dpu_with_udns(3, REPRESENTOR);
+    let _agent = start_dpu_agent(&rig, &STEER);
     let status = wait_until_steered(&rig, REPRESENTOR);
     assert_eq!(status["mode"], "dpu");
     assert_eq!(status["groups"][0]["bridge_mac"], BRIDGE_MAC.to_string());
@@ -80,8 +80,8 @@ fn steered_replies_reach_host_behind_representor() {
 
 #[test]
 fn only_ipv4_bindings_are_mirrored() {
-    let rig = dpu(2, REPRESENTOR).mirroring_to_all();
-    let _agent = agent(&rig, &STEER);
+    let rig = dpu_with_udns(2, REPRESENTOR).mirroring_to_all();
+    let _agent = start_dpu_agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
     let ipv6: IpAddr = "fd00:18::99".parse().unwrap();
     rig.source_learns(&ipv6.to_string());
@@ -102,8 +102,8 @@ fn only_ipv4_bindings_are_mirrored() {
 
 #[test]
 fn recreated_representor_is_tracked_without_polling() {
-    let rig = dpu(2, REPRESENTOR);
-    let _agent = agent(&rig, &STEER);
+    let rig = dpu_with_udns(2, REPRESENTOR);
+    let _agent = start_dpu_agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
     wait_for_fdb_entry(&rig, REPRESENTOR);
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
@@ -125,10 +125,10 @@ fn recreated_representor_is_tracked_without_polling() {
 
 #[test]
 fn representor_added_after_startup_is_discovered() {
-    let rig = dpu(1, REPRESENTOR);
+    let rig = dpu_with_udns(1, REPRESENTOR);
     rig.lab.remove_representor(REPRESENTOR).unwrap();
     rig.lab.vsctl(["del-port", "br-ex", REPRESENTOR]).unwrap();
-    let _agent = agent(&rig, &STEER);
+    let _agent = start_dpu_agent(&rig, &STEER);
     let reason = wait_until_skipped(&rig);
     assert!(
         reason.contains("none of its ports leads to the host"),
@@ -142,7 +142,8 @@ fn representor_added_after_startup_is_discovered() {
     assert_host_receives_replies(&rig);
 }
 
-/// Counts the host's ARP requests that a representor has received.
+/// Counts the host's ARP requests that a representor has received. They count as egress, since
+/// they are leaving the node.
 fn host_request_count(rig: &Rig, representor: &str) -> u64 {
     let packet_counts = packet_counts(rig, representor, "arp-request");
     packet_counts
@@ -156,8 +157,8 @@ fn host_request_count(rig: &Rig, representor: &str) -> u64 {
 fn renamed_representor_is_tracked_and_keeps_its_counters() {
     // As in a DPU simulator, the port is not named like a representor, so it can only be identified
     // through `--host-representor`.
-    let rig = dpu(2, "hostport");
-    let _agent = agent(
+    let rig = dpu_with_udns(2, "hostport");
+    let _agent = start_dpu_agent(
         &rig,
         &[&STEER[..], &["--host-representor", "hostport"]].concat(),
     );
@@ -182,25 +183,25 @@ fn renamed_representor_is_tracked_and_keeps_its_counters() {
 
 #[test]
 fn cleanup_removes_fdb_entry_and_both_programs() {
-    let rig = dpu(1, REPRESENTOR);
-    let mut agent = agent(&rig, &STEER);
+    let rig = dpu_with_udns(1, REPRESENTOR);
+    let mut agent = start_dpu_agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
     wait_for_fdb_entry(&rig, REPRESENTOR);
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
     agent.kill().unwrap();
-    // Remove the manager, or `cleanup` would keep the static FDB entry for OVN-Kubernetes.
-    rig.remove_manager();
+    // `cleanup` would keep the static FDB entry if OVN-Kubernetes' flows were present.
+    rig.remove_ovnkube_flows();
     let cleaned = rig.run(&["cleanup", "--mode", "dpu"]);
     assert!(cleaned.status.success(), "{cleaned:?}");
     assert_eq!(rig.lab.static_fdb_entry().unwrap(), None);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
-    assert!(attached(&rig).is_empty());
+    assert!(attached_interfaces(&rig).is_empty());
 }
 
 #[test]
 fn one_shot_commands_find_the_representor() {
-    let rig = dpu(1, REPRESENTOR);
-    let _agent = agent(&rig, &STEER);
+    let rig = dpu_with_udns(1, REPRESENTOR);
+    let _agent = start_dpu_agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
     wait_for_fdb_entry(&rig, REPRESENTOR);
 

@@ -12,15 +12,15 @@ use crate::rig::{Rig, bridge, eventually};
 pub const DPU_FLOWS: usize = 14;
 
 /// Starts a lab that simulates a DPU whose host is behind `representor`.
-pub fn dpu(udns: u16, representor: &str) -> Rig {
-    let rig = Rig::build(Lab::builder().manager(false), udns, &[]);
+pub fn dpu_with_udns(udns: u16, representor: &str) -> Rig {
+    let rig = Rig::new(Lab::builder().manager(false).udns(udns));
     rig.lab.become_dpu(representor).unwrap();
     rig
 }
 
 /// Starts an agent in DPU mode with extra flags. The long check interval fails any test that relies
 /// on polling.
-pub fn agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
+pub fn start_dpu_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let sysfs = rig.lab.sysfs().display().to_string();
     let mode = [
         "--mode",
@@ -78,7 +78,7 @@ pub fn wait_for_fdb_entry(rig: &Rig, interface: &str) {
 pub fn wait_for_attachments(rig: &Rig, expected: &[&str]) {
     let expected: BTreeSet<String> = expected.iter().map(|name| (*name).to_owned()).collect();
     eventually(format_args!("programs on {expected:?}"), || {
-        let attached = attached(rig);
+        let attached = attached_interfaces(rig);
         if attached == expected {
             Ok(())
         } else {
@@ -88,7 +88,7 @@ pub fn wait_for_attachments(rig: &Rig, expected: &[&str]) {
 }
 
 /// Returns the interfaces that have an eBPF program attached.
-pub fn attached(rig: &Rig) -> BTreeSet<String> {
+pub fn attached_interfaces(rig: &Rig) -> BTreeSet<String> {
     let stats = rig.stats().unwrap_or_default();
     stats
         .iter()

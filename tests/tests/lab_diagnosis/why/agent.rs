@@ -1,11 +1,14 @@
 //! Tests that `why`, `audit` and `bindings` adapt their findings and advice to whether the agent is
 //! observing, steering, paused or dead.
+//!
+//! The resolver is the part of the agent that handles the followers' ARP and NDP requests. Its
+//! lease is a flow that expires unless the agent renews it.
 
 use std::{process::Stdio, thread, time::Duration};
 
 use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_OK},
-    lab::{BRIDGE_MAC, FlowSet, Network},
+    lab::{BRIDGE_MAC, FlowSet, Lab, Network},
 };
 
 use super::{
@@ -23,9 +26,10 @@ fn run_with_state_dir(rig: &Rig, mut command: std::process::Command) -> std::pro
 #[test]
 fn why_reflects_agent_state_incidents_and_probe_effects() {
     let rig = start_node();
-    let default = rig.lab.openflow_ports().unwrap()[&Network::DEFAULT.patch_port()];
+    let default_port = rig.lab.openflow_ports().unwrap()[&Network::DEFAULT.patch_port()];
+    // This flow keeps ARP replies from the UDN router.
     let to_default =
-        format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default},NORMAL");
+        format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default_port},NORMAL");
     let mut observer = rig.agent(&[]);
     add_flow(&rig, &to_default);
     expect_why(
@@ -43,6 +47,7 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
 
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&crate::rig::STEER);
+    // A probe creates a binding, so each retry needs a new address.
     let mut host = 20;
     expect_output(
         EXIT_OK,
@@ -105,7 +110,7 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
 
 #[test]
 fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
-    let rig = Rig::start(1, &[1]);
+    let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
     let mut agent = rig.steering_agent_with(&["--steer", crate::rig::LONG_GRACE]);
     expect_output(EXIT_OK, &["no findings"], || {
         expect_unreachable(&rig, Network(1), "172.18.0.2");
@@ -125,6 +130,7 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
             .iter()
             .any(|flow| flow.starts_with("cookie=0x6e65696700000000"));
         if !has_learnt_flow {
+            // Replace the output so that `expect_output` retries.
             output.stdout = b"the learnt flow has expired".to_vec();
         }
         output
@@ -160,19 +166,19 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
 
 #[test]
 fn audit_reports_steering_flows_without_lease_holder() {
-    let rig = Rig::unmanaged(1, &[]);
+    let rig = Rig::new(Lab::builder().manager(false).udns(1));
     let lease = || {
         let output = rig.run(&["audit", "--output", "json"]);
         let audits: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         audits[0]["resolver_lease"].as_bool()
     };
     assert_eq!(lease(), None);
-    // Disable lasting flows, which would expire a second after the resolver's lease.
+    // These flags make the steering flows permanent. The resolver still has its lease.
     let mut agent = rig.steering_agent_with(&crate::rig::STEER_WITHOUT_LEASE);
-    rig.wait_for_lease(true);
+    rig.wait_for_lease();
     assert_eq!(lease(), Some(true));
     agent.kill().unwrap();
-    rig.wait_for_lease(false);
+    rig.wait_for_lease_removal();
     assert_eq!(lease(), Some(false));
     let expected = ["no agent holds the resolver's lease"];
     expect_output(EXIT_OK, &expected, || rig.run(&["audit"]));
@@ -181,7 +187,7 @@ fn audit_reports_steering_flows_without_lease_holder() {
 #[test]
 fn audit_reports_fan_out_and_fallback_flows_after_crash() {
     let lab = neighsteer_tests::lab::Lab::builder().udns(1);
-    let rig = Rig::on(
+    let rig = Rig::from_lab(
         lab.release(neighsteer_tests::lab::Release::V1_3)
             .start()
             .unwrap(),
@@ -193,7 +199,7 @@ fn audit_reports_fan_out_and_fallback_flows_after_crash() {
 
 #[test]
 fn why_checks_that_agent_requests_reach_uplink() {
-    let rig = Rig::start(1, &[1]);
+    let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
     let _agent = rig.steering_agent();
     let request = format!(
         "trace --arp-request --from 172.18.0.3/{BRIDGE_MAC} --to 172.18.0.9 --in-port {}",
@@ -223,7 +229,7 @@ fn why_checks_that_agent_requests_reach_uplink() {
 
 #[test]
 fn fan_out_fails_audit_unless_agent_is_observing() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::with_udns(2);
     rig.lab
         .set_flows(neighsteer_tests::lab::FlowSet::Legacy)
         .unwrap();
@@ -236,7 +242,7 @@ fn fan_out_fails_audit_unless_agent_is_observing() {
 
 #[test]
 fn why_reports_a_missing_lease_only_while_no_agent_holds_it() {
-    let rig = Rig::start(1, &[1]);
+    let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
     let mut agent = rig.steering_agent_with(&crate::rig::STEER_WITHOUT_LEASE);
     rig.lab.pause_manager().unwrap();
     let addresses = ["172.18.0.1", "fd00:18::1"];
@@ -245,6 +251,7 @@ fn why_reports_a_missing_lease_only_while_no_agent_holds_it() {
             let mut output = run_why(&rig, &format!("tenant-1 {address}"));
             // A stalled agent loses its lease for a moment.
             if String::from_utf8_lossy(&output.stdout).contains("lease") {
+                // Replace the output so that `expect_output` retries.
                 output.stdout = b"the lease is missing".to_vec();
             }
             output

@@ -14,7 +14,7 @@ use super::{add_flow, expect_output, expect_reachable, run_checked, run_why, sta
 fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
     let mut rig = start_node();
     let localnet = rig.lab.add_secondary_localnet("phys").unwrap().patch_port();
-    let default = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
+    let default_port = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
     let mark = Network::DEFAULT.conntrack_mark();
 
     // Install the flows that a node has when its pods can reach machines on a localnet network.
@@ -22,14 +22,14 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
         let commit = format!("ct(commit,zone=64000,exec(set_field:{mark:#x}->ct_mark))");
         add_flow(
             &rig,
-            &format!("priority=101,{family},in_port={default},actions={commit},NORMAL"),
+            &format!("priority=101,{family},in_port={default_port},actions={commit},NORMAL"),
         );
     }
 
     let advertisements = format!("priority=52,icmp6,icmpv6_type=136,dl_dst={BRIDGE_MAC}");
     add_flow(
         &rig,
-        &format!("{advertisements},actions=output:{default},NORMAL"),
+        &format!("{advertisements},actions=output:{default_port},NORMAL"),
     );
     let first_localnet = Network(u16::MAX);
     let pod = rig.lab.pod_netns(first_localnet);
@@ -37,7 +37,9 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
     let machine = rig.lab.add_peer_node(1).unwrap();
     let mac = machine.mac();
     let uplink = rig.lab.uplink();
-    let last_frame = [who_has(mac, [0; 4].into(), [172, 18, 0, 130].into())];
+    // Sent from the localnet port, this frame makes the FDB place the machine there, as if it were
+    // a VM that has since migrated away.
+    let stale_frame = [who_has(mac, [0; 4].into(), [172, 18, 0, 130].into())];
 
     for address in machine.addresses().map(|address| address.to_string()) {
         let stale_message = format!(
@@ -47,7 +49,7 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
         expect_output(EXIT_FAULT, &[&stale_message, &repair_message], || {
             expect_reachable(&rig, Network::DEFAULT, &address);
             rig.lab
-                .send(&pod, "eth0", &last_frame, Duration::ZERO)
+                .send(&pod, "eth0", &stale_frame, Duration::ZERO)
                 .unwrap();
             run_why(&rig, &format!("default {address}"))
         });
@@ -62,11 +64,11 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
 fn flow_without_normal_is_reported_even_if_router_bypasses_fdb() {
     let rig = start_node();
     // Unlike the default network, a UDN sends straight to the uplink.
-    let udn = rig.lab.ofport(&Network(1).patch_port()).unwrap();
+    let udn_port = rig.lab.ofport(&Network(1).patch_port()).unwrap();
     let peer = rig.lab.add_peer_node(1).unwrap();
     for (address, protocol) in peer.addresses().into_iter().zip(["arp", "icmp6"]) {
         let flow = format!("priority=200,{protocol},dl_dst={BRIDGE_MAC} actions=output:");
-        add_flow(&rig, &format!("cookie=0x7,{flow}{udn},LOCAL"));
+        add_flow(&rig, &format!("cookie=0x7,{flow}{udn_port},LOCAL"));
         let flow_message = format!("lacks NORMAL (cookie=0x7, table=0, {flow}patch-");
         expect_output(
             EXIT_OK,

@@ -18,7 +18,7 @@ use std::{
 
 use neighsteer::{
     datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
-    gateway::{Form, Received},
+    gateway::{FrameKind, ReceivedFrame},
     ids::Mac,
 };
 use neighsteer_tests::{
@@ -37,7 +37,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// Starts a node with OVN-Kubernetes' fan-out flows, two UDNs, and pods in the default network and
 /// the first UDN.
 fn start_node() -> Rig {
-    let rig = Rig::build(Lab::builder(), 2, &[0, 1]);
+    let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     rig
 }
@@ -118,7 +118,7 @@ fn add_flow(rig: &Rig, flow: &str) {
     rig.lab.ofctl_on("br-ex", &["add-flow"], &[flow]).unwrap();
 }
 
-fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
+fn with_vlan_tag(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
     // Insert an 802.1Q tag after the two MAC addresses.
     frame.splice(12..12, [0x81, 0, 0, vlan]);
     frame
@@ -126,7 +126,13 @@ fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
 
 /// Runs `test` while an external host sends `frames` in response to every ARP request for `address`
 /// on `vlan`.
-fn with_host(rig: &Rig, address: Ipv4Addr, vlan: u16, frames: &[Vec<u8>], test: impl FnOnce()) {
+fn with_replying_host(
+    rig: &Rig,
+    address: Ipv4Addr,
+    vlan: u16,
+    frames: &[Vec<u8>],
+    test: impl FnOnce(),
+) {
     let outside = rig.lab.external_netns();
     let socket = outside
         .enter(|| PacketSocket::open(EXTERNAL_INTERFACE).unwrap())
@@ -137,9 +143,9 @@ fn with_host(rig: &Rig, address: Ipv4Addr, vlan: u16, frames: &[Vec<u8>], test: 
             let frame = listener.next_until(Instant::now() + Duration::from_millis(100));
             let request = frame
                 .unwrap()
-                .and_then(|(_, frame)| Received::parse(&frame));
+                .and_then(|(_, frame)| ReceivedFrame::parse(&frame));
             if request.is_some_and(|request| {
-                request.form == Form::Request(address) && request.vlan == vlan
+                request.form == FrameKind::Request(address) && request.vlan == vlan
             }) {
                 for frame in frames {
                     socket.send(frame).unwrap();

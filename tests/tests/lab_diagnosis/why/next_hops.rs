@@ -20,11 +20,12 @@ use super::{
 };
 use crate::rig::{Rig, now_ms};
 
-const REMOTE: [&str; 2] = ["192.0.2.1", "2001:db8::1"];
+const REMOTE_IPS: [&str; 2] = ["192.0.2.1", "2001:db8::1"];
 const BFD_PORT: u16 = 3784;
 
 /// A minimal BFD responder (RFC 5880) that runs until dropped.
 struct BfdPeer {
+    /// The responder thread exits once this is dropped.
     _running: Arc<()>,
 }
 
@@ -63,9 +64,9 @@ impl BfdPeer {
     }
 }
 
-/// Adds two hosts that both own the `REMOTE` addresses, and makes them external gateways for the
+/// Adds two hosts that both own the `REMOTE_IPS` addresses, and makes them external gateways for the
 /// pod on the default network.
-fn external_gateways(rig: &Rig, options: &str) -> [PeerNode; 2] {
+fn add_external_gateways(rig: &Rig, options: &str) -> [PeerNode; 2] {
     let router = Network::DEFAULT.gateway_router();
     let port = Network::DEFAULT.external_port();
     [1, 2].map(|number| {
@@ -73,7 +74,7 @@ fn external_gateways(rig: &Rig, options: &str) -> [PeerNode; 2] {
         let ip = || peer.namespace().command("ip");
         run_checked(ip(), "link set lo up");
         let pods = [IpAddr::from(POD_IPV4), POD_IPV6.into()];
-        for ((hop, pod), remote) in peer.addresses().into_iter().zip(pods).zip(REMOTE) {
+        for ((hop, pod), remote) in peer.addresses().into_iter().zip(pods).zip(REMOTE_IPS) {
             run_checked(ip(), &format!("addr add {remote} dev lo"));
             nbctl(
                 rig,
@@ -91,24 +92,25 @@ fn query_agent(rig: &Rig, arguments: &[&str]) -> Output {
 #[test]
 fn why_and_incidents_use_bfd_state_of_external_gateways() {
     let rig = start_node();
-    let default = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
+    let default_port = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
     let uplink = rig.lab.ofport(&rig.lab.uplink()).unwrap();
     for udp in ["udp", "udp6"] {
         add_flow(
             &rig,
             &format!(
-                "priority=650,in_port={uplink},{udp},tp_dst={BFD_PORT},actions=output:{default}"
+                "priority=650,in_port={uplink},{udp},tp_dst={BFD_PORT},actions=output:{default_port}"
             ),
         );
     }
 
     let _agent = rig.agent(&[]);
-    let peers = external_gateways(&rig, "--ecmp --bfd");
+    let peers = add_external_gateways(&rig, "--ecmp --bfd");
     let first_daemon = BfdPeer::start(&peers[0]);
     let second_daemon = BfdPeer::start(&peers[1]);
     let first = peers[0].addresses();
     let second = peers[1].addresses();
-    let families = || (0..2).map(|family| (REMOTE[family], first[family], second[family]));
+    // Yields the remote IP and the addresses of both gateways, for IPv4 and then IPv6.
+    let families = || (0..2).map(|family| (REMOTE_IPS[family], first[family], second[family]));
     for (remote, first, second) in families() {
         expect_why(
             &rig,
@@ -146,7 +148,7 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
     drop(second_daemon);
     for (remote, first, second) in families() {
         let bfd_down = format!("BFD to {first}, {second} is down");
-        let route_removed = "OVN has taken out the route from";
+        let route_removed = "OVN has withdrawn the route from";
         expect_why(
             &rig,
             &format!("lab/pod {remote}"),
@@ -163,14 +165,13 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
 #[test]
 fn stale_ecmp_route_and_ignored_policy_are_reported() {
     let rig = start_node();
-    let [dead_gateway, live_gateway] = external_gateways(&rig, "--ecmp");
+    let [dead_gateway, live_gateway] = add_external_gateways(&rig, "--ecmp");
     let dead = dead_gateway.addresses();
-    let others = live_gateway.addresses();
+    let live = live_gateway.addresses();
     dead_gateway.remove().unwrap();
-    for ((dead, other), remote) in dead.into_iter().zip(others).zip(REMOTE) {
-        let ecmp_message = format!(
-            "ECMP sends some connections to {dead}, and the others to {other}; without BFD"
-        );
+    for ((dead, live), remote) in dead.into_iter().zip(live).zip(REMOTE_IPS) {
+        let ecmp_message =
+            format!("ECMP sends some connections to {dead}, and the others to {live}; without BFD");
         expect_why(
             &rig,
             &format!("lab/pod {remote}"),
@@ -205,13 +206,13 @@ fn stale_ecmp_route_and_ignored_policy_are_reported() {
 
 /// Adds routes through a dead node and a dead router, and asserts that only the router causes an
 /// incident.
-fn assert_only_dead_router_raises_incident(rig: &Rig, node: [&str; 2], flags: &[&str]) {
+fn assert_only_dead_router_raises_incident(rig: &Rig, node_ips: [&str; 2], flags: &[&str]) {
     let router = Network::DEFAULT.gateway_router();
     let port = Network::DEFAULT.external_port();
     let routes = [
-        ("10.244.1.1", format!("{} {port}", node[0])),
-        ("fd00:244:1::1", format!("{} {port}", node[1])),
-        // These routes omit the output port, so the agent can only monitor them by row.
+        ("10.244.1.1", format!("{} {port}", node_ips[0])),
+        ("fd00:244:1::1", format!("{} {port}", node_ips[1])),
+        // These routes omit the output port, so the agent can only monitor them by MAC binding.
         ("192.0.2.1", "172.18.0.78".to_owned()),
         ("2001:db8::1", "fd00:18::78".to_owned()),
     ];
@@ -231,12 +232,15 @@ fn assert_only_dead_router_raises_incident(rig: &Rig, node: [&str; 2], flags: &[
             });
             let output = query_agent(rig, &["incidents"]);
             let text = String::from_utf8_lossy(&output.stdout);
-            assert!(!node.iter().any(|address| text.contains(address)), "{text}");
+            assert!(
+                !node_ips.iter().any(|address| text.contains(address)),
+                "{text}"
+            );
             output
         },
     );
 
-    for address in node {
+    for address in node_ips {
         rig.lab
             .insert_mac_binding(Network::DEFAULT, address, &MAC_A.to_string(), now_ms())
             .unwrap();

@@ -32,6 +32,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         &["through fd00:18::1 on br-ex"],
     );
 
+    // A route through a dead next hop.
     nbctl(
         &rig,
         &format!("lr-route-add {router} 192.0.2.0/24 172.18.0.77"),
@@ -44,6 +45,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     );
     expect_unreachable(&rig, Network(1), "192.0.2.1");
 
+    // A reroute policy overrides that route.
     nbctl(
         &rig,
         &format!("lr-policy-add {router} 10 ip4.dst==192.0.2.1 reroute 172.18.0.1"),
@@ -51,6 +53,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     expect_why(&rig, "tenant-1 192.0.2.1", EXIT_OK, &through_gateway);
     expect_reachable(&rig, Network(1), "192.0.2.1");
 
+    // A policy that drops the traffic of one pod.
     let port = Network(1).pod_port();
     let network = Network(1).name();
     nbctl(
@@ -69,6 +72,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     );
     expect_unreachable(&rig, Network(1), "192.0.2.1");
 
+    // A policy that depends on more than addresses.
     nbctl(&rig, &format!("lr-policy-add {router} 30 tcp.dst==80 drop"));
     expect_why(
         &rig,
@@ -129,6 +133,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         &["this node's own address on br-ex"],
     );
 
+    // An EgressIP on this node.
     nbctl(
         &rig,
         &format!("lr-nat-add GR_{NODE} snat 172.18.0.62 10.100.0.99"),
@@ -140,6 +145,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         &["this node's own EgressIP"],
     );
 
+    // A network can be named in several ways.
     nbctl(
         &rig,
         &format!("set logical_router {router} external_ids:k8s.ovn.org/network=shop_blue-net"),
@@ -163,13 +169,13 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     let switch = Network(1).pod_switch();
     let management = format!("k8s-{}", Network(1).pod_switch());
     nbctl(&rig, &format!("lsp-add {switch} {management}"));
-    let mut addresses = rig.lab.tool("ovn-nbctl");
-    addresses.args([
+    let mut command = rig.lab.tool("ovn-nbctl");
+    command.args([
         "lsp-set-addresses",
         &management,
         "0a:58:0a:64:00:09 10.100.0.9",
     ]);
-    assert!(addresses.status().unwrap().success());
+    assert!(command.status().unwrap().success());
 
     nbctl(
         &rig,

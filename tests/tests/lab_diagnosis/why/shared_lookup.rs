@@ -15,9 +15,15 @@ use crate::rig::{Rig, STEER};
 
 const HOST: &str = "172.18.0.9";
 
-/// Starts a steered node on which only the source has a row for [`HOST`].
+/// Starts a steered node on which only the source has a row for [`HOST`], and waits for the shared
+/// lookup to reach `state`.
 fn start_node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
-    let rig = Rig::build(Lab::builder().release(Release::Master), 2, &[0, 1]);
+    let rig = Rig::new(
+        Lab::builder()
+            .release(Release::Master)
+            .udns(2)
+            .pods_on_networks([0, 1]),
+    );
     let agent = rig.steering_agent_with(&[&STEER, flags].concat());
     rig.wait_until_status(state, |status| {
         status["shared_lookup"]["br-ex"]["state"] == state
@@ -74,6 +80,7 @@ fn followers_share_source_binding_even_when_stale() {
     rig.lab
         .add_external_host(moved_ip.parse().unwrap())
         .unwrap();
+    // Give the source a row with a MAC that is not the host's.
     rig.source_learns(moved_ip);
     rig.lab.sync().unwrap();
     expect_unreachable(&rig, Network(1), moved_ip);
@@ -112,10 +119,10 @@ fn followers_keeping_mac_after_stray_frame_is_not_a_fault() {
 
 #[test]
 fn unavailable_lookup_warns_and_zeroes_metric() {
-    let port = "127.0.0.1:9410";
-    let (mut rig, _agent) = start_node(&["--http", port], "active");
+    let http_address = "127.0.0.1:9410";
+    let (mut rig, _agent) = start_node(&["--http", http_address], "active");
     let assert_metric = |rig: &Rig, value: u8| {
-        let metrics = http_get(rig.lab.node_netns(), port, "/metrics").unwrap();
+        let metrics = http_get(rig.lab.node_netns(), http_address, "/metrics").unwrap();
         let line = format!("neighsteer_shared_lookup_active{{bridge=\"br-ex\"}} {value}");
         assert!(metrics.contains(&line), "{metrics}");
     };

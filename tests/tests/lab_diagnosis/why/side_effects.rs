@@ -70,7 +70,7 @@ fn assert_late_firewall_does_not_steal_traffic(rig: &Rig) {
 /// firewall has replied.
 #[test]
 fn routers_keep_working_mac_despite_late_firewall_reply() {
-    let rig = Rig::build(Lab::builder(), 20, &[0, 1]);
+    let rig = Rig::new(Lab::builder().udns(20).pods_on_networks([0, 1]));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     assert_late_firewall_does_not_steal_traffic(&rig);
 }
@@ -95,7 +95,7 @@ fn count_probe_broadcasts(
 
     let open = || packet_socket(EXTERNAL_INTERFACE).unwrap();
     let (socket, _) = rig.lab.external_netns().enter(open).unwrap();
-    let count = |stop: &AtomicBool| {
+    let count_broadcasts = |stop: &AtomicBool| {
         let mut broadcasts = 0;
         let mut frame = [0; 128];
         while !stop.load(Ordering::Relaxed) {
@@ -112,7 +112,11 @@ fn count_probe_broadcasts(
 
     let firewall = [(MAC_B, address)];
     let delay = Duration::from_millis(400);
-    let run = || with_background_task(count, || run_why(rig, &format!("tenant-1 {address}")));
+    let run = || {
+        with_background_task(count_broadcasts, || {
+            run_why(rig, &format!("tenant-1 {address}"))
+        })
+    };
     let (broadcasts, output) = with_responders(&rig.lab, &firewall, delay, run).unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.contains("2 hosts answer"), "{text}");
@@ -141,8 +145,9 @@ fn unrelated_unanswered_probe_does_not_hide_firewall() {
     let [address, _] = server.addresses();
     let open = || PacketSocket::open("br-ex").unwrap();
     let host = rig.lab.node_netns().enter(open).unwrap();
-    count_probe_broadcasts(&rig, address, |number, mut request| {
-        if number <= 2 {
+    count_probe_broadcasts(&rig, address, |broadcast_number, mut request| {
+        if broadcast_number <= 2 {
+            // Resend the request as a unicast to a MAC that nobody has.
             request[..6].copy_from_slice(&MAC_A.0);
             host.send(&request).unwrap();
         }
@@ -217,6 +222,7 @@ fn concurrent_probes_detect_firewall_and_preserve_bindings() {
     let delay = Duration::from_millis(300);
     let outputs = with_responders(&rig.lab, &firewall, delay, || {
         let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
+        // Start both processes before waiting for either.
         [(); 2]
             .map(|()| command.stdout(Stdio::piped()).spawn().unwrap())
             .map(|why| why.wait_with_output().unwrap())
@@ -253,9 +259,10 @@ fn interrupted_probe_preserves_bindings() {
         let output = with_responders(&rig.lab, &firewall, delay, || {
             let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
             let why = command.stderr(Stdio::piped()).spawn().unwrap();
+            // Send the signal as soon as the probe appears on the wire.
             let deadline = Instant::now() + TIMEOUT;
             loop {
-                let (_, _, frame) = listener.next_either_way(deadline).unwrap().unwrap();
+                let frame = listener.next_frame(deadline).unwrap().unwrap().bytes;
                 if is_request(&frame, address) {
                     break;
                 }
@@ -315,8 +322,8 @@ fn probe_preserves_bindings_while_ovn_controller_is_busy() {
     let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
-    count_probe_broadcasts(&rig, address, |number, _| {
-        if number == 1 {
+    count_probe_broadcasts(&rig, address, |broadcast_number, _| {
+        if broadcast_number == 1 {
             rig.lab
                 .signal_daemon(Daemon::Controller, Signal::SIGSTOP)
                 .unwrap();

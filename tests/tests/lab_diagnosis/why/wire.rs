@@ -13,7 +13,7 @@ use neighsteer_tests::{
 
 use super::{
     MAC_A, MAC_B, add_flow, expect_output, expect_reachable, expect_unreachable, expect_why, nbctl,
-    run_checked, run_why, start_node, tagged, with_host,
+    run_checked, run_why, start_node, with_replying_host, with_vlan_tag,
 };
 use crate::rig::now_ms;
 
@@ -27,7 +27,7 @@ fn why_requires_valid_reply_from_exactly_one_host() {
     let reply = |mac| arp_reply(mac, HOST, BRIDGE_MAC, NODE_IPV4);
     for (frames, message) in [
         (
-            vec![tagged(reply(MAC_A), 7)],
+            vec![with_vlan_tag(reply(MAC_A), 7)],
             "on VLAN 7, but the gateway routers accept frames only untagged",
         ),
         (
@@ -39,7 +39,7 @@ fn why_requires_valid_reply_from_exactly_one_host() {
             "sends its replies to 52:00:00:00:00:0b",
         ),
     ] {
-        with_host(&rig, HOST, UNTAGGED, &frames, || {
+        with_replying_host(&rig, HOST, UNTAGGED, &frames, || {
             expect_why(&rig, "tenant-1 172.18.0.9", EXIT_FAULT, &[message]);
             expect_unreachable(&rig, Network(1), "172.18.0.9");
         });
@@ -52,7 +52,7 @@ fn why_requires_valid_reply_from_exactly_one_host() {
     // Add a second host that either replies as well, like a proxy, or defends the address with an
     // announcement.
     for second in [reply(MAC_B), arp_announcement(MAC_B, HOST)] {
-        with_host(&rig, HOST, UNTAGGED, &[reply(MAC_A), second], || {
+        with_replying_host(&rig, HOST, UNTAGGED, &[reply(MAC_A), second], || {
             expect_why(
                 &rig,
                 "tenant-1 172.18.0.9",
@@ -63,7 +63,7 @@ fn why_requires_valid_reply_from_exactly_one_host() {
     }
 
     let mut peer = rig.lab.add_peer_node(1).unwrap();
-    let mut number = 0;
+    let mut mac_suffix = 0;
     for address in peer.addresses() {
         let address = address.to_string();
         let expected = [
@@ -74,8 +74,8 @@ fn why_requires_valid_reply_from_exactly_one_host() {
         expect_output(EXIT_FAULT, &expected, || {
             // Change the host's MAC without announcing it.
             expect_reachable(&rig, Network(1), &address);
-            number += 1;
-            peer.set_mac(Mac([0x52, 0, 0, 0, 1, number])).unwrap();
+            mac_suffix += 1;
+            peer.set_mac(Mac([0x52, 0, 0, 0, 1, mac_suffix])).unwrap();
             run_why(&rig, &format!("tenant-1 {address}"))
         });
         expect_why(
@@ -91,7 +91,7 @@ fn why_requires_valid_reply_from_exactly_one_host() {
 #[test]
 fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     let mut rig = start_node();
-    let with_capabilities = |capabilities: &[String]| {
+    let run_why_with_capabilities = |capabilities: &[String]| {
         let granted: String = capabilities
             .iter()
             .map(|capability| format!(",+{capability}"))
@@ -110,13 +110,13 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
 
     let mut capabilities = Pod::steering().capabilities();
     expect_output(EXIT_OK, &["172.18.0.1 answers from"], || {
-        with_capabilities(&capabilities)
+        run_why_with_capabilities(&capabilities)
     });
     capabilities.retain(|capability| capability != "net_raw");
     expect_output(
         EXIT_UNKNOWN,
         &["unknown  wire", "lacks the capability NET_RAW"],
-        || with_capabilities(&capabilities),
+        || run_why_with_capabilities(&capabilities),
     );
     expect_why(
         &rig,
@@ -125,16 +125,17 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
         &["unknown  wire", "--passive is given"],
     );
 
+    // Deliver ARP replies without NORMAL: the bridge learns no MAC, and UDN routers get no reply.
     let ports = rig.lab.openflow_ports().unwrap();
-    let default = ports[&Network::DEFAULT.patch_port()];
-    let udn = ports[&Network(1).patch_port()];
+    let default_port = ports[&Network::DEFAULT.patch_port()];
+    let udn_port = ports[&Network(1).patch_port()];
     add_flow(
         &rig,
-        &format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default},LOCAL"),
+        &format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default_port},LOCAL"),
     );
     add_flow(
         &rig,
-        &format!("priority=200,ip,in_port={default},actions=NORMAL"),
+        &format!("priority=200,ip,in_port={default_port},actions=NORMAL"),
     );
     let peer = rig.lab.add_peer_node(1).unwrap();
     let address = peer.ipv4();
@@ -153,14 +154,14 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
         &rig,
         &format!("tenant-1 {address}"),
         EXIT_FAULT,
-        &["leaves this router out", "start the agent"],
+        &["omits this router", "start the agent"],
     );
     expect_unreachable(&rig, Network(1), &address.to_string());
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
 
     add_flow(
         &rig,
-        &format!("priority=200,arp,in_port={udn},actions=drop"),
+        &format!("priority=200,arp,in_port={udn_port},actions=drop"),
     );
     expect_output(EXIT_FAULT, &["ARP requests of GR_"], || {
         rig.lab.clear_mac_bindings().unwrap();
@@ -178,6 +179,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
 
     // UDN traffic is sent to the uplink even though the localnet pod is on this node.
     rig.lab.add_secondary_localnet("phys").unwrap();
+    // The lab numbers secondary localnets downwards from the highest network ID.
     let first_localnet = Network(u16::MAX);
     let pod = rig.lab.pod_netns(first_localnet);
     run_checked(pod.command("ip"), "addr add 172.18.0.129/16 dev eth0");
@@ -226,8 +228,8 @@ fn probe_on_gateway_vlan_is_tagged_like_host_requests() {
         );
     }
 
-    let reply = tagged(arp_reply(MAC_A, HOST, BRIDGE_MAC, NODE_IPV4), GATEWAY_VLAN);
-    with_host(&rig, HOST, GATEWAY_VLAN.into(), &[reply], || {
+    let reply = with_vlan_tag(arp_reply(MAC_A, HOST, BRIDGE_MAC, NODE_IPV4), GATEWAY_VLAN);
+    with_replying_host(&rig, HOST, GATEWAY_VLAN.into(), &[reply], || {
         // Try the bridge's internal port both as a trunk and as an access port.
         for tag in ["tag=[]", "tag=100"] {
             rig.lab.vsctl(["set", "port", "br-ex", tag]).unwrap();
@@ -240,7 +242,7 @@ fn probe_on_gateway_vlan_is_tagged_like_host_requests() {
         }
     });
     let untagged = arp_reply(MAC_A, HOST, BRIDGE_MAC, NODE_IPV4);
-    with_host(&rig, HOST, GATEWAY_VLAN.into(), &[untagged], || {
+    with_replying_host(&rig, HOST, GATEWAY_VLAN.into(), &[untagged], || {
         expect_why(
             &rig,
             "tenant-1 172.18.0.9",

@@ -35,10 +35,10 @@ pub trait Subject {
     const TABLE: &'static str;
 
     /// Returns a request for every row in the table the component writes to.
-    fn table() -> TableRequest;
-    fn read(uuid: Uuid, row: &Row) -> Self::Row;
+    fn table_request() -> TableRequest;
+    fn parse_row(uuid: Uuid, row: &Row) -> Self::Row;
     /// Connects a write-only client.
-    async fn writer(remote: Remote) -> Client;
+    async fn connect_client(remote: Remote) -> Client;
 
     fn component(&mut self) -> &mut Self::Component;
     /// Returns `true` if the component has no pending work.
@@ -47,23 +47,24 @@ pub trait Subject {
     /// state.
     fn missing_writes(&self, rows: &[Self::Row]) -> Vec<Self::Operation>;
     /// Checks the invariants that must hold after convergence.
-    fn check(&self, rows: &[Self::Row]);
+    fn assert_invariants(&self, rows: &[Self::Row]);
     fn describe(&self) -> String;
 }
 
-/// An agent component connected to a standalone or clustered ovsdb-server.
-pub struct OnServer<T, S = DatabaseServer> {
+/// An agent component connected to a standalone or clustered ovsdb-server. It dereferences to
+/// the [`Subject`], so tests can use the fields and methods of both.
+pub struct Harness<T, S = DatabaseServer> {
     pub server: S,
     /// The remotes that the test reads the database from.
-    pub readers: Vec<Remote>,
+    pub remotes: Vec<Remote>,
     /// The test's own client, used to simulate other programs.
-    pub writer: Client,
+    pub client: Client,
     /// Number of times the component has been disconnected.
     pub disconnects: usize,
     subject: T,
 }
 
-impl<T, S> Deref for OnServer<T, S> {
+impl<T, S> Deref for Harness<T, S> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -71,44 +72,44 @@ impl<T, S> Deref for OnServer<T, S> {
     }
 }
 
-impl<T, S> DerefMut for OnServer<T, S> {
+impl<T, S> DerefMut for Harness<T, S> {
     fn deref_mut(&mut self) -> &mut T {
         &mut self.subject
     }
 }
 
-impl<T: Subject> OnServer<T> {
+impl<T: Subject> Harness<T> {
     /// Restarts a killed server and reconnects the test's client.
-    pub async fn start_again(&mut self) {
+    pub async fn restart_server(&mut self) {
         self.server.start_again().unwrap();
-        self.writer = T::writer(self.server.remote()).await;
+        self.client = T::connect_client(self.server.remote()).await;
     }
 }
 
 /// Starts three servers. The first remote is the leader, which the test's own clients use.
-pub fn cluster<T: Subject>(schema: Schema) -> (Cluster, Vec<Remote>) {
+pub fn start_cluster<T: Subject>(schema: Schema) -> (Cluster, Vec<Remote>) {
     let cluster = Cluster::start(schema, T::DATABASE, 3).unwrap();
     let mut remotes = cluster.remotes();
     remotes.swap(0, cluster.leader().unwrap());
     (cluster, remotes)
 }
 
-impl<T: Subject> OnServer<T, Cluster> {
-    /// Points the test's readers and writer at the current leader.
+impl<T: Subject> Harness<T, Cluster> {
+    /// Points the test's remotes and client at the current leader.
     pub async fn reconnect_to_leader(&mut self) {
         let leader = self.server.leader().unwrap();
         let remote = self.server.members[leader].remote();
-        self.readers = vec![remote.clone()];
-        self.writer = T::writer(remote).await;
+        self.remotes = vec![remote.clone()];
+        self.client = T::connect_client(remote).await;
     }
 }
 
-impl<T: Subject, S> OnServer<T, S> {
-    pub fn new(server: S, readers: Vec<Remote>, writer: Client, subject: T) -> Self {
+impl<T: Subject, S> Harness<T, S> {
+    pub fn new(server: S, remotes: Vec<Remote>, client: Client, subject: T) -> Self {
         Self {
             server,
-            readers,
-            writer,
+            remotes,
+            client,
             disconnects: 0,
             subject,
         }
@@ -116,23 +117,23 @@ impl<T: Subject, S> OnServer<T, S> {
 
     /// Commits a transaction with the test's client.
     pub async fn write(&self, operations: &[Operation]) -> Vec<OperationResult> {
-        self.writer.transact(operations).await.unwrap()
+        self.client.transact(operations).await.unwrap()
     }
 
     /// Reads all rows over a new connection.
     pub async fn rows(&self) -> Vec<T::Row> {
-        let request = MonitorRequest::new().table(T::table());
+        let request = MonitorRequest::new().table(T::table_request());
         let timeout = Duration::from_secs(20);
-        let snapshot = Snapshot::fetch(&self.readers, T::DATABASE, request, timeout)
+        let snapshot = Snapshot::fetch(&self.remotes, T::DATABASE, request, timeout)
             .await
             .unwrap();
         snapshot
             .rows(T::TABLE)
-            .map(|(uuid, row)| T::read(uuid, row))
+            .map(|(uuid, row)| T::parse_row(uuid, row))
             .collect()
     }
 
-    async fn turn(&mut self) {
+    async fn step_component(&mut self) {
         if let Some(error) = self.component().step().await {
             println!("disconnected: {error}");
             self.disconnects += 1;
@@ -142,7 +143,10 @@ impl<T: Subject, S> OnServer<T, S> {
     /// Runs the agent's loop for `time`.
     pub async fn run_for(&mut self, time: Duration) {
         let deadline = Instant::now() + time;
-        while timeout_at(deadline.into(), self.turn()).await.is_ok() {}
+        while timeout_at(deadline.into(), self.step_component())
+            .await
+            .is_ok()
+        {}
     }
 
     /// Runs the agent's loop until `condition` is true.
@@ -155,7 +159,11 @@ impl<T: Subject, S> OnServer<T, S> {
                 self.describe()
             );
             // The condition may become true without an event, so poll it too.
-            let _ = timeout_at((Instant::now() + POLL_INTERVAL).into(), self.turn()).await;
+            let _ = timeout_at(
+                (Instant::now() + POLL_INTERVAL).into(),
+                self.step_component(),
+            )
+            .await;
         }
     }
 
@@ -169,7 +177,7 @@ impl<T: Subject, S> OnServer<T, S> {
                 let rows = self.rows().await;
                 outstanding = self.missing_writes(&rows);
                 if outstanding.is_empty() {
-                    self.check(&rows);
+                    self.assert_invariants(&rows);
                     return rows;
                 }
             }
@@ -192,7 +200,7 @@ pub fn run_in_background<P: Component>(mut component: P) -> (oneshot::Sender<()>
         loop {
             tokio::select! {
                 _ = &mut stopped => return component,
-                lost = component.step() => drop(lost),
+                _disconnect_error = component.step() => {}
             }
         }
     });

@@ -8,13 +8,13 @@ use neighsteer_tests::{
     tools::stdout,
 };
 
-use super::support::{Nodes, ZERO_ROW_LIMIT};
+use super::support::{Nodes, Peers, ZERO_ROW_LIMIT};
 use crate::rig::{Rig, eventually};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
 fn start() -> Nodes {
-    Nodes::new(Rig::build(Lab::builder(), 3, &[]), 2)
+    Nodes::new(Rig::new(Lab::builder().udns(3)), Peers(2))
 }
 
 fn wait_for_rows_deleted(nodes: &Nodes) {
@@ -36,7 +36,7 @@ fn rows_outlive_agent_until_cleanup() {
     nodes.wait_for_static_rows();
     agent.kill().unwrap();
     let rows = nodes.written_rows();
-    assert_eq!(rows, nodes.wanted_rows());
+    assert_eq!(rows, nodes.expected_rows());
 
     stdout(&mut nodes.rig.command(&["cleanup", "--keep-rows"]));
     assert_eq!(nodes.written_rows(), rows);
@@ -74,12 +74,12 @@ fn keep_rows_preserves_rows_with_gate_off() {
                 let synced = status["nodes"]["keep_rows"] == true && rows["synced"] == true;
                 synced && rows["rows"].as_u64().is_some_and(|count| count > 0)
             });
-        assert_eq!(nodes.written_rows(), nodes.wanted_rows(), "{flags:?}");
+        assert_eq!(nodes.written_rows(), nodes.expected_rows(), "{flags:?}");
         stdout(&mut nodes.rig.query(&["pause"]));
         stdout(&mut nodes.rig.query(&["resume"]));
         assert_eq!(
             nodes.written_rows(),
-            nodes.wanted_rows(),
+            nodes.expected_rows(),
             "{flags:?}, paused"
         );
         keep_rows_agent.terminate(DEADLINE).unwrap();
@@ -108,7 +108,7 @@ fn pause_deletes_rows_and_resume_restores_them() {
 #[test]
 fn dry_run_lists_planned_rows_without_writing() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
-    let nodes = Nodes::new(Rig::build(builder, 3, &[]), 2);
+    let nodes = Nodes::new(Rig::new(builder.udns(3)), Peers(2));
     let dry_run = |extra_flags: &[&str]| {
         let flags = nodes.flags(&[&["--dry-run", "--output", "json"], extra_flags].concat());
         let mut command = nodes.rig.command(&["agent"]);
@@ -119,7 +119,7 @@ fn dry_run_lists_planned_rows_without_writing() {
     let rows =
         |report: &serde_json::Value| report["nodes"]["static_rows"].as_array().unwrap().len();
     let planned = dry_run(&[]);
-    assert_eq!(rows(&planned), nodes.wanted_rows().len(), "{planned}");
+    assert_eq!(rows(&planned), nodes.expected_rows().len(), "{planned}");
     assert_eq!(planned["nodes"]["strategy"], "static");
 
     let planned = dry_run(&ZERO_ROW_LIMIT);
@@ -131,5 +131,5 @@ fn dry_run_lists_planned_rows_without_writing() {
     nodes.wait_for_static_rows();
     assert_eq!(rows(&dry_run(&[])), 0);
     // When the row limit is exceeded, the plan is to delete every row.
-    assert_eq!(rows(&dry_run(&ZERO_ROW_LIMIT)), nodes.wanted_rows().len());
+    assert_eq!(rows(&dry_run(&ZERO_ROW_LIMIT)), nodes.expected_rows().len());
 }

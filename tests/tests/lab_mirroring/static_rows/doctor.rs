@@ -2,50 +2,57 @@
 
 use std::path::Path;
 
-use neighsteer_tests::lab::Lab;
+use neighsteer_tests::{
+    exit_code::{EXIT_FAULT, EXIT_OK},
+    lab::Lab,
+};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::support::Nodes;
+use super::support::{Nodes, Peers};
 use crate::rig::{Rig, STEER};
 
-/// Runs `doctor`. Returns its exit code, and each check's name, verdict and finding.
-fn doctor(rig: &Rig, flags: &[&str]) -> (Option<i32>, Vec<[String; 3]>) {
+/// One check from the output of `doctor`.
+#[derive(Debug)]
+struct Check {
+    name: String,
+    verdict: String,
+    finding: String,
+}
+
+/// Runs `doctor` and returns its exit code and checks.
+fn doctor(rig: &Rig, flags: &[&str]) -> (Option<i32>, Vec<Check>) {
     let (checks, code) = rig.json_and_code(&[&["doctor"], flags].concat());
     let text = |check: &Value, field: &str| check[field].as_str().unwrap().to_owned();
-    let checks = checks
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|check| ["check", "verdict", "found"].map(|field| text(check, field)));
+    let checks = checks.as_array().unwrap().iter().map(|check| Check {
+        name: text(check, "check"),
+        verdict: text(check, "verdict"),
+        finding: text(check, "found"),
+    });
     (code, checks.collect())
 }
 
-/// Returns the name and finding of each check with this verdict.
-fn with_verdict(verdict: &str, checks: &[[String; 3]]) -> Vec<[String; 2]> {
+fn with_verdict<'a>(verdict: &str, checks: &'a [Check]) -> Vec<&'a Check> {
     checks
         .iter()
-        .filter(|[_, actual, _]| actual == verdict)
-        .map(|[check, _, found]| [check.clone(), found.clone()])
+        .filter(|check| check.verdict == verdict)
         .collect()
 }
 
 #[test]
 fn doctor_passes_on_healthy_node() {
-    let nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[]), 2);
+    let nodes = Nodes::new(Rig::new(Lab::builder().udns(2)), Peers(2));
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     let (code, checks) = doctor(&nodes.rig, &nodes.flags(&[]));
-    assert_eq!(code, Some(0), "{checks:?}");
-    assert_eq!(with_verdict("error", &checks), Vec::<[String; 2]>::new());
-    assert_eq!(with_verdict("warning", &checks), Vec::<[String; 2]>::new());
+    assert_eq!(code, Some(EXIT_OK), "{checks:?}");
+    assert!(with_verdict("error", &checks).is_empty(), "{checks:?}");
+    assert!(with_verdict("warning", &checks).is_empty(), "{checks:?}");
     let node_count = nodes.peers.len() + 1;
-    let expected = [
-        "nodes".to_owned(),
-        format!("read {node_count} nodes and 0 UplinkStates"),
-    ];
+    let expected = format!("read {node_count} nodes and 0 UplinkStates");
+    let is_expected = |check: &Check| check.name == "nodes" && check.finding == expected;
     assert!(
-        with_verdict("ok", &checks).contains(&expected),
+        with_verdict("ok", &checks).into_iter().any(is_expected),
         "{checks:?}"
     );
 }
@@ -54,7 +61,10 @@ fn doctor_passes_on_healthy_node() {
 fn doctor_reports_ineffective_agent_flags() {
     // The agent's flows expire while it is stopped, so the routers need the fan-out to fall back
     // on.
-    let nodes = Nodes::new(Rig::on(Lab::builder().udns(1).start().unwrap()), 1);
+    let nodes = Nodes::new(
+        Rig::from_lab(Lab::builder().udns(1).start().unwrap()),
+        Peers(1),
+    );
     let agent = nodes.agent(&["--datapath", "none"]);
     nodes
         .rig
@@ -62,9 +72,9 @@ fn doctor_reports_ineffective_agent_flags() {
     let missing = nodes.rig.lab.directory().join("no-manifests");
     let assert_only_error = |flags: &[&str], check: &str, reason: &str| {
         let (code, checks) = doctor(&nodes.rig, &[&STEER[..], flags].concat());
-        assert_eq!(code, Some(1), "{flags:?}: {checks:?}");
+        assert_eq!(code, Some(EXIT_FAULT), "{flags:?}: {checks:?}");
         let errors = with_verdict("error", &checks);
-        let is_expected = |[name, finding]: &[String; 2]| name == check && finding.contains(reason);
+        let is_expected = |error: &&Check| error.name == check && error.finding.contains(reason);
         assert!(errors.iter().any(is_expected), "{flags:?}: {errors:?}");
         assert_eq!(errors.len(), 1, "expected only one error: {errors:?}");
     };

@@ -9,12 +9,14 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{BRIDGE, FlowSet, Lab, Network, node_manifest};
 
-use super::support::Nodes;
+use super::support::{Nodes, Peers};
 use crate::rig::{Rig, TIMEOUT};
 
+const PINGS_IN_TEN_SECONDS: u32 = 50;
+
 /// Waits until the agent is steering, has read `node_count` nodes and has no pending static binding
-/// writes.
-fn wait_until_idle(nodes: &Nodes, node_count: usize) {
+/// writes. The count includes the local node.
+fn wait_until_idle_with_node_count(nodes: &Nodes, node_count: usize) {
     nodes.rig.wait_until_status("an idle agent", |status| {
         let source = &status["nodes"]["source"];
         let rows = &status["nodes"]["static_rows"];
@@ -59,14 +61,17 @@ fn add_proxied_node(nodes: &Nodes) -> [IpAddr; 2] {
 
 #[test]
 fn proxying_fabric_causes_no_packet_loss_or_incident() {
-    let nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[1, 2]), 0);
+    let nodes = Nodes::new(
+        Rig::new(Lab::builder().udns(2).pods_on_networks([1, 2])),
+        Peers(0),
+    );
     let lab = &nodes.rig.lab;
     let addresses = add_proxied_node(&nodes);
 
     let mut agent = nodes.agent(&[]);
-    wait_until_idle(&nodes, 2);
+    wait_until_idle_with_node_count(&nodes, 2);
     // Ping for longer than it would take an `old-mac` incident to open.
-    ping_all(lab, Network(1), addresses, 50);
+    ping_all(lab, Network(1), addresses, PINGS_IN_TEN_SECONDS);
     let status = nodes.rig.status();
     assert!(
         !status["incidents"].to_string().contains("old-mac"),
@@ -75,14 +80,17 @@ fn proxying_fabric_causes_no_packet_loss_or_incident() {
 
     agent.terminate(TIMEOUT).unwrap();
     let _agent = nodes.agent(&[]);
-    wait_until_idle(&nodes, 2);
+    wait_until_idle_with_node_count(&nodes, 2);
     ping_all(lab, Network(2), addresses, 3);
     assert_eq!(nodes.written_rows(), [].into());
 }
 
 #[test]
 fn observer_does_not_report_old_mac_for_proxied_node() {
-    let nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[0]), 0);
+    let nodes = Nodes::new(
+        Rig::new(Lab::builder().udns(2).pods_on_networks([0])),
+        Peers(0),
+    );
     let lab = &nodes.rig.lab;
     lab.set_flows(FlowSet::Legacy).unwrap();
     let addresses = add_proxied_node(&nodes);
@@ -92,7 +100,7 @@ fn observer_does_not_report_old_mac_for_proxied_node() {
         status["nodes"]["source"]["nodes"]["known"] == 2
     });
     // Ping for longer than it would take an `old-mac` incident to open.
-    ping_all(lab, Network::DEFAULT, addresses, 50);
+    ping_all(lab, Network::DEFAULT, addresses, PINGS_IN_TEN_SECONDS);
     let status = nodes.rig.status();
     assert!(
         !status["incidents"].to_string().contains("old-mac"),
@@ -102,15 +110,19 @@ fn observer_does_not_report_old_mac_for_proxied_node() {
 
 #[test]
 fn confirming_one_node_enables_static_rows_for_all() {
-    let mut nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[2]), 0);
+    let mut nodes = Nodes::new(
+        Rig::new(Lab::builder().udns(2).pods_on_networks([2])),
+        Peers(0),
+    );
     for number in [1, 2] {
         let peer = nodes.rig.lab.add_peer_node(number).unwrap();
         nodes.manifests.put(&peer).unwrap();
         nodes.peers.push(peer);
     }
     let _agent = nodes.agent(&[]);
-    wait_until_idle(&nodes, 3);
+    wait_until_idle_with_node_count(&nodes, 3);
     assert_eq!(nodes.written_rows(), [].into());
+    // Both addresses of both peers are still unconfirmed.
     let reason = nodes.rig.status()["nodes"]["why"].to_string();
     assert!(reason.contains("their Node object: 4"), "{reason}");
 
@@ -122,22 +134,26 @@ fn confirming_one_node_enables_static_rows_for_all() {
 
 #[test]
 fn mirror_all_skips_nodes_with_static_bindings() {
-    let mut nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[0]), 0);
+    let mut nodes = Nodes::new(
+        Rig::new(Lab::builder().udns(2).pods_on_networks([0])),
+        Peers(0),
+    );
     let peer = nodes.rig.lab.add_peer_node(1).unwrap();
     nodes.manifests.put(&peer).unwrap();
     let addresses = peer.addresses();
     let mac = peer.mac();
     nodes.peers.push(peer);
-    let behind_fabric = add_proxied_node(&nodes);
+    let proxied_addresses = add_proxied_node(&nodes);
 
     let _agent = nodes.agent(&["--mirror", "all"]);
-    wait_until_idle(&nodes, 3);
+    wait_until_idle_with_node_count(&nodes, 3);
     let rig = &nodes.rig;
-    for ip in behind_fabric {
+    for ip in proxied_addresses {
         rig.ping(Network::DEFAULT, ip);
         rig.wait_for_bindings(ip, &[0, 1, 2]);
     }
 
+    // The host's neighbour entries confirm the peer's MAC.
     rig.lab.add_host_neighbours(BRIDGE, addresses, mac).unwrap();
     for ip in addresses {
         rig.ping(Network::DEFAULT, ip);

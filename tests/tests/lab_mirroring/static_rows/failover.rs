@@ -8,22 +8,25 @@ use std::{
 };
 
 use neighsteer::{
-    audit::{Message, Neighbour},
+    audit::{Message, NeighbourMessage},
     ids::Mac,
 };
 use neighsteer_tests::lab::{BRIDGE_MAC, Lab, Network};
 use serde_json::Value;
 
-use super::support::Nodes;
+use super::support::{Nodes, Peers};
 use crate::rig::{PING, Rig, TIMEOUT, eventually};
 
 const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
 const ARP_REQUEST: [u8; 2] = [0, 1];
-const POD: Network = Network(2);
+const POD_NETWORK: Network = Network(2);
 const NEW_MAC: Mac = Mac([0x02, 0xcc, 0, 0, 0, 1]);
 
 fn start() -> Nodes {
-    Nodes::new(Rig::build(Lab::builder(), 2, &[2]), 1)
+    Nodes::new(
+        Rig::new(Lab::builder().udns(2).pods_on_networks([2])),
+        Peers(1),
+    )
 }
 
 /// Simulates a bond failover by changing the peer's MAC and announcing it. The Node object is not
@@ -42,7 +45,7 @@ fn announcement(ip: IpAddr, mac: Mac) -> Vec<u8> {
         IpAddr::V4(_) => (Message::ArpRequest, ip),
         IpAddr::V6(_) => (Message::NeighborAdvertisement, "ff02::1".parse().unwrap()),
     };
-    let frame = Neighbour {
+    let frame = NeighbourMessage {
         message,
         mac,
         ip,
@@ -59,7 +62,7 @@ fn wait_for_pings(nodes: &Nodes) {
             nodes
                 .rig
                 .lab
-                .ping(POD, ip, Duration::from_secs(1))
+                .ping(POD_NETWORK, ip, Duration::from_secs(1))
                 .unwrap()
                 .ok_or(nodes.rig.status()["nodes"].to_string())
         });
@@ -67,7 +70,7 @@ fn wait_for_pings(nodes: &Nodes) {
 }
 
 /// Counts the open incidents that report a static binding failover.
-fn failovers(status: &Value) -> usize {
+fn count_failovers(status: &Value) -> usize {
     let incidents = status["incidents"].as_array().into_iter().flatten();
     let is_failover = |incident: &&Value| {
         incident["effect"]
@@ -81,7 +84,9 @@ fn failovers(status: &Value) -> usize {
 fn wait_for_failover_incidents(nodes: &Nodes) {
     nodes
         .rig
-        .wait_until_status("two failover incidents", |status| failovers(status) == 2);
+        .wait_until_status("two failover incidents", |status| {
+            count_failovers(status) == 2
+        });
 }
 
 #[test]
@@ -92,7 +97,7 @@ fn static_rows_follow_node_whose_bond_takes_new_mac() {
     wait_for_pings(&nodes);
     let old_mac = nodes.peers[0].mac();
 
-    let mut stream = nodes.rig.lab.pod_netns(POD).command("ping");
+    let mut stream = nodes.rig.lab.pod_netns(POD_NETWORK).command("ping");
     stream.args([
         "-q",
         "-i",
@@ -130,6 +135,7 @@ fn failover_is_detected_when_first_probe_is_unanswered() {
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     let capture = nodes.rig.lab.capture_outside().unwrap();
+    // Give the peer a third MAC, so that nobody answers at the announced one yet.
     nodes.peers[0]
         .set_mac(Mac([0x02, 0xcc, 0, 0, 0, 2]))
         .unwrap();
@@ -185,7 +191,7 @@ fn forged_claims_are_ignored_and_probes_are_rate_limited() {
     let peer = &nodes.peers[0];
     let rows = lab.static_bindings().unwrap();
     let ip = IpAddr::V4(peer.ipv4());
-    let reply = Neighbour {
+    let reply = NeighbourMessage {
         message: Message::ArpReply,
         mac: NEW_MAC,
         ip,
@@ -213,7 +219,7 @@ fn forged_claims_are_ignored_and_probes_are_rate_limited() {
         }
     });
 
-    // On a busy machine a reply may take more than one round.
+    // Allow three requests every two seconds: a busy machine may need retries.
     let probes = capture.count(is_probe) as u64;
     let seconds = started.elapsed().as_secs();
     assert!(
@@ -221,6 +227,6 @@ fn forged_claims_are_ignored_and_probes_are_rate_limited() {
         "{probes} probes in {seconds} s"
     );
     assert_eq!(lab.static_bindings().unwrap(), rows);
-    assert!(lab.ping(POD, ip, PING).unwrap().is_some());
-    assert_eq!(failovers(&nodes.rig.status()), 0);
+    assert!(lab.ping(POD_NETWORK, ip, PING).unwrap().is_some());
+    assert_eq!(count_failovers(&nodes.rig.status()), 0);
 }

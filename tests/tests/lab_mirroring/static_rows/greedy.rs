@@ -7,12 +7,15 @@ use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, node_manifest};
 use serde_json::json;
 
-use super::support::Nodes;
+use super::support::{Nodes, Peers};
 use crate::rig::Rig;
 
 #[test]
 fn node_object_cannot_claim_other_hosts_addresses() {
-    let nodes = Nodes::new(Rig::build(Lab::builder(), 3, &[3]), 2);
+    let nodes = Nodes::new(
+        Rig::new(Lab::builder().udns(3).pods_on_networks([3])),
+        Peers(2),
+    );
     let claimed_ips: Vec<Ipv4Addr> = (20..60)
         .flat_map(|high| (1..=250).map(move |low| Ipv4Addr::new(172, 18, high, low)))
         .collect();

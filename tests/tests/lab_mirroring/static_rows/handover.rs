@@ -1,5 +1,8 @@
 //! Tests that a node can switch to OVN-Kubernetes' built-in steering and back without losing
 //! connectivity.
+//!
+//! While OVN-Kubernetes steers the bridge, the agent "stands down": it removes its own flows and
+//! stops mirroring.
 
 use std::{
     net::IpAddr,
@@ -8,28 +11,34 @@ use std::{
 };
 
 use neighsteer_tests::{
-    lab::{FlowSet, GATEWAY_IPV4, Network},
+    lab::{FlowSet, GATEWAY_IPV4, Lab, Network},
     stream::with_background_task,
 };
 use serde_json::Value;
 
-use super::support::Nodes;
+use super::support::{Nodes, Peers};
 use crate::rig::{Rig, TIMEOUT, eventually, now_ms};
 
 const GATEWAY: IpAddr = IpAddr::V4(GATEWAY_IPV4);
 const MAC: &str = "02:aa:00:00:00:09";
 
-fn wait_for_standing_down(rig: &Rig, wanted: bool) {
-    rig.wait_for_bridge("the expected `standing_down`", |bridge| {
-        bridge["standing_down"] == wanted && bridge["converged"] == true
+fn wait_for_stand_down(rig: &Rig) {
+    rig.wait_for_bridge("the agent to stand down", |bridge| {
+        bridge["standing_down"] == true && bridge["converged"] == true
     });
 }
 
-/// Waits until `audit` reports exactly the given `(network ID, problem kind)` pairs.
-fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
-    let wanted: Vec<_> = wanted
+fn wait_for_stand_down_to_end(rig: &Rig) {
+    rig.wait_for_bridge("the stand-down to end", |bridge| {
+        bridge["standing_down"] == false && bridge["converged"] == true
+    });
+}
+
+/// Waits until `audit` reports exactly the given `(network, problem kind)` pairs.
+fn wait_for_audit(rig: &Rig, expected: &[(Network, &str)]) {
+    let expected: Vec<_> = expected
         .iter()
-        .map(|(id, kind)| (Network(*id).gateway_router(), (*kind).to_owned()))
+        .map(|(network, kind)| (network.gateway_router(), (*kind).to_owned()))
         .collect();
     eventually("findings", || {
         let output = rig.run(&["audit", "--output", "json"]);
@@ -38,6 +47,7 @@ fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
         let mut found = Vec::new();
         for finding in findings.iter().flatten() {
             let router = finding["router"].as_str().unwrap_or_default();
+            // A finding lists the affected IPs under one key for each kind of problem.
             for (kind, ips) in finding.as_object().into_iter().flatten() {
                 if ips.as_array().is_some_and(|ips| !ips.is_empty()) {
                     found.push((router.to_owned(), kind.clone()));
@@ -46,7 +56,7 @@ fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
         }
         let only_row_findings =
             findings.is_some_and(|all| all.iter().all(|finding| finding["finding"] == "rows"));
-        if only_row_findings && found == wanted {
+        if only_row_findings && found == expected {
             Ok(())
         } else {
             Err(format!("{output:?}"))
@@ -56,14 +66,17 @@ fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
 
 #[test]
 fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
-    let nodes = Nodes::new(Rig::unmanaged(2, &[1]), 1);
+    let nodes = Nodes::new(
+        Rig::new(Lab::builder().manager(false).udns(2).pods_on_networks([1])),
+        Peers(1),
+    );
     let rig = &nodes.rig;
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     rig.ping(Network(1), GATEWAY);
     rig.wait_for_bindings(GATEWAY, &[0, 1, 2]);
-    let pings = |stop: &AtomicBool| {
+    let ping_until_stopped = |stop: &AtomicBool| {
         let mut answered = 0;
         let mut lost = 0;
         while !stop.load(Ordering::Relaxed) {
@@ -76,19 +89,19 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
         }
         (answered, lost)
     };
-    let ((answered, lost), ()) = with_background_task(pings, || {
+    let ((answered, lost), ()) = with_background_task(ping_until_stopped, || {
         // Simulate ovnkube-node restarting with its own feature gate enabled.
         rig.lab.set_flows(FlowSet::Steering).unwrap();
-        wait_for_standing_down(rig, true);
+        wait_for_stand_down(rig);
         assert_eq!(rig.our_flows(), Vec::<String>::new());
         wait_for_audit(rig, &[]);
-        assert_eq!(nodes.written_rows(), nodes.wanted_rows());
+        assert_eq!(nodes.written_rows(), nodes.expected_rows());
 
         // Neither an observer nor `cleanup` removes anything that OVN-Kubernetes' steering needs.
         agent.terminate(TIMEOUT).unwrap();
         let nodes_source = nodes.manifests.directory().to_str().unwrap();
         agent = rig.agent(&["--nodes", nodes_source]);
-        wait_for_standing_down(rig, true);
+        wait_for_stand_down(rig);
         rig.wait_until_status("static rows to sync", |status| {
             status["nodes"]["static_rows"]["synced"] == true
         });
@@ -97,34 +110,35 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
         let cleanup = rig.run(&["cleanup"]);
         assert!(cleanup.status.success(), "{cleanup:?}");
         wait_for_audit(rig, &[]);
-        assert_eq!(nodes.written_rows(), nodes.wanted_rows());
+        assert_eq!(nodes.written_rows(), nodes.expected_rows());
 
         // While standing down, `audit` still reports missing and wrong follower rows.
-        let insert_row = |id, mac| {
+        let insert_row = |network, mac| {
+            // Backdate the row, so that `audit` does not assume it is still being mirrored.
             let timestamp = now_ms() - 20_000;
             rig.lab
-                .insert_mac_binding(Network(id), "172.18.7.7", mac, timestamp)
+                .insert_mac_binding(network, "172.18.7.7", mac, timestamp)
                 .unwrap();
         };
-        insert_row(0, MAC);
+        insert_row(Network::DEFAULT, MAC);
         agent = nodes.agent(&[]);
-        wait_for_standing_down(rig, true);
-        wait_for_audit(rig, &[(1, "missing"), (2, "missing")]);
-        insert_row(1, MAC);
-        insert_row(2, "02:aa:00:00:00:99");
-        wait_for_audit(rig, &[(2, "wrong")]);
+        wait_for_stand_down(rig);
+        wait_for_audit(rig, &[(Network(1), "missing"), (Network(2), "missing")]);
+        insert_row(Network(1), MAC);
+        insert_row(Network(2), "02:aa:00:00:00:99");
+        wait_for_audit(rig, &[(Network(2), "wrong")]);
         rig.lab
             .delete_mac_binding(Network(2), "172.18.7.7")
             .unwrap();
-        insert_row(2, MAC);
+        insert_row(Network(2), MAC);
         wait_for_audit(rig, &[]);
 
         // Simulate ovnkube-node restarting with its feature gate disabled.
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
-        wait_for_standing_down(rig, false);
+        wait_for_stand_down_to_end(rig);
         rig.source_learns("172.18.7.8");
         rig.wait_until_known_to_all("172.18.7.8".parse().unwrap());
-        assert_eq!(nodes.written_rows(), nodes.wanted_rows());
+        assert_eq!(nodes.written_rows(), nodes.expected_rows());
     });
     assert!(answered > 0);
     assert_eq!(lost, 0, "pings were lost ({answered} succeeded)");

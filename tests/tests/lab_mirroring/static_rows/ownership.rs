@@ -1,21 +1,29 @@
 //! Tests that the agent and `cleanup` only modify or delete static bindings that neighsteer wrote.
+//!
+//! neighsteer marks its rows with a recognisable UUID and an upper-case MAC. The upstream gate is
+//! the feature gate for OVN-Kubernetes' built-in steering, which writes the same rows unmarked.
 
 use std::{collections::BTreeSet, fs};
 
 use neighsteer::ids::Mac;
-use neighsteer_tests::lab::{AgentProcess, Daemon, FlowSet, Lab, Network, StaticBinding};
+use neighsteer_tests::{
+    exit_code::EXIT_FAULT,
+    lab::{AgentProcess, Daemon, FlowSet, Lab, Network, StaticBinding},
+};
 use serde_json::json;
 
-use super::support::Nodes;
+use super::support::{Nodes, Peers};
 use crate::rig::{Rig, TIMEOUT, eventually};
 
+/// Three followers each have a row for both addresses of two peers.
+const NODE_ROWS: usize = 12;
 const OTHER_MAC: &str = "02:66:66:66:66:aa";
 
 fn start() -> Nodes {
-    Nodes::new(Rig::build(Lab::builder(), 3, &[]), 2)
+    Nodes::new(Rig::new(Lab::builder().udns(3)), Peers(2))
 }
 
-fn rows(nodes: &Nodes) -> Vec<StaticBinding> {
+fn all_static_rows(nodes: &Nodes) -> Vec<StaticBinding> {
     nodes.rig.lab.static_bindings().unwrap()
 }
 
@@ -40,7 +48,7 @@ fn observer_flags(nodes: &Nodes) -> [&str; 6] {
 }
 
 /// Starts an observer and waits until it has nothing left to write.
-fn observer(nodes: &Nodes) -> AgentProcess {
+fn start_observer(nodes: &Nodes) -> AgentProcess {
     let agent = nodes.rig.agent(&observer_flags(nodes));
     wait_until_idle(nodes);
     agent
@@ -53,7 +61,7 @@ fn wait_until_idle(nodes: &Nodes) {
         let row_status = &status["nodes"]["static_rows"];
         let is_idle = status["settled"] == true
             && status["nodes"]["strategy"].is_string()
-            && row_status["rows"] == rows(nodes).len()
+            && row_status["rows"] == all_static_rows(nodes).len()
             && row_status["waiting"] == false
             && row_status["in_flight"] == 0;
         if is_idle {
@@ -64,18 +72,27 @@ fn wait_until_idle(nodes: &Nodes) {
     });
 }
 
-fn wait_for_upstream_gate(nodes: &Nodes, is_on: bool) {
+/// Waits until the agent stands down, that is, leaves steering to OVN-Kubernetes.
+fn wait_for_upstream_gate_on(nodes: &Nodes) {
     nodes
         .rig
-        .wait_for_bridge("the expected `standing_down`", |bridge| {
-            bridge["standing_down"] == is_on
+        .wait_for_bridge("the agent to stand down", |bridge| {
+            bridge["standing_down"] == true
+        });
+}
+
+fn wait_for_upstream_gate_off(nodes: &Nodes) {
+    nodes
+        .rig
+        .wait_for_bridge("the stand-down to end", |bridge| {
+            bridge["standing_down"] == false
         });
 }
 
 /// Inserts node IP rows without our ownership mark, as written by OVN-Kubernetes (with its gate on)
 /// and by older releases.
 fn write_unmarked_rows(nodes: &Nodes) {
-    for (port, ip, mac) in nodes.wanted_rows() {
+    for (port, ip, mac) in nodes.expected_rows() {
         let ip = ip.to_string();
         let mac = mac.to_string();
         nodes
@@ -109,7 +126,7 @@ fn add_masquerade_subnet(nodes: &Nodes) {
 
 /// Writes a state file in the format used by older releases, which recorded ports instead of
 /// marking rows.
-fn record_ports(nodes: &Nodes) {
+fn write_legacy_state_file(nodes: &Nodes) {
     let ports: Vec<_> = nodes.rig.lab.udns().map(Network::external_port).collect();
     let state =
         json!({"format": 2, "bridges": {}, "paused": false, "sources": {}, "static_ports": ports});
@@ -122,31 +139,31 @@ fn record_ports(nodes: &Nodes) {
 fn observer_preserves_masquerade_rows_and_never_writes() {
     let nodes = start();
     add_masquerade_subnet(&nodes);
-    let before = rows(&nodes);
+    let before = all_static_rows(&nodes);
     let dry_run = nodes
         .rig
         .json(&[&["agent", "--dry-run"][..], &observer_flags(&nodes)].concat());
     assert_eq!(dry_run["nodes"]["static_rows"], json!([]));
 
     let lab = &nodes.rig.lab;
-    let requests = ["vlog/set", "jsonrpc:file:dbg"];
-    lab.appctl(Daemon::Northbound, &requests).unwrap();
-    let _agent = observer(&nodes);
-    assert_eq!(rows(&nodes), before);
+    let log_requests = ["vlog/set", "jsonrpc:file:dbg"];
+    lab.appctl(Daemon::Northbound, &log_requests).unwrap();
+    let _agent = start_observer(&nodes);
+    assert_eq!(all_static_rows(&nodes), before);
     let log = lab.daemon_log(Daemon::Northbound).unwrap();
     assert!(log.contains("method=\"monitor_cond"), "{log}");
 
     // Ignore the lab's own requests, which only select static bindings.
     let is_from_lab =
         |line: &&str| line.contains("\"select\"") && line.contains("Static_MAC_Binding");
-    let is_request = |line: &&str| {
+    let is_write_or_lock = |line: &&str| {
         ["transact", "lock"]
             .iter()
             .any(|method| line.contains(&format!("method=\"{method}\"")))
     };
     let sent = log
         .lines()
-        .filter(is_request)
+        .filter(is_write_or_lock)
         .filter(|line| !is_from_lab(line));
     assert_eq!(sent.collect::<Vec<_>>(), Vec::<&str>::new());
 
@@ -161,59 +178,60 @@ fn observer_preserves_masquerade_rows_and_never_writes() {
 fn observer_detects_upstream_gate_and_preserves_its_rows() {
     let nodes = start();
     let lab = &nodes.rig.lab;
-    let mut agent = observer(&nodes);
+    let mut agent = start_observer(&nodes);
     lab.set_flows(FlowSet::Steering).unwrap();
     write_unmarked_rows(&nodes);
-    let foreign_rows = rows(&nodes);
-    wait_for_upstream_gate(&nodes, true);
+    let foreign_rows = all_static_rows(&nodes);
+    wait_for_upstream_gate_on(&nodes);
     wait_until_idle(&nodes);
-    assert_eq!(rows(&nodes), foreign_rows);
+    assert_eq!(all_static_rows(&nodes), foreign_rows);
 
     // The rows are also preserved if OVN-Kubernetes' gate is already on when the observer starts.
     agent.terminate(TIMEOUT).unwrap();
-    let _agent = observer(&nodes);
-    wait_for_upstream_gate(&nodes, true);
+    let _agent = start_observer(&nodes);
+    wait_for_upstream_gate_on(&nodes);
     let status = nodes.rig.status_command().output().unwrap();
     assert!(status.status.success(), "{status:?}");
-    assert_eq!(rows(&nodes), foreign_rows);
+    assert_eq!(all_static_rows(&nodes), foreign_rows);
 
     lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_for_upstream_gate(&nodes, false);
+    wait_for_upstream_gate_off(&nodes);
     wait_until_idle(&nodes);
-    assert_eq!(rows(&nodes), foreign_rows);
+    assert_eq!(all_static_rows(&nodes), foreign_rows);
 }
 
 #[test]
 fn rows_overwritten_upstream_are_kept_when_flows_are_missing() {
-    let nodes = Nodes::new(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
+    let nodes = Nodes::new(Rig::new(Lab::builder().manager(false).udns(3)), Peers(2));
     let lab = &nodes.rig.lab;
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     agent.terminate(TIMEOUT).unwrap();
 
-    for row in rows(&nodes) {
+    // Lower-case the MACs as OVN-Kubernetes does, which removes our mark.
+    for row in all_static_rows(&nodes) {
         let mac = format!("mac=\"{}\"", row.mac.to_lowercase());
         nodes
             .rig
             .nbctl(&["set", "Static_MAC_Binding", &row.uuid, &mac]);
     }
 
-    let foreign_rows = rows(&nodes);
+    let foreign_rows = all_static_rows(&nodes);
     // Clear the flows to simulate an ovs-vswitchd restart.
     lab.ofctl_on("br-ex", &["del-flows"], &[]).unwrap();
-    observer(&nodes).terminate(TIMEOUT).unwrap();
-    assert_eq!(rows(&nodes), foreign_rows);
+    start_observer(&nodes).terminate(TIMEOUT).unwrap();
+    assert_eq!(all_static_rows(&nodes), foreign_rows);
 
     // Configure a nonexistent uplink so that the agent skips the bridge.
     let uplink = "external_ids:bridge-uplink=gone";
     lab.vsctl(["set", "Bridge", "br-ex", uplink]).unwrap();
     lab.set_flows(FlowSet::Steering).unwrap();
-    agent = observer(&nodes);
+    agent = start_observer(&nodes);
     assert_eq!(nodes.rig.status()["groups"], json!([]));
-    wait_for_upstream_gate(&nodes, true);
+    wait_for_upstream_gate_on(&nodes);
     agent.terminate(TIMEOUT).unwrap();
     assert_eq!(nodes.rig.json(&["cleanup"])["static_bindings_deleted"], 0);
-    assert_eq!(rows(&nodes), foreign_rows);
+    assert_eq!(all_static_rows(&nodes), foreign_rows);
 }
 
 #[test]
@@ -227,13 +245,17 @@ fn only_our_rows_are_deleted_after_reboot() {
         .unwrap();
     let foreign_rows = nodes.written_rows();
 
+    // An observing agent deletes our rows in the first round, and `cleanup` in the second.
     for by_cleanup in [false, true] {
         let mut agent = nodes.agent(&[]);
-        nodes.wait_for_rows(&(&nodes.wanted_rows() | &foreign_rows));
+        nodes.wait_for_rows(&(&nodes.expected_rows() | &foreign_rows));
         agent.kill().unwrap();
-        nodes.forget_state();
+        nodes.remove_state_file();
         let _observer = if by_cleanup {
-            assert_eq!(nodes.rig.json(&["cleanup"])["static_bindings_deleted"], 12);
+            assert_eq!(
+                nodes.rig.json(&["cleanup"])["static_bindings_deleted"],
+                NODE_ROWS
+            );
             None
         } else {
             Some(nodes.rig.agent(&[]))
@@ -257,7 +279,7 @@ fn conflicting_foreign_row_is_reported_and_kept() {
         .lab
         .insert_static_binding(&port, &ip.to_string(), OTHER_MAC)
         .unwrap();
-    let mut expected = nodes.wanted_rows();
+    let mut expected = nodes.expected_rows();
     expected.remove(&(port.clone(), ip.into(), nodes.peers[0].mac()));
     expected.insert((port, ip.into(), OTHER_MAC.parse::<Mac>().unwrap()));
     let dry_run = nodes
@@ -266,11 +288,11 @@ fn conflicting_foreign_row_is_reported_and_kept() {
 
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_rows(&expected);
-    agent.wait_for_log("is in the way", TIMEOUT).unwrap();
+    agent.wait_for_log("conflicts with ours", TIMEOUT).unwrap();
     let warnings = &nodes.rig.status()["nodes"]["warnings"];
     assert_eq!(*warnings, dry_run["nodes"]["warnings"]);
     let status = nodes.rig.status_command().output().unwrap();
-    assert_eq!(status.status.code(), Some(1), "{status:?}");
+    assert_eq!(status.status.code(), Some(EXIT_FAULT), "{status:?}");
     follow_advice(&nodes, warnings[0].as_str().unwrap());
     nodes.wait_for_static_rows();
 }
@@ -279,7 +301,7 @@ fn conflicting_foreign_row_is_reported_and_kept() {
 fn upgrade_marks_legacy_rows_and_clears_recorded_ports() {
     let nodes = start();
     write_unmarked_rows(&nodes);
-    record_ports(&nodes);
+    write_legacy_state_file(&nodes);
     let mut agent = nodes.agent(&[]);
     let state = nodes.rig.lab.state_directory().join("state.json");
     eventually("a state file without ports", || {
@@ -290,22 +312,25 @@ fn upgrade_marks_legacy_rows_and_clears_recorded_ports() {
             Ok(())
         }
     });
-    assert_eq!(nodes.written_rows(), nodes.wanted_rows());
+    assert_eq!(nodes.written_rows(), nodes.expected_rows());
     nodes.rig.lab.sync().unwrap();
     agent.terminate(TIMEOUT).unwrap();
-    assert_eq!(nodes.rig.json(&["cleanup"])["static_bindings_deleted"], 12);
+    assert_eq!(
+        nodes.rig.json(&["cleanup"])["static_bindings_deleted"],
+        NODE_ROWS
+    );
     nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
 fn legacy_rows_are_deleted_once_flows_are_restored() {
-    let nodes = Nodes::new(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
+    let nodes = Nodes::new(Rig::new(Lab::builder().manager(false).udns(3)), Peers(2));
     let lab = &nodes.rig.lab;
     write_unmarked_rows(&nodes);
-    record_ports(&nodes);
+    write_legacy_state_file(&nodes);
     lab.ofctl_on("br-ex", &["del-flows"], &[]).unwrap();
-    let _agent = observer(&nodes);
-    assert_eq!(nodes.written_rows(), nodes.wanted_rows());
+    let _agent = start_observer(&nodes);
+    assert_eq!(nodes.written_rows(), nodes.expected_rows());
 
     lab.set_flows(FlowSet::Legacy).unwrap();
     nodes.wait_for_rows(&BTreeSet::new());
@@ -324,7 +349,7 @@ fn legacy_rows_are_deleted_once_flows_are_restored() {
 fn unmarked_rows_are_deleted_only_on_recorded_ports() {
     let nodes = start();
     add_masquerade_subnet(&nodes);
-    let foreign_rows = rows(&nodes);
+    let foreign_rows = all_static_rows(&nodes);
     write_unmarked_rows(&nodes);
     let run_cleanup = || nodes.rig.json(&["cleanup"])["static_bindings_deleted"].clone();
 
@@ -350,16 +375,16 @@ fn unmarked_rows_are_deleted_only_on_recorded_ports() {
 
     // With its gate on, OVN-Kubernetes may have written the rows.
     nodes.rig.lab.set_flows(FlowSet::Steering).unwrap();
-    record_ports(&nodes);
+    write_legacy_state_file(&nodes);
     assert_eq!(run_cleanup(), 0);
 
     nodes.rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    record_ports(&nodes);
-    assert_eq!(run_cleanup(), 12);
-    assert_eq!(rows(&nodes), foreign_rows);
+    write_legacy_state_file(&nodes);
+    assert_eq!(run_cleanup(), NODE_ROWS);
+    assert_eq!(all_static_rows(&nodes), foreign_rows);
 
     write_unmarked_rows(&nodes);
-    record_ports(&nodes);
-    let _agent = observer(&nodes);
-    assert_eq!(rows(&nodes), foreign_rows);
+    write_legacy_state_file(&nodes);
+    let _agent = start_observer(&nodes);
+    assert_eq!(all_static_rows(&nodes), foreign_rows);
 }

@@ -9,11 +9,11 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{BRIDGE, Lab, Network, OvnVersion};
 
-use super::support::{Nodes, ZERO_ROW_LIMIT, with_addresses};
+use super::support::{Nodes, Peers, ZERO_ROW_LIMIT, with_addresses};
 use crate::rig::{PING, Rig, eventually, is_request};
 
 const UDNS: u16 = 70;
-const POD: Network = Network(UDNS);
+const POD_NETWORK: Network = Network(UDNS);
 
 /// Pings each address once from the pod on the last UDN. Asserts that every ping succeeds without
 /// any router having to resolve the address.
@@ -21,23 +21,23 @@ fn assert_reachable(nodes: &Nodes, addresses: &[IpAddr]) {
     nodes.rig.lab.sync().unwrap();
     for address in addresses {
         let capture = nodes.rig.lab.capture_outside().unwrap();
-        nodes.rig.ping(POD, *address);
+        nodes.rig.ping(POD_NETWORK, *address);
         let requests = capture.count(|frame| is_request(frame, *address));
         assert_eq!(requests, 0, "unexpected ARP/NDP request for {address}");
     }
 }
 
 fn start() -> Nodes {
-    let rig = Rig::build(Lab::builder(), UDNS, &[UDNS]);
+    let rig = Rig::new(Lab::builder().udns(UDNS).pods_on_networks([UDNS]));
     // The host shares its MAC with the routers, and would normally probe a node 5 s after replying
     // to it. Delay that probe so that it is not mistaken for a router's request.
-    let delay = format!("/proc/sys/net/ipv6/neigh/{BRIDGE}/delay_first_probe_time");
+    let delay_sysctl = format!("/proc/sys/net/ipv6/neigh/{BRIDGE}/delay_first_probe_time");
     rig.lab
         .node_netns()
-        .enter(|| fs::write(delay, "3600"))
+        .enter(|| fs::write(delay_sysctl, "3600"))
         .unwrap()
         .unwrap();
-    Nodes::new(rig, 3)
+    Nodes::new(rig, Peers(3))
 }
 
 fn peer_addresses(nodes: &Nodes) -> Vec<IpAddr> {
@@ -69,7 +69,10 @@ fn static_rows_track_node_mac_changes_and_removal() {
 #[test]
 fn nodes_are_mirrored_when_row_limit_is_exceeded() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
-    let nodes = Nodes::new(Rig::build(builder, UDNS, &[UDNS]), 3);
+    let nodes = Nodes::new(
+        Rig::new(builder.udns(UDNS).pods_on_networks([UDNS])),
+        Peers(3),
+    );
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     agent.terminate(PING).unwrap();
@@ -78,11 +81,12 @@ fn nodes_are_mirrored_when_row_limit_is_exceeded() {
     let reason = nodes.rig.wait_for_status("no static bindings", |status| {
         let nodes = &status["nodes"];
         let rows = &nodes["static_rows"];
+        // "asked" is the strategy without static bindings: routers resolve nodes on demand.
         let has_fallen_back =
             nodes["strategy"] == "asked" && rows["synced"] == true && rows["ours"] == 0;
         has_fallen_back.then(|| nodes["why"].to_string())
     });
-    assert!(reason.contains("beyond the bound of 0"), "{reason}");
+    assert!(reason.contains("exceed the limit of 0"), "{reason}");
     assert!(
         nodes.written_rows().is_empty(),
         "{:?}",
@@ -90,9 +94,9 @@ fn nodes_are_mirrored_when_row_limit_is_exceeded() {
     );
 
     nodes.rig.lab.sync().unwrap();
-    nodes.rig.wait_for_lease(true);
+    nodes.rig.wait_for_lease();
     for address in peer_addresses(&nodes) {
-        nodes.rig.ping(POD, address);
+        nodes.rig.ping(POD_NETWORK, address);
     }
 
     for address in peer_addresses(&nodes) {
@@ -107,7 +111,10 @@ fn nodes_are_mirrored_when_row_limit_is_exceeded() {
 
 #[test]
 fn agent_works_and_keeps_rows_without_node_data() {
-    let nodes = Nodes::new(Rig::build(Lab::builder(), 3, &[3]), 2);
+    let nodes = Nodes::new(
+        Rig::new(Lab::builder().udns(3).pods_on_networks([3])),
+        Peers(2),
+    );
     let agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     drop(agent);
@@ -154,7 +161,7 @@ current-context: c
 
 #[test]
 fn malformed_annotation_keeps_rows_and_does_not_block_others() {
-    let mut nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[]), 2);
+    let mut nodes = Nodes::new(Rig::new(Lab::builder().udns(2)), Peers(2));
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
 
@@ -183,7 +190,7 @@ fn malformed_annotation_keeps_rows_and_does_not_block_others() {
 #[test]
 fn learnt_node_is_not_reported_missing_on_followers() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
-    let nodes = Nodes::new(Rig::build(builder, 2, &[]), 1);
+    let nodes = Nodes::new(Rig::new(builder.udns(2)), Peers(1));
     let node_ip = nodes.peers[0].ipv4().to_string();
     let bindings = || {
         let directory = nodes.rig.lab.state_directory().display().to_string();
@@ -206,6 +213,7 @@ fn learnt_node_is_not_reported_missing_on_followers() {
             let output = bindings();
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             let line = text.lines().find(|line| line.starts_with(&node_ip));
+            // The line must end in "node" exactly when the address has static bindings.
             match (output.status.code(), line) {
                 (Some(0), Some(line)) if line.ends_with("node") == is_static => Ok(()),
                 (code, _) => Err(format!("{code:?}: {text}")),
@@ -216,7 +224,7 @@ fn learnt_node_is_not_reported_missing_on_followers() {
 
 #[test]
 fn imposter_node_cannot_displace_existing_rows() {
-    let nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[]), 2);
+    let nodes = Nodes::new(Rig::new(Lab::builder().udns(2)), Peers(2));
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
 
@@ -226,6 +234,7 @@ fn imposter_node_cannot_displace_existing_rows() {
     let chassis = nodes.rig.lab.chassis();
     imposter["metadata"]["annotations"]["k8s.ovn.org/node-chassis-id"] = chassis.into();
     nodes.manifests.write("aaa", &imposter).unwrap();
+    // A second invalid node claims the subnet's broadcast address and this node's address.
     let broadcast = nodes.peers[1].manifest_with(NEW_MAC);
     let mut broadcast = with_addresses(broadcast, &["172.18.255.255", "172.18.0.3"]);
     broadcast["metadata"]["name"] = "bbb".into();

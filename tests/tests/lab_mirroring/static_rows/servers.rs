@@ -3,12 +3,12 @@
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{Daemon, Lab, Network};
 
-use super::support::Nodes;
+use super::support::{Nodes, Peers};
 use crate::rig::Rig;
 
 #[test]
 fn node_changes_survive_northbound_restart() {
-    let mut nodes = Nodes::new(Rig::build(Lab::builder(), 6, &[]), 4);
+    let mut nodes = Nodes::new(Rig::new(Lab::builder().udns(6)), Peers(4));
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     for round in 1..=3 {
@@ -34,7 +34,10 @@ fn node_changes_survive_northbound_restart() {
 
 #[test]
 fn node_joining_during_northbound_outage_is_mirrored() {
-    let mut nodes = Nodes::new(Rig::build(Lab::builder(), 3, &[3]), 1);
+    let mut nodes = Nodes::new(
+        Rig::new(Lab::builder().udns(3).pods_on_networks([3])),
+        Peers(1),
+    );
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     nodes.rig.lab.kill_daemon(Daemon::Northbound).unwrap();

@@ -15,6 +15,10 @@ pub const ZERO_ROW_LIMIT: [&str; 2] = ["--node-static-rows", "0"];
 /// The port, address and MAC of a static binding.
 pub type Binding = (String, IpAddr, Mac);
 
+/// The number of other cluster nodes to create.
+#[derive(Clone, Copy)]
+pub struct Peers(pub u8);
+
 /// A rig with its peer nodes, their manifests, and OVN-Kubernetes' masquerade rows.
 pub struct Nodes {
     pub rig: Rig,
@@ -25,8 +29,8 @@ pub struct Nodes {
 
 impl Nodes {
     /// Adds `peers` nodes and their manifests to a rig. The first peer is also added to the host's
-    /// neighbour table.
-    pub fn new(rig: Rig, peers: u8) -> Self {
+    /// neighbour table, because the agent writes no rows until it has confirmed one node's MAC.
+    pub fn new(rig: Rig, peers: Peers) -> Self {
         let masquerade = rig.lab.masquerade_bindings().unwrap();
         Self {
             masquerade,
@@ -35,9 +39,9 @@ impl Nodes {
     }
 
     /// Like [`Nodes::new`], but without OVN-Kubernetes' masquerade bindings.
-    pub fn without_masquerade_rows(rig: Rig, peers: u8) -> Self {
+    pub fn without_masquerade_rows(rig: Rig, Peers(count): Peers) -> Self {
         let manifests = rig.lab.manifests().unwrap();
-        let peers = (1..=peers)
+        let peers = (1..=count)
             .map(|number| {
                 let peer = rig.lab.add_peer_node(number).unwrap();
                 manifests.put(&peer).unwrap();
@@ -69,7 +73,7 @@ impl Nodes {
     }
 
     /// Returns the expected bindings: every address of every peer, on every follower.
-    pub fn wanted_rows(&self) -> BTreeSet<Binding> {
+    pub fn expected_rows(&self) -> BTreeSet<Binding> {
         let mut bindings = BTreeSet::new();
         for network in self.rig.lab.udns() {
             for peer in &self.peers {
@@ -105,9 +109,9 @@ impl Nodes {
         self.peers.iter().flat_map(PeerNode::addresses).collect()
     }
 
-    /// Waits until the static bindings equal [`Nodes::wanted_rows`].
+    /// Waits until the static bindings equal [`Nodes::expected_rows`].
     pub fn wait_for_static_rows(&self) {
-        self.wait_for_rows(&self.wanted_rows());
+        self.wait_for_rows(&self.expected_rows());
     }
 
     /// Waits until [`Nodes::written_rows`] equals `wanted`.
@@ -129,7 +133,7 @@ impl Nodes {
     }
 
     /// Removes the state file to simulate a reboot.
-    pub fn forget_state(&self) {
+    pub fn remove_state_file(&self) {
         let state = self.rig.lab.state_directory().join("state.json");
         let _may_not_exist = std::fs::remove_file(state);
     }

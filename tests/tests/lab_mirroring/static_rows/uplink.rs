@@ -8,7 +8,7 @@ use neighsteer_tests::lab::{
     BRIDGE_MAC, Lab, NODE, NODE_IPV4, NODE_IPV6, Network, PeerNode, UPLINK_BRIDGE, uplink_manifest,
 };
 
-use super::support::{Binding, Nodes};
+use super::support::{Binding, Nodes, Peers};
 use crate::rig::{Rig, eventually};
 
 /// Returns the bindings that the routers of `networks` should have for `nodes`.
@@ -24,7 +24,7 @@ fn expected_bindings(networks: &[u16], nodes: &[(&PeerNode, Mac)]) -> BTreeSet<B
     bindings
 }
 
-fn wait_for(nodes: &Nodes, wanted: &BTreeSet<Binding>) {
+fn wait_for_bindings(nodes: &Nodes, wanted: &BTreeSet<Binding>) {
     eventually("the static bindings on the uplink", || {
         let written = nodes.written_rows();
         if written == *wanted {
@@ -38,7 +38,7 @@ fn wait_for(nodes: &Nodes, wanted: &BTreeSet<Binding>) {
     });
 }
 
-fn publish(nodes: &Nodes, node: &PeerNode, mac: Mac) {
+fn publish_uplink_state(nodes: &Nodes, node: &PeerNode, mac: Mac) {
     let state = uplink_manifest(&node.name(), "br-there", mac, node.ipv4(), node.ipv6());
     nodes
         .manifests
@@ -56,11 +56,11 @@ fn node_addresses(nodes: &Nodes) -> Vec<String> {
 
 #[test]
 fn promoted_follower_has_rows_updated_but_not_added() {
-    let rig = Rig::build(Lab::builder(), 4, &[]);
+    let rig = Rig::new(Lab::builder().udns(4));
     rig.lab.move_to_named_uplink(&[2, 3, 4]).unwrap();
     // Nodes use different MACs on the uplink and on the default network. This test does not publish
     // any peers on the default network.
-    let mut nodes = Nodes::without_masquerade_rows(rig, 0);
+    let mut nodes = Nodes::without_masquerade_rows(rig, Peers(0));
     let first = nodes.rig.lab.add_peer_node(1).unwrap();
     let second = nodes.rig.lab.add_peer_node(2).unwrap();
     let first_mac = Mac([0x02, 0xee, 0, 0, 0, 1]);
@@ -71,7 +71,7 @@ fn promoted_follower_has_rows_updated_but_not_added() {
         .manifests
         .write(&format!("up.{NODE}"), &own_manifest)
         .unwrap();
-    publish(&nodes, &first, first_mac);
+    publish_uplink_state(&nodes, &first, first_mac);
     nodes
         .rig
         .lab
@@ -80,7 +80,7 @@ fn promoted_follower_has_rows_updated_but_not_added() {
 
     let _agent = nodes.agent(&[]);
     // The router whose name sorts first is the source.
-    wait_for(&nodes, &expected_bindings(&[3, 4], &[(&first, first_mac)]));
+    wait_for_bindings(&nodes, &expected_bindings(&[3, 4], &[(&first, first_mac)]));
     assert_eq!(
         node_addresses(&nodes),
         [NODE_IPV4.to_string(), NODE_IPV6.to_string()],
@@ -88,15 +88,15 @@ fn promoted_follower_has_rows_updated_but_not_added() {
     );
 
     nodes.rig.lab.remove_udn(2).unwrap();
-    publish(&nodes, &first, changed_mac);
-    publish(&nodes, &second, second_mac);
+    publish_uplink_state(&nodes, &first, changed_mac);
+    publish_uplink_state(&nodes, &second, second_mac);
     let mut wanted = expected_bindings(&[3, 4], &[(&first, changed_mac)]);
     wanted.extend(expected_bindings(&[4], &[(&second, second_mac)]));
-    wait_for(&nodes, &wanted);
+    wait_for_bindings(&nodes, &wanted);
 
     nodes
         .manifests
         .remove(&format!("up.{}", first.name()))
         .unwrap();
-    wait_for(&nodes, &expected_bindings(&[4], &[(&second, second_mac)]));
+    wait_for_bindings(&nodes, &expected_bindings(&[4], &[(&second, second_mac)]));
 }

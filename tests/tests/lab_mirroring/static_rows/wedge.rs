@@ -5,30 +5,30 @@ use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{AgentProcess, Daemon, Lab, Network, OvnVersion};
 use nix::sys::signal::Signal;
 
-use super::support::{Binding, Nodes};
+use super::support::{Binding, Nodes, Peers};
 use crate::rig::{Rig, eventually};
 
 const UDNS: u16 = 8;
 
 /// Starts a node and waits for the agent's static bindings. The node has no masquerade rows,
 /// because OVN-Kubernetes would have to delete those.
-fn start(version: OvnVersion, udns: u16) -> (Nodes, AgentProcess) {
-    let rig = Rig::build(Lab::builder().version(version).masquerade(false), udns, &[]);
-    let nodes = Nodes::without_masquerade_rows(rig, 2);
+fn start_with_udns(version: OvnVersion, udns: u16) -> (Nodes, AgentProcess) {
+    let rig = Rig::new(Lab::builder().version(version).masquerade(false).udns(udns));
+    let nodes = Nodes::without_masquerade_rows(rig, Peers(2));
     let agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     (nodes, agent)
 }
 
-/// Removes UDNs one by one. Before each removal, changes a node's MAC and calls `before`. northd
-/// must process every removal.
-fn assert_northd_survives_removals(before: impl Fn(&Lab, Network)) {
-    let (mut nodes, _agent) = start(OvnVersion::V23_03, UDNS);
+/// Removes UDNs one by one. Before each removal, changes a node's MAC and calls `before_removal`.
+/// northd must process every removal.
+fn assert_northd_survives_removals(before_removal: impl Fn(&Lab, Network)) {
+    let (mut nodes, _agent) = start_with_udns(OvnVersion::V23_03, UDNS);
     for (id, last_octet) in (1..UDNS).zip(1u8..) {
         let mac = Mac([0x02, 0xdd, 0, 0, 0, last_octet]);
         nodes.peers[0].set_mac(mac).unwrap();
         nodes.manifests.put(&nodes.peers[0]).unwrap();
-        before(&nodes.rig.lab, Network(id));
+        before_removal(&nodes.rig.lab, Network(id));
         // This blocks until northd and ovn-controller have processed the removal.
         nodes.rig.lab.remove_udn(id).unwrap();
     }
@@ -52,23 +52,24 @@ fn northd_survives_rows_deleted_before_their_router() {
 
 #[test]
 fn orphaned_rows_are_deleted_on_agent_restart() {
-    let (mut nodes, mut agent) = start(OvnVersion::V25_03, 3);
+    let (mut nodes, mut agent) = start_with_udns(OvnVersion::V25_03, 3);
     agent.kill().unwrap();
     nodes.rig.lab.remove_udn(2).unwrap();
-    assert!(nodes.written_rows().len() > nodes.wanted_rows().len());
+    assert!(nodes.written_rows().len() > nodes.expected_rows().len());
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
 }
 
 #[test]
 fn orphaned_rows_are_deleted_without_state_file() {
-    let (mut nodes, mut agent) = start(OvnVersion::V25_03, 3);
+    let (mut nodes, mut agent) = start_with_udns(OvnVersion::V25_03, 3);
+    // A restarted agent deletes the orphans in the first round, and `cleanup` in the second.
     for by_cleanup in [false, true] {
         agent.kill().unwrap();
-        nodes.forget_state();
+        nodes.remove_state_file();
         let id = if by_cleanup { 3 } else { 2 };
         nodes.rig.lab.remove_udn(id).unwrap();
-        assert!(nodes.written_rows().len() > nodes.wanted_rows().len());
+        assert!(nodes.written_rows().len() > nodes.expected_rows().len());
         if by_cleanup {
             let output = nodes.rig.run(&["cleanup"]);
             assert!(output.status.success(), "{output:?}");
@@ -95,7 +96,7 @@ enum AgentState {
 /// Recreates a UDN under the same name before northd has seen the deletion. northd must keep
 /// working, and the new router must get its rows.
 fn assert_northd_survives_recreation(agent_state: AgentState) {
-    let (mut nodes, mut agent) = start(OvnVersion::V23_03, 4);
+    let (mut nodes, mut agent) = start_with_udns(OvnVersion::V23_03, 4);
     for (id, last_octet) in [(2, 1), (3, 2)] {
         let lab = &nodes.rig.lab;
         let rows_before = rows_for_network(&nodes, id);
@@ -112,7 +113,7 @@ fn assert_northd_survives_recreation(agent_state: AgentState) {
             nodes.peers[0].set_mac(mac).unwrap();
             nodes.manifests.put(&nodes.peers[0]).unwrap();
             let port = Network(id).external_port();
-            let mut others = nodes.wanted_rows();
+            let mut others = nodes.expected_rows();
             others.retain(|(row_port, ..)| *row_port != port);
             eventually("rows on every router except the new one", || {
                 let written = nodes.written_rows();
@@ -164,18 +165,18 @@ fn northd_recovers_from_udn_recreation_while_agent_is_down() {
 
 #[test]
 fn rows_kept_across_reboot_do_not_stall_northd() {
-    let (mut nodes, mut agent) = start(OvnVersion::V23_03, 5);
+    let (mut nodes, mut agent) = start_with_udns(OvnVersion::V23_03, 5);
     let mut recreated_ports = Vec::new();
     for (removed, recreated) in [(2, 3), (4, 5)] {
         agent.kill().unwrap();
-        nodes.forget_state();
+        nodes.remove_state_file();
         agent = nodes.rig.agent(&["--keep-rows"]);
-        let rows = nodes.written_rows().len();
+        let row_count = nodes.written_rows().len();
         nodes
             .rig
             .wait_until_status("static rows to sync", |status| {
                 let rows_status = &status["nodes"]["static_rows"];
-                let synced = rows_status["synced"] == true && rows_status["ours"] == rows;
+                let synced = rows_status["synced"] == true && rows_status["ours"] == row_count;
                 synced && status["nodes"]["lock"] == "held"
             });
         // This blocks until northd has processed the removal.
@@ -184,7 +185,7 @@ fn rows_kept_across_reboot_do_not_stall_northd() {
         nodes.rig.lab.sync().unwrap();
         // Without node data, the agent cannot write rows for the new router.
         recreated_ports.push(Network(recreated).external_port());
-        let mut wanted = nodes.wanted_rows();
+        let mut wanted = nodes.expected_rows();
         wanted.retain(|(port, ..)| !recreated_ports.contains(port));
         // northd may catch up before the agent has seen the new router.
         nodes.wait_for_rows(&wanted);
@@ -194,7 +195,7 @@ fn rows_kept_across_reboot_do_not_stall_northd() {
 
 #[test]
 fn cleanup_with_keep_rows_still_deletes_orphaned_rows() {
-    let (mut nodes, mut agent) = start(OvnVersion::V25_03, 3);
+    let (mut nodes, mut agent) = start_with_udns(OvnVersion::V25_03, 3);
     agent.kill().unwrap();
     nodes.rig.lab.remove_udn(2).unwrap();
     let output = nodes.rig.run(&["cleanup", "--keep-rows"]);
@@ -202,5 +203,5 @@ fn cleanup_with_keep_rows_still_deletes_orphaned_rows() {
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.contains("4 static bindings deleted"), "{text}");
     assert!(text.contains("8 static bindings kept"), "{text}");
-    assert_eq!(nodes.written_rows(), nodes.wanted_rows());
+    assert_eq!(nodes.written_rows(), nodes.expected_rows());
 }

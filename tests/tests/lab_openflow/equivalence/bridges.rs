@@ -20,6 +20,7 @@ use neighsteer_tests::{
 
 use super::manager;
 
+const OVNKUBE_COOKIE: Cookie = Cookie(0xdef_f105);
 pub const GATEWAY_VLAN: u16 = 5;
 /// Maximum number of secondary localnet ports on the default network's bridge.
 const MAX_SECONDARY_PORTS: u16 = 3;
@@ -74,7 +75,15 @@ fn router(bridge: &str, network: Option<&str>, number: u16) -> GatewayRouter {
 }
 
 impl Bridge {
-    fn new(bridge: &str, flows: Flows, source: Option<&str>, vlan: bool, secondary: u16) -> Self {
+    /// Describes a bridge with two followers and `secondary` localnet ports. `source` names the
+    /// UDN whose router is the source, or is `None` for the default network.
+    fn new(
+        bridge: &str,
+        flows: Flows,
+        source: Option<&str>,
+        vlan: Option<u16>,
+        secondary: u16,
+    ) -> Self {
         let group = BridgeGroup {
             bridge: bridge.into(),
             bridge_mac: BRIDGE_MAC,
@@ -92,7 +101,7 @@ impl Bridge {
             followers: [("blue", 3), ("green", 4)]
                 .map(|(network, number)| router(bridge, Some(network), number))
                 .to_vec(),
-            gateway_vlan: if vlan { Some(GATEWAY_VLAN) } else { None },
+            gateway_vlan: vlan,
             ipv4: true,
             ipv6: true,
             node_addresses: vec![NODE_IP.into(), NODE_IP6.into()],
@@ -152,10 +161,12 @@ impl Bridge {
     }
 
     fn plan(&self) -> Option<BridgePlan> {
-        let on = Gates::new(true, true).unwrap();
+        let network_segmentation = true;
+        let disable_flood = true;
+        let gates_on = Gates::new(network_segmentation, disable_flood).unwrap();
         let (gates, install) = match self.flows {
-            Flows::Complete => (on, Install::Complete),
-            Flows::Overlay => (on, Install::Overlay),
+            Flows::Complete => (gates_on, Install::Complete),
+            Flows::Overlay => (gates_on, Install::Overlay),
             Flows::GateOff => (Gates::default(), Install::Complete),
             Flows::Upstream => return None,
         };
@@ -173,7 +184,7 @@ pub fn all_configurations(flows: Flows) -> Vec<Bridge> {
         Flows::GateOff => "off",
     };
     let mut bridges = Vec::new();
-    for (vlan, suffix) in [(false, ""), (true, "v")] {
+    for (vlan, suffix) in [(None, ""), (Some(GATEWAY_VLAN), "v")] {
         for secondary in 0..=MAX_SECONDARY_PORTS {
             let name = format!("{prefix}{secondary}{suffix}");
             bridges.push(Bridge::new(&name, flows, None, vlan, secondary));
@@ -203,7 +214,7 @@ impl Lab {
     /// Starts the switch. Returns `None` if Open vSwitch is not installed.
     pub async fn start(bridges: Vec<Bridge>) -> Option<Self> {
         let switch = DummySwitch::start_or_skip().unwrap()?;
-        let control = UnixCtl::of_vswitchd(switch.run_directory()).unwrap();
+        let control = UnixCtl::for_vswitchd(switch.run_directory()).unwrap();
         let session = control.connect().await.unwrap();
         let mut lab = Self {
             bridges,
@@ -270,7 +281,10 @@ impl Lab {
     async fn apply_plan(&mut self, plan: &BridgePlan) {
         let client = Switch::new(self.switch.run_directory());
         let installed = client.dump_flows(&plan.bridge, None).await.unwrap();
-        assert_eq!(plan::foreign_gate(plan, &installed), Vec::<String>::new());
+        assert_eq!(
+            plan::conflicting_flows(plan, &installed),
+            Vec::<String>::new()
+        );
         let changes = plan::diff(&plan.flows, &installed);
         client.change_flows(&plan.bridge, &changes).await.unwrap();
 
@@ -294,10 +308,10 @@ impl Lab {
             changes.is_empty() && changes.foreign.is_empty(),
             "{changes:?}"
         );
-        let foreign = installed
+        let has_ovnkube_flows = installed
             .iter()
-            .any(|entry| entry.flow.cookie == Cookie(0xdef_f105));
-        assert_eq!(plan::manager_flows(&installed).is_some(), foreign);
+            .any(|entry| entry.flow.cookie == OVNKUBE_COOKIE);
+        assert_eq!(plan::manager_flows(&installed).is_some(), has_ovnkube_flows);
     }
 
     /// Traces a frame through a bridge, and returns the trace and the receivers.

@@ -13,9 +13,9 @@ use proptest::{
 };
 
 use super::{
-    STEERING_PRIORITY,
+    NODE_ADDRESS_PRIORITY, STEERING_PRIORITY,
     bridges::{Bridge, Flows, Lab, Receivers, steered_bridges},
-    ingress,
+    ingress_ports,
 };
 
 /// Number of generated frames to trace per bridge.
@@ -44,17 +44,18 @@ fn expected_receivers(
     frame: &[u8],
 ) -> Option<Receivers> {
     let [vlan, inner] = vlan_ids(frame);
-    let gateway = bridge.group.gateway_vlan;
+    let gateway_vlan = bridge.group.gateway_vlan;
     let source = bridge.group.source.patch_port.clone();
     match decision {
         decision if decision.is_steered() => {
             let mut receivers = bridge.source_and_host();
-            let from_shared = frame.get(6..12) == Some(&BRIDGE_MAC.0);
-            if gateway.is_none() && vlan != 0 && from_shared {
+            let is_from_shared_mac = frame.get(6..12) == Some(&BRIDGE_MAC.0);
+            if gateway_vlan.is_none() && vlan != 0 && is_from_shared_mac {
                 // There is no static FDB entry in this VLAN, so the switch learns the shared MAC on
                 // the ingress port and the frame never reaches the host.
                 receivers.remove(&bridge.group.bridge);
-            } else if gateway.is_none() && vlan != 0 {
+            } else if gateway_vlan.is_none() && vlan != 0 {
+                // `NORMAL` floods the frame in this VLAN, so the source gets a second copy.
                 receivers = bridge.all_except_followers(port);
                 receivers.insert(source, 2);
             }
@@ -62,7 +63,7 @@ fn expected_receivers(
         }
         Decision::Flood => {
             let mut receivers = bridge.all_except_followers(port);
-            if gateway.is_some_and(|id| id != vlan || inner != 0) {
+            if gateway_vlan.is_some_and(|id| id != vlan || inner != 0) {
                 // The host port is only a member of the gateway VLAN, and double-tagged frames are
                 // never flooded to it.
                 receivers.remove(&bridge.group.bridge);
@@ -101,7 +102,8 @@ struct Stats {
 }
 
 impl Stats {
-    async fn check(
+    /// Traces one frame, asserts that it is classified and delivered correctly, and counts it.
+    async fn check_and_count(
         &mut self,
         lab: &mut Lab,
         bridge: &Bridge,
@@ -146,7 +148,7 @@ impl Stats {
             if !steered {
                 self.flooded += 1;
             }
-            if trace.priority() == Some(12) {
+            if trace.priority() == Some(NODE_ADDRESS_PRIORITY) {
                 // An NS for the node hits the manager's flow, which delivers two copies to the
                 // source.
                 expected_receivers.insert(bridge.group.source.patch_port.clone(), 2);
@@ -165,11 +167,11 @@ async fn generated_frames_match_classifier_and_expected_receivers() {
         return;
     };
     for bridge in lab.bridges.clone() {
-        let ports = ingress(&bridge);
+        let ports = ingress_ports(&bridge);
         for index in 0..FRAMES {
             let (_, port) = ports[index % ports.len()];
             let case = next_case(&mut runner, &strategy, &bridge);
-            stats.check(&mut lab, &bridge, port, &case).await;
+            stats.check_and_count(&mut lab, &bridge, port, &case).await;
         }
     }
     println!("{stats:?}");

@@ -22,8 +22,9 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
     };
     let mut flows = Vec::new();
     let mut add = |rest: String| flows.push(format!("{COOKIE},{rest}"));
-    let patches = patches(group);
+    let patches = patch_ports(group);
 
+    // Routers may only send from the shared MAC.
     for patch in &patches {
         add(format!(
             "priority=10,in_port={patch},dl_src={mac},actions=NORMAL"
@@ -31,6 +32,7 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
         add(format!("priority=9,in_port={patch},actions=drop"));
     }
 
+    // Fan out frames for the shared MAC to every router.
     let all_outputs = outputs(&patches);
     add(format!(
         "priority=10,{vlan}dl_dst={mac},actions={all_outputs}NORMAL"
@@ -41,6 +43,7 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
         .filter(|port| Some(*port) != default_patch)
         .collect();
     if let Some(default_patch) = default_patch {
+        // Requests for a node address skip the UDN routers.
         for address in &group.node_addresses {
             let kind = if address.is_ipv4() {
                 format!("arp,arp_op=1,arp_tpa={address}")
@@ -51,6 +54,8 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
                 "priority=12,{vlan}{kind},actions=output:{default_patch},NORMAL"
             ));
         }
+
+        // Fan out broadcast ARP and multicast NA from the uplink.
         for kind in [
             "dl_dst=ff:ff:ff:ff:ff:ff,arp",
             "dl_dst=33:33:00:00:00:01,icmp6,icmpv6_type=136",
@@ -61,12 +66,14 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
         }
     }
 
+    // IP traffic goes through conntrack and continues in table 1.
     for family in ["ip", "ipv6"] {
         add(format!(
             "priority=50,{family},dl_dst={mac},actions=ct(zone=64000,nat,table=1)"
         ));
     }
 
+    // Conntrack cannot track RA (134) or NA (136), so every router gets a copy.
     let user_defined = outputs(&user_defined);
     for kind in [134, 136] {
         add(format!(
@@ -91,7 +98,7 @@ pub fn no_flood_ports(group: &BridgeGroup) -> Vec<OfPort> {
     group.followers.iter().map(|router| router.ofport).collect()
 }
 
-fn patches(group: &BridgeGroup) -> Vec<OfPort> {
+fn patch_ports(group: &BridgeGroup) -> Vec<OfPort> {
     std::iter::once(&group.source)
         .chain(&group.followers)
         .map(|router| router.ofport)

@@ -1,5 +1,8 @@
 //! Tests the planned flows on real bridges in every configuration. The classifier must agree with
 //! `ofproto/trace`, and each frame must reach exactly the ports that the design specifies.
+//!
+//! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
+//! routers on its bridge are followers.
 
 mod bridges;
 mod generated;
@@ -17,7 +20,18 @@ use bridges::{Bridge, Flows, GATEWAY_VLAN, Lab, all_configurations, steered_brid
 
 /// How long to wait for the switch to process a frame.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+// The tests identify the flow that a frame hit by its priority.
 const STEERING_PRIORITY: u16 = 52;
+const UPLINK_BROADCAST_PRIORITY: u16 = 16;
+const FOLLOWER_REQUEST_PRIORITY: u16 = 14;
+/// Our flows that override ovnkube-node's fan-out of broadcast ARP and multicast NA.
+const SHADOW_PRIORITY: u16 = 13;
+/// ovnkube-node's flows for requests that target the node's addresses.
+const NODE_ADDRESS_PRIORITY: u16 = 12;
+/// The flows that drop a router's frames unless they come from the shared MAC.
+const EGRESS_DROP_PRIORITY: u16 = 9;
+const DEFAULT_FLOW_PRIORITY: u16 = 0;
 
 /// Encodes a frame, tagging it with the bridge's gateway VLAN if there is one.
 fn wire_bytes(bridge: &Bridge, frame: &EthernetFrame) -> Vec<u8> {
@@ -38,7 +52,7 @@ fn ndp_frame(
 }
 
 /// Returns the broadcast and multicast frames that hosts send, each with a label.
-fn announcements() -> Vec<(&'static str, EthernetFrame)> {
+fn flooded_frames() -> Vec<(&'static str, EthernetFrame)> {
     let node_group = ndp::solicited_node(NODE_IP6);
     let host_group = ndp::solicited_node(HOST_IP6);
     let arp = |arp: Arp| arp.frame(BROADCAST);
@@ -55,7 +69,7 @@ fn announcements() -> Vec<(&'static str, EthernetFrame)> {
                 HOST_MAC,
                 HOST_IP6,
                 ndp::ALL_NODES,
-                &Ndp::advertisement(HOST_IP6, false, HOST_MAC),
+                &Ndp::unsolicited_advertisement(HOST_IP6, HOST_MAC),
             ),
         ),
         (
@@ -89,19 +103,19 @@ fn announcements() -> Vec<(&'static str, EthernetFrame)> {
 }
 
 /// Returns the unicast frames that hosts send to the shared MAC.
-fn unicast(from: Mac) -> Vec<EthernetFrame> {
+fn unicast_frames(from: Mac) -> Vec<EthernetFrame> {
     let to = BRIDGE_MAC;
     let ndp = |message: Ndp| message.packet(HOST_IP6, NODE_IP6).frame(from, to);
     vec![
         Arp::reply(from, HOST_IP, to, NODE_IP).frame(to),
         Arp::request(from, HOST_IP, NODE_IP).frame(to),
         ndp(Ndp::solicitation(NODE_IP6, from)),
-        ndp(Ndp::advertisement(HOST_IP6, true, from)),
+        ndp(Ndp::solicited_advertisement(HOST_IP6, from)),
         ndp(Ndp::router_advertisement(from)),
     ]
 }
 
-fn ingress(bridge: &Bridge) -> Vec<(String, OfPort)> {
+fn ingress_ports(bridge: &Bridge) -> Vec<(String, OfPort)> {
     bridge
         .group
         .ingress_ports()
@@ -115,8 +129,8 @@ async fn inbound_unicast_reaches_only_source_and_host() {
         return;
     };
     for bridge in lab.bridges.clone() {
-        for (_, port) in ingress(&bridge) {
-            for frame in unicast(HOST_MAC) {
+        for (_, port) in ingress_ports(&bridge) {
+            for frame in unicast_frames(HOST_MAC) {
                 let (trace, receivers) =
                     lab.trace(&bridge, port, &wire_bytes(&bridge, &frame)).await;
                 assert_eq!(trace.priority(), Some(STEERING_PRIORITY), "{}", trace.raw);
@@ -133,23 +147,26 @@ async fn inbound_broadcast_and_multicast_skip_followers() {
     };
     for bridge in lab.bridges.clone() {
         let is_default_bridge = bridge.group.source.network.is_none();
-        for (_, port) in ingress(&bridge) {
-            for (label, frame) in announcements() {
+        for (_, port) in ingress_ports(&bridge) {
+            for (label, frame) in flooded_frames() {
                 let (trace, receivers) =
                     lab.trace(&bridge, port, &wire_bytes(&bridge, &frame)).await;
                 let mut expected = bridge.all_except_followers(port);
                 let is_uplink = port == bridge.group.uplink.ofport;
                 let mut priority = match label {
-                    "announcement" | "probe" | "who has the node" if is_uplink => 16,
-                    "announcement" | "probe" | "who has the node" | "unsolicited NA" => 13,
-                    _ => 0,
+                    "announcement" | "probe" | "who has the node" if is_uplink => {
+                        UPLINK_BROADCAST_PRIORITY
+                    }
+                    "announcement" | "probe" | "who has the node" | "unsolicited NA" => {
+                        SHADOW_PRIORITY
+                    }
+                    _ => DEFAULT_FLOW_PRIORITY,
                 };
-                if (bridge.flows, label, is_default_bridge)
-                    == (Flows::Overlay, "NS for the node", true)
+                if bridge.flows == Flows::Overlay && is_default_bridge && label == "NS for the node"
                 {
                     // Our overlay does not shadow this manager flow, which delivers two copies to
                     // the source.
-                    priority = 12;
+                    priority = NODE_ADDRESS_PRIORITY;
                     expected.insert(bridge.group.source.patch_port.clone(), 2);
                 }
                 assert_eq!(trace.priority(), Some(priority), "{label}: {}", trace.raw);
@@ -251,7 +268,12 @@ async fn follower_broadcast_does_not_reach_other_followers() {
                 let (trace, receivers) = lab
                     .trace(&bridge, follower.ofport, &wire_bytes(&bridge, frame))
                     .await;
-                assert_eq!(trace.priority(), Some(14), "{}", trace.raw);
+                assert_eq!(
+                    trace.priority(),
+                    Some(FOLLOWER_REQUEST_PRIORITY),
+                    "{}",
+                    trace.raw
+                );
                 let expected = bridge.all_except_followers(follower.ofport);
                 assert_eq!(receivers, expected, "{}", trace.raw);
                 let forged = EthernetFrame {
@@ -261,7 +283,12 @@ async fn follower_broadcast_does_not_reach_other_followers() {
                 let (trace, receivers) = lab
                     .trace(&bridge, follower.ofport, &wire_bytes(&bridge, &forged))
                     .await;
-                assert_eq!(trace.priority(), Some(9), "{}", trace.raw);
+                assert_eq!(
+                    trace.priority(),
+                    Some(EGRESS_DROP_PRIORITY),
+                    "{}",
+                    trace.raw
+                );
                 assert!(receivers.is_empty(), "{}", trace.raw);
             }
         }
@@ -277,8 +304,8 @@ async fn tagged_unicast_is_steered_and_flooded_without_gateway_vlan() {
         return;
     };
     for bridge in lab.bridges.clone() {
-        for (_, port) in ingress(&bridge) {
-            for mut frame in unicast(HOST_MAC) {
+        for (_, port) in ingress_ports(&bridge) {
+            for mut frame in unicast_frames(HOST_MAC) {
                 frame.tags = vec![Tag::customer(GATEWAY_VLAN + 2)];
                 let (trace, receivers) = lab.trace(&bridge, port, &frame.to_bytes()).await;
                 if bridge.group.gateway_vlan.is_some() {
@@ -302,11 +329,11 @@ async fn steered_frame_sender_is_learned_on_ingress_port() {
     for bridge in lab.bridges.clone() {
         let vlan = bridge.group.gateway_vlan.unwrap_or(0);
         let mut sender = HOST_MAC;
-        for (name, port) in ingress(&bridge) {
-            for index in 0..unicast(sender).len() {
+        for (name, port) in ingress_ports(&bridge) {
+            for index in 0..unicast_frames(sender).len() {
                 // Use a MAC that the switch has not learned yet.
                 sender.0[4] += 1;
-                let frame = wire_bytes(&bridge, &unicast(sender)[index]);
+                let frame = wire_bytes(&bridge, &unicast_frames(sender)[index]);
                 lab.receive(&name, &frame).await;
                 let deadline = Instant::now() + TIMEOUT;
                 loop {

@@ -1,5 +1,8 @@
 //! Tests which bindings the shared lookup exposes. Followers should see the source's current
 //! dynamic bindings, but not static, deleted or excluded ones.
+//!
+//! The shared lookup lets a router without a binding (a follower) use the binding of the one router
+//! that receives ARP/NDP (the source).
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -17,33 +20,34 @@ use neighsteer_tests::{
 };
 
 use super::{
-    MACS, NodeSize, SentFrame, absent_hosts, agent, datagrams, first_frame_on, first_frames,
-    known_hosts, learn, lookup_flows, on_two_releases, row_count, start,
+    MACS, NodeSize, SentFrame, add_hosts_known_to_source, first_datagrams, first_frame_on,
+    first_frames, insert_bindings, lookup_flows, on_two_releases, row_count, start_lookup_agent,
+    start_node, unused_addresses,
 };
 use crate::rig::{Rig, TIMEOUT, eventually};
 
 #[test]
 fn follower_only_uses_current_dynamic_bindings() {
     on_two_releases(|builder| {
-        let rig = start(builder, NodeSize { udns: 2, pods: 1 });
-        let excluded = absent_hosts(1);
+        let rig = start_node(builder, NodeSize { udns: 2, pods: 1 });
+        let excluded = unused_addresses(1);
         let [ipv4, ipv6] = excluded.map(|ip| format!("--node-address={ip}"));
-        let _agent = agent(&rig, &[&ipv4, &ipv6]);
-        learn(&rig, Network::DEFAULT, &excluded, MACS[0]);
+        let _agent = start_lookup_agent(&rig, &[&ipv4, &ipv6]);
+        insert_bindings(&rig, Network::DEFAULT, &excluded, MACS[0]);
         assert_eq!(
             first_frames(&rig, excluded),
             [SentFrame::Request; 2],
             "--node-address"
         );
         assert_eq!(
-            first_frames(&rig, absent_hosts(2)),
+            first_frames(&rig, unused_addresses(2)),
             [SentFrame::Request; 2],
             "unknown hosts"
         );
 
-        learn(&rig, Network::DEFAULT, &absent_hosts(7), BROADCAST);
+        insert_bindings(&rig, Network::DEFAULT, &unused_addresses(7), BROADCAST);
         assert_eq!(
-            first_frames(&rig, absent_hosts(7)),
+            first_frames(&rig, unused_addresses(7)),
             [SentFrame::Request; 2],
             "a broadcast MAC"
         );
@@ -57,12 +61,13 @@ fn follower_only_uses_current_dynamic_bindings() {
 
 #[test]
 fn clean_shutdown_removes_retained_mac_flows() {
-    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
-    let mut agent = agent(&rig, &[]);
-    let host = known_hosts(&rig, 1..=1)[1];
+    let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
+    let mut agent = start_lookup_agent(&rig, &[]);
+    let host = add_hosts_known_to_source(&rig, 1..=1)[1];
     let IpAddr::V6(sender) = host else {
         panic!("{host} is not an IPv6 address")
     };
+    // A stray NS from another MAC makes the agent install a flow that retains the old MAC.
     let stray = unicast_solicitation(MACS[0], sender, BRIDGE_MAC, NODE_IPV6);
     rig.lab.send_from_outside(&[stray], Duration::ZERO).unwrap();
     let has_old_mac_flow = || {
@@ -84,8 +89,8 @@ fn clean_shutdown_removes_retained_mac_flows() {
 }
 
 fn check_static_bindings_are_not_shared(rig: &Rig) {
-    let source_hosts = absent_hosts(3);
-    let follower_hosts = absent_hosts(4);
+    let source_hosts = unused_addresses(3);
+    let follower_hosts = unused_addresses(4);
     for (network, hosts) in [
         (Network::DEFAULT, source_hosts),
         (Network(1), follower_hosts),
@@ -98,7 +103,7 @@ fn check_static_bindings_are_not_shared(rig: &Rig) {
                 .unwrap();
         }
     }
-    learn(rig, Network::DEFAULT, &follower_hosts, MACS[0]);
+    insert_bindings(rig, Network::DEFAULT, &follower_hosts, MACS[0]);
     assert_eq!(
         first_frames(rig, follower_hosts),
         [SentFrame::DatagramTo(MACS[1]); 2]
@@ -108,8 +113,8 @@ fn check_static_bindings_are_not_shared(rig: &Rig) {
 }
 
 fn check_deleted_binding_is_not_used(rig: &Rig) {
-    let hosts = absent_hosts(5);
-    learn(rig, Network::DEFAULT, &hosts, MACS[0]);
+    let hosts = unused_addresses(5);
+    insert_bindings(rig, Network::DEFAULT, &hosts, MACS[0]);
     assert_eq!(
         first_frames(rig, hosts),
         [SentFrame::DatagramTo(MACS[0]); 2]
@@ -129,8 +134,9 @@ fn check_deleted_binding_is_not_used(rig: &Rig) {
 fn check_unrelated_request_creates_no_row(rig: &Rig) {
     let known = Ipv4Addr::new(172, 18, 61, 1);
     let other = Ipv4Addr::new(172, 18, 61, 2);
+    // A request for the node does create a row, which shows that both frames were processed.
     let last = Ipv4Addr::new(172, 18, 61, 3);
-    learn(rig, Network::DEFAULT, &[known.into()], MACS[0]);
+    insert_bindings(rig, Network::DEFAULT, &[known.into()], MACS[0]);
     let port = rig.lab.ofport(&Network(1).patch_port()).unwrap();
     for frame in [
         who_has(MACS[0], known, other),
@@ -151,8 +157,8 @@ fn check_unrelated_request_creates_no_row(rig: &Rig) {
 }
 
 fn check_mac_change_before_row_is_mirrored(rig: &Rig) {
-    let hosts = absent_hosts(6);
-    learn(rig, Network::DEFAULT, &hosts, MACS[0]);
+    let hosts = unused_addresses(6);
+    insert_bindings(rig, Network::DEFAULT, &hosts, MACS[0]);
     assert_eq!(
         first_frames(rig, hosts),
         [SentFrame::DatagramTo(MACS[0]); 2]
@@ -166,7 +172,10 @@ fn check_mac_change_before_row_is_mirrored(rig: &Rig) {
         .unwrap();
     wait_until_sent(rig, hosts, SentFrame::DatagramTo(MACS[1]));
     eventually("the follower's rows", || {
-        assert_eq!(datagrams(rig, hosts), [SentFrame::DatagramTo(MACS[1]); 2]);
+        assert_eq!(
+            first_datagrams(rig, hosts),
+            [SentFrame::DatagramTo(MACS[1]); 2]
+        );
         let rows = row_count(rig, Network(1), &hosts);
         if rows == 2 { Ok(()) } else { Err(rows) }
     });

@@ -1,5 +1,8 @@
 //! Tests the shared lookup on nodes with several bridges. A router port must only see bindings from
 //! the source on the same bridge.
+//!
+//! The shared lookup lets a router without a binding (a follower) use the binding of the one router
+//! that receives ARP/NDP (the source).
 
 use std::net::IpAddr;
 
@@ -9,7 +12,8 @@ use neighsteer_tests::{
 };
 
 use super::{
-    MACS, NodeSize, SentFrame, absent_hosts, agent, first_frame_on, learn, on_two_releases, start,
+    MACS, NodeSize, SentFrame, first_frame_on, insert_bindings, on_two_releases,
+    start_lookup_agent, start_node, unused_addresses,
 };
 use crate::rig::{Rig, eventually};
 
@@ -27,7 +31,7 @@ fn request_tunnel_keys(rig: &Rig, keys: [u32; 2]) {
 #[test]
 fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
     on_two_releases(|builder| {
-        let mut rig = start(builder, NodeSize { udns: 3, pods: 3 });
+        let mut rig = start_node(builder, NodeSize { udns: 3, pods: 3 });
         request_tunnel_keys(&rig, [1001, 1002]);
         rig.lab.move_to_uplink(&[2, 3]).unwrap();
         let second_interface = format!("{}p", rig.lab.second_uplink());
@@ -38,11 +42,11 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
             "up",
         ]));
         let interfaces = [EXTERNAL_INTERFACE, &second_interface];
-        let _agent = agent(&rig, &[]);
+        let _agent = start_lookup_agent(&rig, &[]);
         rig.wait_for_lookup(UPLINK_BRIDGE, "active");
 
-        let only_on_br_ex = absent_hosts(1);
-        learn(&rig, SOURCES[0], &only_on_br_ex, MACS[0]);
+        let only_on_br_ex = unused_addresses(1);
+        insert_bindings(&rig, SOURCES[0], &only_on_br_ex, MACS[0]);
         for host in only_on_br_ex {
             for network in [SOURCES[1], FOLLOWERS[1]] {
                 assert_eq!(
@@ -57,9 +61,9 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
         let mut host_numbers = 2..;
         let mut wait_for_own_macs = |rig: &Rig| {
             eventually("each follower to use its source's binding", || {
-                let hosts = absent_hosts(host_numbers.next().unwrap());
+                let hosts = unused_addresses(host_numbers.next().unwrap());
                 for (source, mac) in SOURCES.into_iter().zip(MACS) {
-                    learn(rig, source, &hosts, mac);
+                    insert_bindings(rig, source, &hosts, mac);
                 }
                 for host in hosts {
                     for bridge in 0..2 {
@@ -84,14 +88,14 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
 
 #[test]
 fn egress_gateway_port_only_uses_bindings_from_its_bridge() {
-    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 2 });
+    let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 2 });
     rig.lab.add_egress_gateway_bridge().unwrap();
-    let _agent = agent(&rig, &[]);
+    let _agent = start_lookup_agent(&rig, &[]);
     rig.wait_for_lookup(EGRESS_BRIDGE, "active");
 
     // OVN learns any address from a reply, so a host on br-ex can create this row.
     let host = IpAddr::from([172, 19, 7, 7]);
-    learn(&rig, Network::DEFAULT, &[host], MACS[0]);
+    insert_bindings(&rig, Network::DEFAULT, &[host], MACS[0]);
     assert_eq!(
         first_frame_on(&rig, "ext1", Network(1), host),
         SentFrame::Request

@@ -1,5 +1,8 @@
 //! Tests when the agent installs and removes the shared lookup flows on br-int, and that followers
 //! fall back to resolving on demand without them.
+//!
+//! The shared lookup lets a router without a binding (a follower) use the binding of the one router
+//! that receives ARP/NDP (the source).
 
 use std::{fs, os::unix::net::UnixListener};
 
@@ -9,16 +12,16 @@ use neighsteer_tests::{
 };
 
 use super::{
-    COOKIE, MACS, NodeSize, SentFrame, absent_hosts, agent, first_frames, known_hosts, learn,
-    lookup_flows, lookup_meters, start,
+    COOKIE, MACS, NodeSize, SentFrame, add_hosts_known_to_source, first_frames, insert_bindings,
+    lookup_flows, lookup_meter_count, start_lookup_agent, start_node, unused_addresses,
 };
 use crate::rig::{Rig, STEER, TIMEOUT, eventually};
 
 #[track_caller]
 fn assert_lookup_works(rig: &Rig, host_number: u8) {
     rig.wait_for_lookup(BRIDGE, "active");
-    let hosts = absent_hosts(host_number);
-    learn(rig, Network::DEFAULT, &hosts, MACS[0]);
+    let hosts = unused_addresses(host_number);
+    insert_bindings(rig, Network::DEFAULT, &hosts, MACS[0]);
     assert_eq!(
         first_frames(rig, hosts),
         [SentFrame::DatagramTo(MACS[0]); 2]
@@ -27,7 +30,7 @@ fn assert_lookup_works(rig: &Rig, host_number: u8) {
 
 #[track_caller]
 fn assert_resolves_on_demand(rig: &Rig, host_number: u8) {
-    for host in known_hosts(rig, host_number..=host_number) {
+    for host in add_hosts_known_to_source(rig, host_number..=host_number) {
         rig.ping(Network(1), host);
         rig.wait_for_bindings(host, &[0, 1]);
     }
@@ -35,11 +38,11 @@ fn assert_resolves_on_demand(rig: &Rig, host_number: u8) {
 
 #[test]
 fn lookup_flows_require_steering_in_default_mode() {
-    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
+    let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     // Rows for the unspecified address must not break the lookup's self-check.
     let unspecified = ["0.0.0.0", "::"].map(|ip| ip.parse().unwrap());
     for network in rig.lab.networks() {
-        learn(&rig, network, &unspecified, MACS[0]);
+        insert_bindings(&rig, network, &unspecified, MACS[0]);
     }
 
     let mut observer = rig.agent(&[]);
@@ -50,14 +53,14 @@ fn lookup_flows_require_steering_in_default_mode() {
     observer.terminate(TIMEOUT).unwrap();
 
     for (host_number, flag) in [(1, "--no-shared-lookup"), (2, "--mirror=asked")] {
-        agent(&rig, &[]).terminate(TIMEOUT).unwrap();
+        start_lookup_agent(&rig, &[]).terminate(TIMEOUT).unwrap();
         let remaining = lookup_flows(&rig);
         assert!(!remaining.is_empty(), "the flows must survive a restart");
         assert!(
             !remaining.iter().any(|flow| flow.contains("controller(")),
             "{remaining:#?}"
         );
-        assert_eq!(lookup_meters(&rig), 0);
+        assert_eq!(lookup_meter_count(&rig), 0);
         let _agent = rig.steering_agent_with(&[&STEER[..], &[flag]].concat());
         rig.wait_for_lookup(BRIDGE, "off");
         eventually(
@@ -70,18 +73,18 @@ fn lookup_flows_require_steering_in_default_mode() {
         assert_resolves_on_demand(&rig, host_number);
     }
 
-    let _agent = agent(&rig, &[]);
+    let _agent = start_lookup_agent(&rig, &[]);
     stdout(&mut rig.query(&["pause"]));
     assert_eq!(lookup_flows(&rig), Vec::<String>::new());
-    assert_eq!(lookup_meters(&rig), 0);
+    assert_eq!(lookup_meter_count(&rig), 0);
     stdout(&mut rig.query(&["resume"]));
     assert_lookup_works(&rig, 3);
 }
 
 #[test]
 fn shadowed_lookup_is_reported_and_falls_back_to_resolving() {
-    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
-    let _agent = agent(&rig, &[]);
+    let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
+    let _agent = start_lookup_agent(&rig, &[]);
     // The dump is sorted by table, and OVN's table has the lowest number.
     let flows = lookup_flows(&rig);
     let table = flows[0]
@@ -116,8 +119,8 @@ fn shadowed_lookup_is_reported_and_falls_back_to_resolving() {
 /// must not be first.
 #[test]
 fn deleted_flows_are_restored_only_after_ovn_flows() {
-    let mut rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
-    let mut first = agent(&rig, &[]);
+    let mut rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
+    let mut first = start_lookup_agent(&rig, &[]);
     let ours = format!("cookie={COOKIE}/-1");
     rig.lab
         .ofctl_on("br-int", &["del-flows"], &[&ours])
@@ -151,8 +154,8 @@ fn deleted_flows_are_restored_only_after_ovn_flows() {
 
 #[test]
 fn trace_timeout_does_not_delete_flows() {
-    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
-    let mut agent = agent(&rig, &[]);
+    let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
+    let mut agent = start_lookup_agent(&rig, &[]);
     let flows = lookup_flows(&rig);
     let pid = rig.lab.pid(Daemon::Vswitchd).unwrap();
     let socket = rig.lab.directory().join(format!("ovs-vswitchd.{pid}.ctl"));
@@ -169,8 +172,8 @@ fn trace_timeout_does_not_delete_flows() {
 /// br-int would be left empty.
 #[test]
 fn saved_flows_can_be_restored_without_meters() {
-    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
-    agent(&rig, &[]).kill().unwrap();
+    let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
+    start_lookup_agent(&rig, &[]).kill().unwrap();
     let ofctl = |arguments: &[&str], more: &[&str]| {
         let arguments = [&["-OOpenFlow15"], arguments].concat();
         rig.lab.ofctl_on("br-int", &arguments, more).unwrap()

@@ -1,6 +1,9 @@
 //! Tests for the shared lookup, which lets a follower use the source's MAC binding when it has none
 //! of its own. If the follower keeps sending, the agent creates a row for it. This module holds the
 //! common helpers.
+//!
+//! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
+//! routers on its bridge are followers.
 
 mod bindings;
 mod bridges;
@@ -25,8 +28,8 @@ use neighsteer_tests::{
 
 use crate::{
     idle::in_parallel,
-    known_neighbours::{NodeSize, add_host, host, rig_of, warm_up},
-    rig::{Rig, STEER, eventually, is_request_of_any_mac, now_ms},
+    known_neighbours::{NodeSize, add_host, host_address, start_node_with, warm_up_pods},
+    rig::{Rig, STEER, eventually, is_request_from_any_mac, now_ms},
 };
 
 /// OpenFlow cookie on the shared lookup flows.
@@ -43,21 +46,21 @@ fn on_two_releases(test: impl Fn(Builder) + Sync) {
 
 /// Starts a node with a pod in each of the first `size.pods` UDNs, and has each pod resolve its
 /// router.
-fn start(builder: Builder, size: NodeSize) -> Rig {
-    let rig = rig_of(builder.release(Release::LATEST), size);
-    warm_up(&rig, &(1..=size.pods).map(Network).collect::<Vec<_>>());
+fn start_node(builder: Builder, size: NodeSize) -> Rig {
+    let rig = start_node_with(builder.release(Release::LATEST), size);
+    warm_up_pods(&rig, &(1..=size.pods).map(Network).collect::<Vec<_>>());
     rig
 }
 
 /// Starts a steering agent with extra flags, and waits until the lookup is active.
-fn agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
+fn start_lookup_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.steering_agent_with(&[&STEER, flags].concat());
     rig.wait_for_lookup(BRIDGE, "active");
     agent
 }
 
 /// Binds `addresses` to `mac` on the network's router.
-fn learn(rig: &Rig, network: Network, addresses: &[IpAddr], mac: Mac) {
+fn insert_bindings(rig: &Rig, network: Network, addresses: &[IpAddr], mac: Mac) {
     for ip in addresses {
         let ip = ip.to_string();
         let mac = mac.to_string();
@@ -69,17 +72,17 @@ fn learn(rig: &Rig, network: Network, addresses: &[IpAddr], mac: Mac) {
 }
 
 /// Adds IPv4 and IPv6 hosts, and inserts bindings for them on the source only.
-fn known_hosts(rig: &Rig, numbers: RangeInclusive<u8>) -> Vec<IpAddr> {
+fn add_hosts_known_to_source(rig: &Rig, numbers: RangeInclusive<u8>) -> Vec<IpAddr> {
     let hosts: Vec<_> = numbers
         .flat_map(|number| Family::ALL.map(|family| add_host(rig, family, number)))
         .collect();
-    learn(rig, Network::DEFAULT, &hosts, GATEWAY_MAC);
+    insert_bindings(rig, Network::DEFAULT, &hosts, GATEWAY_MAC);
     hosts
 }
 
 /// Returns an unused IPv4 address and an unused IPv6 address.
-fn absent_hosts(number: u8) -> [IpAddr; 2] {
-    Family::ALL.map(|family| host(family, number))
+fn unused_addresses(number: u8) -> [IpAddr; 2] {
+    Family::ALL.map(|family| host_address(family, number))
 }
 
 /// Counts the rows that the network's router has for `hosts`.
@@ -97,7 +100,7 @@ fn lookup_flows(rig: &Rig) -> Vec<String> {
     flows
 }
 
-fn lookup_meters(rig: &Rig) -> usize {
+fn lookup_meter_count(rig: &Rig) -> usize {
     let meters = rig
         .lab
         .ofctl_on("br-int", &["-OOpenFlow13", "dump-meters"], &[])
@@ -121,10 +124,10 @@ fn first_frame_on(rig: &Rig, interface: &str, network: Network, to: IpAddr) -> S
     first_frame(rig, interface, network, to, Requests::Include)
 }
 
-/// Like [`first_frames`], but ignores ARP/NDP requests, since healing also probes absent hosts that
-/// keep receiving traffic. A request from the router itself still fails the test, because the
+/// Like [`first_frames`], but ignores ARP/NDP requests, since the agent also probes absent hosts
+/// that keep receiving traffic. A request from the router itself still fails the test, because the
 /// datagram never arrives.
-fn datagrams(rig: &Rig, hosts: [IpAddr; 2]) -> [SentFrame; 2] {
+fn first_datagrams(rig: &Rig, hosts: [IpAddr; 2]) -> [SentFrame; 2] {
     hosts.map(|host| first_frame(rig, EXTERNAL_INTERFACE, Network(1), host, Requests::Ignore))
 }
 
@@ -155,7 +158,8 @@ fn first_frame(
             }
             let is_multicast = frame[0] & 1 == 1;
             // A unicast request is a probe of an existing row.
-            if requests == Requests::Include && is_multicast && is_request_of_any_mac(&frame, to) {
+            if requests == Requests::Include && is_multicast && is_request_from_any_mac(&frame, to)
+            {
                 return Ok(SentFrame::Request);
             }
         }

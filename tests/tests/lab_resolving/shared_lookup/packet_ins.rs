@@ -1,5 +1,8 @@
 //! Tests the packet-ins that notify the agent when a follower uses the shared lookup. They must be
 //! rate-limited, and must not drop traffic or leak payloads.
+//!
+//! The shared lookup lets a router without a binding (a follower) use the binding of the one router
+//! that receives ARP/NDP (the source).
 
 use std::{
     fs,
@@ -17,7 +20,8 @@ use neighsteer_tests::{
 };
 
 use super::{
-    NodeSize, agent, known_hosts, lookup_meters, on_two_releases, pod_socket, row_count, start,
+    NodeSize, add_hosts_known_to_source, lookup_meter_count, on_two_releases, pod_socket,
+    row_count, start_lookup_agent, start_node,
 };
 use crate::rig::{PING, Rig, eventually};
 
@@ -58,7 +62,7 @@ fn stream(
 }
 
 /// Binds the destination port so that the external host does not respond with ICMP errors.
-fn sink(rig: &Rig) -> UdpSocket {
+fn bind_sink(rig: &Rig) -> UdpSocket {
     rig.lab
         .external_netns()
         .enter(|| UdpSocket::bind(("::", PORT)))
@@ -68,10 +72,10 @@ fn sink(rig: &Rig) -> UdpSocket {
 
 #[test]
 fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
-    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 2 });
-    let agent = agent(&rig, &["--log=trace"]);
-    let hosts = known_hosts(&rig, 1..=1);
-    let _sink = sink(&rig);
+    let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 2 });
+    let agent = start_lookup_agent(&rig, &["--log=trace"]);
+    let hosts = add_hosts_known_to_source(&rig, 1..=1);
+    let _sink = bind_sink(&rig);
     let first_pod = pod_socket(&rig, Network(1));
     let second_pod = pod_socket(&rig, Network(2));
     let sent = AtomicU64::new(0);
@@ -110,10 +114,10 @@ fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
 #[test]
 fn packets_over_meter_rate_are_still_delivered() {
     on_two_releases(|builder| {
-        let rig = start(builder, NodeSize { udns: 2, pods: 1 });
-        let _agent = agent(&rig, &[]);
-        let hosts = known_hosts(&rig, 1..=1);
-        let sink = sink(&rig);
+        let rig = start_node(builder, NodeSize { udns: 2, pods: 1 });
+        let _agent = start_lookup_agent(&rig, &[]);
+        let hosts = add_hosts_known_to_source(&rig, 1..=1);
+        let sink = bind_sink(&rig);
         sink.set_read_timeout(Some(PING)).unwrap();
         let pod = pod_socket(&rig, Network(1));
         for host in hosts.iter().cycle().take(200) {
@@ -125,14 +129,14 @@ fn packets_over_meter_rate_are_still_delivered() {
 
 #[test]
 fn packet_ins_stay_limited_after_meter_loss_and_controller_restart() {
-    let mut rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
-    let _agent = agent(&rig, &[]);
+    let mut rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
+    let _agent = start_lookup_agent(&rig, &[]);
     // Use enough hosts that most of them still have no row when the test finishes.
-    let hosts = known_hosts(&rig, 1..=100);
-    let _sink = sink(&rig);
+    let hosts = add_hosts_known_to_source(&rig, 1..=100);
+    let _sink = bind_sink(&rig);
     let pod = pod_socket(&rig, Network(1));
     let sent = AtomicU64::new(0);
-    let send_more = |count: u64| {
+    let wait_for_more_packets = |count: u64| {
         let wanted = sent.load(Ordering::Relaxed) + count;
         eventually("more packets to be sent", || {
             if sent.load(Ordering::Relaxed) >= wanted {
@@ -147,16 +151,16 @@ fn packet_ins_stay_limited_after_meter_loss_and_controller_restart() {
     with_background_task(
         |stop| stream(&pod, &hosts, FAST, &sent, stop),
         || {
-            send_more(1_000);
+            wait_for_more_packets(1_000);
             // ovn-controller deletes all meters at startup. On a large node, it does not install
             // its flows until seconds later.
             rig.lab
                 .ofctl_on("br-int", &["-OOpenFlow13", "del-meters"], &[])
                 .unwrap();
-            send_more(5_000);
-            assert_ne!(lookup_meters(&rig), 0);
+            wait_for_more_packets(5_000);
+            assert_ne!(lookup_meter_count(&rig), 0);
             rig.lab.restart_daemon(Daemon::Controller).unwrap();
-            send_more(5_000);
+            wait_for_more_packets(5_000);
             rig.wait_for_lookup(BRIDGE, "active");
         },
     );

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use neighsteer_tests::{lab::Lab, tools::stdout};
 use serde_json::Value;
 
-use super::{NodeSize, agent, lookup_flows, lookup_meters, start};
+use super::{NodeSize, lookup_flows, lookup_meter_count, start_lookup_agent, start_node};
 use crate::rig::Rig;
 
 /// Returns the br-int section of the dry-run report.
@@ -27,7 +27,7 @@ fn count(list: &Value) -> usize {
 
 #[test]
 fn previews_match_installed_flows() {
-    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
+    let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     let planned = dry_run(&rig, &["--steer"]);
     let planned_flows: BTreeSet<&str> = planned["add_flows"]
         .as_array()
@@ -53,12 +53,12 @@ fn previews_match_installed_flows() {
             .code()
     };
     assert_eq!(diff_exit_code(), Some(1));
-    assert_eq!((lookup_flows(&rig).len(), lookup_meters(&rig)), (0, 0));
+    assert_eq!((lookup_flows(&rig).len(), lookup_meter_count(&rig)), (0, 0));
 
-    let _agent = agent(&rig, &[]);
+    let _agent = start_lookup_agent(&rig, &[]);
     // The two extra flows are the lease and its spacer, which use a different cookie.
     assert_eq!(lookup_flows(&rig).len() + 2, planned_flows.len());
-    assert_eq!(lookup_meters(&rig), count(&planned["add_meters"]));
+    assert_eq!(lookup_meter_count(&rig), count(&planned["add_meters"]));
     assert_eq!(diff_exit_code(), Some(0));
     let settled = dry_run(&rig, &["--steer"]);
 

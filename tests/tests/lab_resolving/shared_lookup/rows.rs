@@ -1,13 +1,19 @@
 //! Tests when a follower that reaches a neighbour through the shared lookup is given its own
 //! `MAC_Binding` row.
+//!
+//! The shared lookup lets a router without a binding (a follower) use the binding of the one router
+//! that receives ARP/NDP (the source).
 
 use std::{net::IpAddr, thread, time::Duration};
 
 use neighsteer_tests::lab::{Daemon, GATEWAY_IPV4, Lab, Network};
 
-use super::{MACS, NodeSize, agent, known_hosts, lookup_flows, on_two_releases, row_count, start};
+use super::{
+    MACS, NodeSize, add_hosts_known_to_source, lookup_flows, on_two_releases, row_count,
+    start_lookup_agent, start_node,
+};
 use crate::{
-    known_neighbours::assert_no_retry,
+    known_neighbours::assert_connects_without_retry,
     rig::{Rig, eventually, now_ms},
 };
 
@@ -16,9 +22,9 @@ fn pairs(network: Network, hosts: &[IpAddr]) -> Vec<(Network, IpAddr)> {
 }
 
 /// Opens a connection for each pair twice a second until `has_rows` returns true.
-fn use_until(rig: &Rig, pairs: &[(Network, IpAddr)], has_rows: impl Fn() -> bool) {
+fn connect_until(rig: &Rig, pairs: &[(Network, IpAddr)], has_rows: impl Fn() -> bool) {
     eventually("rows for the pairs in use", || {
-        assert_no_retry(rig, pairs);
+        assert_connects_without_retry(rig, pairs);
         thread::sleep(Duration::from_millis(500));
         if has_rows() {
             Ok(())
@@ -31,22 +37,24 @@ fn use_until(rig: &Rig, pairs: &[(Network, IpAddr)], has_rows: impl Fn() -> bool
 #[test]
 fn only_sustained_traffic_creates_rows() {
     on_two_releases(|builder| {
-        let rig = start(builder, NodeSize { udns: 10, pods: 3 });
-        let _agent = agent(&rig, &[]);
-        let hosts = known_hosts(&rig, 1..=25);
-        let pool = Network(1);
-        let scanner = Network(2);
-        let steady = Network(3);
+        let rig = start_node(builder, NodeSize { udns: 10, pods: 3 });
+        let _agent = start_lookup_agent(&rig, &[]);
+        let hosts = add_hosts_known_to_source(&rig, 1..=25);
+        let pool_network = Network(1);
+        let scanning_network = Network(2);
+        let steady_network = Network(3);
+
+        // Neither a burst of connections to one host nor a single pass over all hosts is sustained.
         for host in &hosts[..6] {
-            assert_no_retry(&rig, &[(pool, *host); 20]);
+            assert_connects_without_retry(&rig, &[(pool_network, *host); 20]);
         }
-        assert_no_retry(&rig, &pairs(scanner, &hosts));
+        assert_connects_without_retry(&rig, &pairs(scanning_network, &hosts));
 
         // These pairs start last, so any rows for the earlier pairs would already exist by the time
         // theirs appear.
         let used = &hosts[..2];
-        use_until(&rig, &pairs(steady, used), || {
-            row_count(&rig, steady, used) == 2
+        connect_until(&rig, &pairs(steady_network, used), || {
+            row_count(&rig, steady_network, used) == 2
         });
         let rows: usize = rig.lab.udns().map(|udn| row_count(&rig, udn, &hosts)).sum();
         assert_eq!(rows, used.len(), "OVN {}", rig.lab.state().ovn);
@@ -63,19 +71,19 @@ fn only_sustained_traffic_creates_rows() {
 
 #[test]
 fn capped_follower_uses_lookup_without_blocking_others() {
-    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 2 });
-    let _agent = agent(&rig, &["--mirror-neighbours=6"]);
-    let hosts = known_hosts(&rig, 1..=8);
+    let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 2 });
+    let _agent = start_lookup_agent(&rig, &["--mirror-neighbours=6"]);
+    let hosts = add_hosts_known_to_source(&rig, 1..=8);
     let busy = Network(1);
     let other = Network(2);
     let mut used = pairs(busy, &hosts);
-    use_until(&rig, &used, || row_count(&rig, busy, &hosts) > 0);
+    connect_until(&rig, &used, || row_count(&rig, busy, &hosts) > 0);
     let last_two_hosts = &hosts[hosts.len() - 2..];
     used.extend(pairs(other, last_two_hosts));
-    use_until(&rig, &used, || row_count(&rig, other, &hosts) == 2);
+    connect_until(&rig, &used, || row_count(&rig, other, &hosts) == 2);
     let rows = row_count(&rig, busy, &hosts);
     assert!(rows <= 6, "{rows} rows");
-    use_until(&rig, &used, || {
+    connect_until(&rig, &used, || {
         // Only the follower below its cap still needs packet-ins.
         let flows = lookup_flows(&rig);
         let packet_in_flows = flows.iter().filter(|flow| flow.contains("controller("));
@@ -87,7 +95,7 @@ fn capped_follower_uses_lookup_without_blocking_others() {
 /// last.
 #[test]
 fn expired_rows_are_not_refreshed_or_copied_after_boot() {
-    let mut rig = start(Lab::builder(), NodeSize { udns: 3, pods: 1 });
+    let mut rig = start_node(Lab::builder(), NodeSize { udns: 3, pods: 1 });
     rig.lab.clear_mac_bindings().unwrap();
     rig.lab.stop_daemon(Daemon::Northd).unwrap();
     let gateway = IpAddr::from(GATEWAY_IPV4);
@@ -106,7 +114,7 @@ fn expired_rows_are_not_refreshed_or_copied_after_boot() {
     }
 
     let expired = rig.lab.mac_bindings(gateway).unwrap();
-    let _agent = agent(&rig, &[]);
+    let _agent = start_lookup_agent(&rig, &[]);
     // Use a new row as a barrier: the mirror processes its initial snapshot first.
     rig.source_learns_next_hop("172.18.7.7");
     rig.wait_for_bindings([172, 18, 7, 7].into(), &[0, 1, 2, 3]);

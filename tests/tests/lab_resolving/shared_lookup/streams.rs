@@ -1,5 +1,8 @@
 //! Tests that a long-lived stream soon moves from the shared lookup to its own row, so that it is
 //! unaffected when the lookup flows disappear.
+//!
+//! The shared lookup lets a router without a binding (a follower) use the binding of the one router
+//! that receives ARP/NDP (the source).
 
 use std::{
     net::{IpAddr, UdpSocket},
@@ -14,7 +17,10 @@ use neighsteer_tests::{
     tools::stdout,
 };
 
-use super::{NodeSize, agent, known_hosts, lookup_flows, pod_socket, row_count, start};
+use super::{
+    NodeSize, add_hosts_known_to_source, lookup_flows, pod_socket, row_count, start_lookup_agent,
+    start_node,
+};
 use crate::{
     idle::in_parallel,
     rig::{Rig, TIMEOUT, eventually},
@@ -35,7 +41,7 @@ enum Shutdown {
 
 /// Streams datagrams from the first UDN's pod to echo servers on `hosts`, and runs `event` once the
 /// router has rows for them. Returns the number of datagrams lost.
-fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) -> usize {
+fn datagrams_lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) -> usize {
     let client = pod_socket(rig, Network(1));
     let bind = |host: &IpAddr| {
         rig.lab
@@ -96,17 +102,17 @@ fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) ->
     missing
 }
 
-fn restart_ovn_controller(rig: &mut Rig) {
+fn assert_controller_restart_adds_no_loss(rig: &mut Rig) {
     let restart = |rig: &mut Rig| rig.lab.restart_daemon(Daemon::Controller).unwrap();
-    let hosts = known_hosts(rig, 100..=100);
+    let hosts = add_hosts_known_to_source(rig, 100..=100);
     for host in &hosts {
         rig.ping(Network(1), *host);
     }
-    let baseline_loss = lost_during(rig, &hosts, restart);
+    let baseline_loss = datagrams_lost_during(rig, &hosts, restart);
 
-    let _agent = agent(rig, &[]);
-    let hosts = known_hosts(rig, 101..=101);
-    let agent_loss = lost_during(rig, &hosts, restart);
+    let _agent = start_lookup_agent(rig, &[]);
+    let hosts = add_hosts_known_to_source(rig, 101..=101);
+    let agent_loss = datagrams_lost_during(rig, &hosts, restart);
     assert!(
         agent_loss <= baseline_loss,
         "{agent_loss} lost, and {baseline_loss} without the agent"
@@ -116,16 +122,17 @@ fn restart_ovn_controller(rig: &mut Rig) {
 }
 
 fn assert_lossless_shutdown(rig: &mut Rig, method: Shutdown) {
-    let mut agent = agent(rig, &[]);
+    let mut agent = start_lookup_agent(rig, &[]);
+    // Use different hosts for each method, so that they have no rows yet.
     let number = method as u8 + 1;
-    let hosts = known_hosts(rig, number..=number);
-    let lost = lost_during(rig, &hosts, |rig| {
+    let hosts = add_hosts_known_to_source(rig, number..=number);
+    let lost = datagrams_lost_during(rig, &hosts, |rig| {
         match method {
             Shutdown::Pause => drop(stdout(&mut rig.query(&["pause"]))),
             Shutdown::Kill => agent.kill().unwrap(),
             _ => assert!(agent.terminate(TIMEOUT).unwrap().success()),
         }
-        let deadline = match method {
+        let removal_timeout = match method {
             Shutdown::Pause => Duration::ZERO,
             Shutdown::Cleanup => {
                 stdout(&mut rig.command(&["cleanup"]));
@@ -139,7 +146,7 @@ fn assert_lossless_shutdown(rig: &mut Rig, method: Shutdown) {
             Shutdown::Stop | Shutdown::Kill => 2 * TIMEOUT,
         };
         wait_until(
-            deadline,
+            removal_timeout,
             format_args!("no flow after {method:?}"),
             || match lookup_flows(rig).pop() {
                 Some(flow) => Err(flow),
@@ -164,9 +171,9 @@ fn stream_survives_controller_restart_and_agent_shutdown() {
         (newest(), &[Cleanup]),
     ];
     in_parallel(labs, |(builder, methods)| {
-        let mut rig = start(builder, NodeSize { udns: 2, pods: 1 });
+        let mut rig = start_node(builder, NodeSize { udns: 2, pods: 1 });
         if !matches!(methods, [Stop | Kill]) {
-            restart_ovn_controller(&mut rig);
+            assert_controller_restart_adds_no_loss(&mut rig);
         }
         for method in methods {
             assert_lossless_shutdown(&mut rig, *method);

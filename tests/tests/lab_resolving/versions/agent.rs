@@ -33,7 +33,8 @@ pub fn agent_steers_and_cleanup_restores_bridge(version: OvnVersion) {
         let trace = rig.lab.trace(&rig.lab.uplink(), &frame).unwrap();
         let steering_priority = 52;
         assert_eq!(trace.priority(), Some(steering_priority), "{}", trace.raw);
-        assert_eq!((trace.entered, trace.learned), (1, 1), "{}", trace.raw);
+        assert_eq!(trace.br_int_copies, 1, "{}", trace.raw);
+        assert_eq!(trace.learned, 1, "{}", trace.raw);
         let to_source = format!("output:\"{}\"", Network::DEFAULT.patch_port());
         assert!(trace.raw.contains(&to_source), "{}", trace.raw);
         let actions = &trace.datapath_actions;

@@ -43,7 +43,7 @@ impl Neighbour {
 
 /// Sends `frames` and waits until OVN has processed them. OVN handles frames in order, so this
 /// follows them with an ARP reply and an NA from `marker` and waits for those bindings to appear.
-fn send(rig: &Rig, frames: &[Vec<u8>], marker: Neighbour) {
+fn send_and_wait(rig: &Rig, frames: &[Vec<u8>], marker: Neighbour) {
     let markers = [
         arp_reply(marker.mac, marker.ipv4, BRIDGE_MAC, NODE_IPV4),
         neighbor_advertisement(marker.mac, marker.ipv6, BRIDGE_MAC, NODE_IPV6),
@@ -71,7 +71,7 @@ fn source_macs(rig: &Rig, neighbour: Neighbour) -> [Option<String>; 2] {
 
 /// Waits until the source has the expected MACs. OVN delays learning from a broadcast by up to 50
 /// ms, so later frames may overtake it.
-fn wait_until_known(rig: &Rig, neighbour: Neighbour, expected: &[Option<String>; 2]) {
+fn wait_for_source_macs(rig: &Rig, neighbour: Neighbour, expected: &[Option<String>; 2]) {
     eventually(format!("{expected:?} for {neighbour:?}"), || {
         let source_macs = source_macs(rig, neighbour);
         if source_macs == *expected {
@@ -101,10 +101,10 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
         who_has(bystander.mac, bystander.ipv4, UNUSED_IPV4),
         neighbor_solicitation(bystander.mac, bystander.ipv6, UNUSED_IPV6),
     ];
-    send(&rig, &requests, first_replier);
+    send_and_wait(&rig, &requests, first_replier);
     let ipv4_only = |neighbour: Neighbour| [Some(neighbour.mac.to_string()), None];
-    wait_until_known(&rig, broadcaster, &ipv4_only(broadcaster));
-    send(&rig, &[], second_replier);
+    wait_for_source_macs(&rig, broadcaster, &ipv4_only(broadcaster));
+    send_and_wait(&rig, &[], second_replier);
 
     for neighbour in [broadcaster, unicaster] {
         let expected = ipv4_only(neighbour);
@@ -121,9 +121,9 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
         who_has(second_moved.mac, second_moved.ipv4, NODE_IPV4),
         unicast_solicitation(second_moved.mac, second_moved.ipv6, BRIDGE_MAC, NODE_IPV6),
     ];
-    send(&rig, &updates, marker);
+    send_and_wait(&rig, &updates, marker);
     let mac_text = |neighbour: Neighbour| Some(neighbour.mac.to_string());
-    wait_until_known(
+    wait_for_source_macs(
         &rig,
         second_moved,
         &[mac_text(second_moved), mac_text(second_moved)],
@@ -136,7 +136,7 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
     } else {
         first_replier
     };
-    wait_until_known(
+    wait_for_source_macs(
         &rig,
         first_moved,
         &[mac_text(first_moved), mac_text(expected_ipv6)],

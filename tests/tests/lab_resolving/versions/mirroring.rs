@@ -1,5 +1,8 @@
 //! Tests that the agent mirrors the source's MAC bindings to the followers, keeps them up to date
 //! and restores them if they are deleted.
+//!
+//! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
+//! routers on its bridge are followers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;

@@ -18,7 +18,12 @@ fn steering_and_resolution_work_on_ovn_23_03() {
 
 /// Starts a lab without fan-out flows and with one pod in its last UDN, and checks its versions.
 fn rig_with_udns(version: OvnVersion, udns: u16) -> Rig {
-    let rig = Rig::build(Lab::builder().version(version), udns, &[udns]);
+    let rig = Rig::new(
+        Lab::builder()
+            .version(version)
+            .udns(udns)
+            .pods_on_networks([udns]),
+    );
     let running = rig.lab.versions().unwrap();
     assert!(
         running.ovn.starts_with(&format!("{version}.")),

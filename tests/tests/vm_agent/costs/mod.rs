@@ -1,5 +1,8 @@
 //! Measures the agent's overhead on the kernel datapath by comparing upcalls, datapath flows and
 //! revalidations with and without it.
+//!
+//! An upcall passes a packet from the kernel to ovs-vswitchd. In a revalidation, ovs-vswitchd
+//! checks every cached datapath flow against the OpenFlow tables.
 
 mod counters;
 
@@ -26,6 +29,7 @@ const ADDRESSES: u8 = 200;
 /// Number of broadcast requests to send, spread across `SENDERS` hosts.
 const REQUESTS: u64 = 1000;
 const SENDERS: u8 = 5;
+const DISCARD_PORT: u16 = 9;
 const GENEVE_PORT: u16 = 6081;
 
 // Field offsets in an untagged Ethernet frame.
@@ -43,13 +47,20 @@ struct Costs {
 /// Measurements as `[without agent, with agent]`. The tests share one lab because it takes half a
 /// minute to start.
 static COSTS: LazyLock<[Costs; 2]> = LazyLock::new(|| {
-    let rig = Rig::on(Lab::builder().pods([1]).kernel_datapath().start().unwrap());
+    let rig = Rig::from_lab(
+        Lab::builder()
+            .pods_on_networks([1])
+            .kernel_datapath()
+            .start()
+            .unwrap(),
+    );
     let lab = &rig.lab;
     counters::keep_flows(lab);
     // Install the manager's full flow set, which includes the conntrack bypass for the host's
     // Geneve packets. Do so only once: periodic replacement would add revalidations and delete the
     // datapath flows we are measuring.
-    lab.manager(lab.manager_flows(0).unwrap(), TIMEOUT)
+    let min_flow_count = 0;
+    lab.manager(lab.manager_flows(min_flow_count).unwrap(), TIMEOUT)
         .unwrap()
         .stop()
         .unwrap();
@@ -82,8 +93,8 @@ fn add_tunnel_peers(lab: &Lab) {
     assert!(status.unwrap().success());
 }
 
-fn start_agent(rig: &Rig) -> AgentProcess {
-    let agent = crate::agent(rig, &[neighsteer_tests::rig::LONG_GRACE]);
+fn start_synced_agent(rig: &Rig) -> AgentProcess {
+    let agent = crate::start_steering_agent(rig, &[neighsteer_tests::rig::LONG_GRACE]);
     rig.wait_until_status("the mirror to sync", |status| {
         status["mirror"][BRIDGE]["synced"] == true
     });
@@ -100,18 +111,18 @@ fn measure(rig: &Rig, has_agent: bool) -> Costs {
         Failovers::start(lab, None, &[(GATEWAY_IPV4.into(), GATEWAY_MAC)])
     })
     .unwrap();
-    let _agent = has_agent.then(|| start_agent(rig));
+    let _agent = has_agent.then(|| start_synced_agent(rig));
     let unscanned_subnet = if has_agent { 51 } else { 50 };
     Costs {
-        scan_revalidations: scan(lab, unscanned_subnet),
-        broadcast_upcalls: broadcast_requests(lab),
-        tunnel_flows: tunnels_in_failover(lab, &failovers, has_agent),
+        scan_revalidations: count_scan_revalidations(lab, unscanned_subnet),
+        broadcast_upcalls: count_broadcast_upcalls(lab),
+        tunnel_flows: count_tunnel_flows_in_failover(lab, &failovers, has_agent),
     }
 }
 
 /// Scans an empty subnet from a pod, one ARP request at a time. Returns the number of
 /// revalidations.
-fn scan(lab: &Lab, subnet: u8) -> u64 {
+fn count_scan_revalidations(lab: &Lab, subnet: u8) -> u64 {
     let socket = lab
         .pod_netns(Network(1))
         .enter(|| UdpSocket::bind("0.0.0.0:0"))
@@ -123,7 +134,7 @@ fn scan(lab: &Lab, subnet: u8) -> u64 {
         let address = Ipv4Addr::new(172, 18, subnet, host);
         let is_request = |frame: &[u8]| frame.get(ARP_TARGET_IP) == Some(&address.octets());
         eventually(format_args!("a request for {address}"), || {
-            socket.send_to(&[0], (address, 9))?;
+            socket.send_to(&[0], (address, DISCARD_PORT))?;
             // Keep the scan below OVN's rate limit.
             thread::sleep(Duration::from_millis(50));
             ensure!(wire.count(is_request) > 0, "no request was captured");
@@ -134,7 +145,7 @@ fn scan(lab: &Lab, subnet: u8) -> u64 {
 }
 
 /// Sends ARP requests between unrelated hosts, and returns the number of upcalls.
-fn broadcast_requests(lab: &Lab) -> u64 {
+fn count_broadcast_upcalls(lab: &Lab) -> u64 {
     let ip = |host| Ipv4Addr::new(172, 18, 9, host);
     let request = |host| who_has(Mac([2, 0, 0, 0, 0x0b, host]), ip(host), ip(host + 1));
     let send = |count: u64| {
@@ -178,22 +189,22 @@ fn broadcast_requests(lab: &Lab) -> u64 {
 
 /// Sends Geneve packets from the host before ovn-controller has applied the gateway's new MAC.
 /// Returns the number of datapath flows for them.
-fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) -> usize {
+fn count_tunnel_flows_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) -> usize {
     // Use a different MAC for each run. No redirect is installed if the rows already have the MAC.
     let mac = Mac([2, 0xaa, 0, 0, 0, if has_agent { 2 } else { 1 }]);
-    let moved = [(GATEWAY_IPV4.into(), mac)];
+    let gateway_with_new_mac = [(GATEWAY_IPV4.into(), mac)];
     let socket = lab
         .node_netns()
         .enter(|| UdpSocket::bind("0.0.0.0:0"))
         .unwrap()
         .unwrap();
-    let is_redirected = || !has_agent || !redirects::flows(lab).unwrap().is_empty();
+    let has_expected_redirect = || !has_agent || !redirects::flows(lab).unwrap().is_empty();
     let is_geneve =
         |frame: &[u8]| frame.get(UDP_DESTINATION_PORT) == Some(&GENEVE_PORT.to_be_bytes());
     failovers.stop_controller().unwrap();
     eventually("Geneve packets during a failover", || {
-        failovers.announce(&moved)?;
-        ensure!(is_redirected(), "there is no redirect");
+        failovers.announce(&gateway_with_new_mac)?;
+        ensure!(has_expected_redirect(), "there is no redirect");
         counters::purge(lab);
         let wire = lab.capture_outside()?;
         for peer in tunnel_peers() {
@@ -208,7 +219,7 @@ fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) ->
         );
         let flows = counters::datapath_flows(lab, &format!("dst={GENEVE_PORT}"));
         ensure!(
-            !flows.is_empty() && is_redirected(),
+            !flows.is_empty() && has_expected_redirect(),
             "the flows changed during the measurement"
         );
         Ok(flows.len())
@@ -217,7 +228,7 @@ fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) ->
 
 /// Prints a measurement with and without the agent, and fails if the agent adds more than
 /// `max_added`.
-fn compare(what: &str, max_added: u64, count: impl Fn(&Costs) -> u64) {
+fn assert_overhead_at_most(what: &str, max_added: u64, count: impl Fn(&Costs) -> u64) {
     if vm::skip_outside_vm() {
         return;
     }
@@ -234,7 +245,7 @@ fn compare(what: &str, max_added: u64, count: impl Fn(&Costs) -> u64) {
 fn scan_does_not_revalidate_per_address() {
     // Allow a few revalidations, since the agent's lease can occasionally expire on a slow machine.
     let max_added = u64::from(ADDRESSES) / 10;
-    compare("revalidations for a scan", max_added, |costs| {
+    assert_overhead_at_most("revalidations for a scan", max_added, |costs| {
         costs.scan_revalidations
     });
 }
@@ -242,7 +253,7 @@ fn scan_does_not_revalidate_per_address() {
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn unrelated_broadcasts_do_not_upcall_per_packet() {
-    compare("upcalls for broadcast requests", REQUESTS / 10, |costs| {
+    assert_overhead_at_most("upcalls for broadcast requests", REQUESTS / 10, |costs| {
         costs.broadcast_upcalls
     });
 }
@@ -251,7 +262,7 @@ fn unrelated_broadcasts_do_not_upcall_per_packet() {
 #[ignore = "needs `cargo xtask vm run`"]
 fn redirect_does_not_split_tunnel_megaflows() {
     let max_added = 2;
-    compare("datapath flows for tunnels", max_added, |costs| {
+    assert_overhead_at_most("datapath flows for tunnels", max_added, |costs| {
         costs.tunnel_flows.try_into().unwrap()
     });
 }

@@ -4,6 +4,10 @@
 //! Without steering, every gateway router receives its own copy of each ARP or NDP frame. That
 //! fan-out can run into two limits: OVN's meter, which is shared by all routers, and Open vSwitch's
 //! per-frame resubmit limit.
+//!
+//! Steering removes the fan-out. Healing is the smaller step: it leaves the flows alone and repairs
+//! MAC bindings that have gone stale. "Room" is the number of networks that can still be added
+//! before a limit is reached.
 
 #[cfg(test)]
 mod tests;
@@ -18,7 +22,7 @@ use crate::{
     resubmits::{Limit, RESUBMIT_LIMIT},
 };
 
-const LIMIT: usize = RESUBMIT_LIMIT as usize;
+const MAX_RESUBMITS: usize = RESUBMIT_LIMIT as usize;
 /// Utilisation, in percent, at which a bridge is considered close to a limit.
 const NEAR_PERCENT: usize = 80;
 /// Typical resubmit cost of delivering a reply or announcement to one router.
@@ -81,6 +85,7 @@ pub struct Observed {
 /// The OVN meter that rate-limits MAC learning (`arp` in the routers' `Copp` row).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Meter {
+    /// The meter configuration has not been read.
     #[default]
     NotRead,
     /// No meter is configured.
@@ -111,6 +116,7 @@ pub enum Answer {
     No,
     /// Frames exceed the resubmit limit, but steering would not help.
     NoCure,
+    /// The bridge is already steered.
     Steered,
     #[default]
     #[serde(other)]
@@ -125,7 +131,7 @@ pub enum Step {
     Nothing,
     Heal,
     Steer,
-    /// The step could not be determined, or the agent is running 0.4.0.
+    /// The step could not be determined, or the agent is 0.4.0, which does not report one.
     #[default]
     #[serde(other)]
     Unknown,
@@ -135,7 +141,9 @@ pub enum Step {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, bound(deserialize = "T: Deserialize<'de> + Default"))]
 pub struct Need<T = Text> {
+    /// Whether the bridge needs steering.
     pub answer: Answer,
+    /// What the operator should enable next.
     pub step: Step,
     /// Human-readable answer, phrased to follow the bridge name.
     pub summary: T,
@@ -180,16 +188,16 @@ impl Cost {
             .saturating_add(localnet_resubmits);
         Self {
             resubmits,
-            room: Some(LIMIT.saturating_sub(resubmits) / RESUBMITS_PER_ROUTER),
+            room: Some(MAX_RESUBMITS.saturating_sub(resubmits) / RESUBMITS_PER_ROUTER),
         }
     }
 
     /// Compares this cost against the resubmit limit.
     #[must_use]
     pub const fn limit(self) -> Limit {
-        if self.resubmits >= LIMIT {
+        if self.resubmits >= MAX_RESUBMITS {
             Limit::Over
-        } else if is_near(self.resubmits, LIMIT) {
+        } else if is_near(self.resubmits, MAX_RESUBMITS) {
             Limit::Near
         } else {
             Limit::Below
@@ -213,11 +221,12 @@ impl Load {
         };
 
         // Without steering, a frame on a VLAN with routers is copied to every router.
-        let copies = if load.is_steered() { 0 } else { load.routers };
+        let copies_per_frame = if load.is_steered() { 0 } else { load.routers };
         let costs = vlans.iter().map(|&(routers, ports)| {
-            let receivers = if routers > 0 { copies } else { 0 };
+            let receivers = if routers > 0 { copies_per_frame } else { 0 };
             (Cost::estimate(receivers, ports), routers, ports)
         });
+        // New networks add routers, so only the VLANs that have routers limit the room.
         let room = costs
             .clone()
             .filter(|(_, routers, _)| *routers > 0)
@@ -229,10 +238,11 @@ impl Load {
             && cost.resubmits > 0
         {
             load.frames = Some(Cost {
-                room: if copies > 0 { room } else { None },
+                room: if copies_per_frame > 0 { room } else { None },
                 ..cost
             });
-            if Cost::estimate(0, ports).resubmits > cost.resubmits / 2 {
+            let localnet_resubmits = ports.saturating_mul(RESUBMITS_PER_LOCALNET_PORT);
+            if localnet_resubmits > cost.resubmits / 2 {
                 load.localnet_advice = Some(format!(
                     "{ports} localnet ports account for most of them: {SPREAD_LOCALNETS}"
                 ));
@@ -252,6 +262,7 @@ impl Load {
         };
         let capacity = match self.setup.meter {
             _ if self.is_steered() => None,
+            // Without a meter, every router learns from an announcement.
             Meter::Unlimited => Some(self.routers),
             meter => meter.capacity(),
         };
@@ -270,7 +281,9 @@ impl Load {
                 Meter::Packets { rate, .. } => Some(rate),
                 Meter::NotRead | Meter::Unlimited => None,
             },
-            node_request_resubmits: self.node_request.map(|cost| cost.resubmits.min(LIMIT)),
+            node_request_resubmits: self
+                .node_request
+                .map(|cost| cost.resubmits.min(MAX_RESUBMITS)),
         }
     }
 
@@ -300,7 +313,7 @@ impl Load {
     ///
     /// Nothing is lost when this request exceeds the limit, but it is a sign that other frames are
     /// close to their limits too.
-    fn limiting_request(&self) -> Option<Cost> {
+    fn limiting_node_request(&self) -> Option<Cost> {
         if self.setup.is_local_gateway {
             return None;
         }
@@ -308,12 +321,16 @@ impl Load {
     }
 
     fn step(&self, answer: Answer) -> Step {
-        let is_tight = self
+        let small_failover_exceeds_meter = self
             .addresses_at_once()
             .is_some_and(|addresses| addresses < SMALL_FAILOVER_ADDRESSES);
         match answer {
             Answer::Yes | Answer::Soon => Step::Steer,
-            Answer::No if is_tight || self.observed.stale_macs || self.observed.meter_loss => {
+            Answer::No
+                if small_failover_exceeds_meter
+                    || self.observed.stale_macs
+                    || self.observed.meter_loss =>
+            {
                 Step::Heal
             }
             Answer::No | Answer::NoCure | Answer::Steered => Step::Nothing,
@@ -326,22 +343,26 @@ impl Load {
         let frame_limit = self.frames.map(Cost::limit);
         let has_meter_loss =
             self.observed.meter_loss && self.routers > 1 && !self.setup.is_local_gateway;
-        let is_curable = self.localnet_advice.is_none();
-        let is_close = |cost: Option<Cost>| cost.is_some_and(|cost| cost.limit() != Limit::Below);
+        // There is localnet advice only if localnet ports, not routers, cause most resubmits.
+        let steering_would_help = self.localnet_advice.is_none();
+        let is_near_or_over =
+            |cost: Option<Cost>| cost.is_some_and(|cost| cost.limit() != Limit::Below);
         let exceeds_meter = capacity.is_some_and(|capacity| self.routers > capacity);
         let exceeds_resubmits = frame_limit == Some(Limit::Over);
         let is_near_meter = capacity.is_some_and(|capacity| is_near(self.routers, capacity));
-        let is_near_resubmits = is_close(self.frames) || is_close(self.limiting_request());
+        let is_near_resubmits =
+            is_near_or_over(self.frames) || is_near_or_over(self.limiting_node_request());
+        // A trace that yields no `room` did not reveal the cost per router.
         let has_unchecked_limit = self.setup.meter == Meter::NotRead
             || self.frames.is_none_or(|cost| cost.room.is_none());
 
         if self.is_steered() {
             Answer::Steered
-        } else if exceeds_meter || has_meter_loss || (exceeds_resubmits && is_curable) {
+        } else if exceeds_meter || has_meter_loss || (exceeds_resubmits && steering_would_help) {
             Answer::Yes
         } else if exceeds_resubmits {
             Answer::NoCure
-        } else if is_near_meter || (is_near_resubmits && is_curable) {
+        } else if is_near_meter || (is_near_resubmits && steering_would_help) {
             Answer::Soon
         } else if self.is_partial || self.observed.resubmit_limit || has_unchecked_limit {
             Answer::Unknown
@@ -350,18 +371,19 @@ impl Load {
         }
     }
 
+    /// Returns how many more networks fit within the tightest limit.
     fn room(&self) -> Option<usize> {
-        let by_meter = self
+        let room_in_meter = self
             .capacity_for_pods()
             .map(|capacity| capacity.saturating_sub(self.routers));
         self.frames
             .into_iter()
-            .chain(self.limiting_request())
+            .chain(self.limiting_node_request())
             .filter_map(|cost| match cost.limit() {
                 Limit::Over => Some(0),
                 _ => cost.room,
             })
-            .chain(by_meter)
+            .chain(room_in_meter)
             .min()
     }
 }

@@ -7,8 +7,11 @@ const DEFAULT_METER: Meter = Meter::Packets { rate: 25, burst: 0 };
 const REQUEST_RESUBMITS: usize = 121;
 const ROUTERS_WITHIN_LIMIT: usize = 4_096 / REQUEST_RESUBMITS;
 
+/// The load of an unsteered bridge with `routers` gateway routers, as if it had been traced.
 fn traced_load(routers: usize, meter: Meter) -> Load {
-    let mut load = Load::estimated(&[(routers, 0)], Some(false));
+    let localnet_ports = 0;
+    let is_steered = Some(false);
+    let mut load = Load::estimated(&[(routers, localnet_ports)], is_steered);
     load.is_estimate = false;
     load.setup.meter = meter;
     load.node_request = Some(Cost {
@@ -20,6 +23,7 @@ fn traced_load(routers: usize, meter: Meter) -> Load {
 
 #[test]
 fn default_meter_is_hit_before_resubmit_limit() {
+    // `room` is the number of networks that can still be added.
     for (routers, answer, room) in [
         (6, Answer::No, 19),
         (21, Answer::Soon, 4),
@@ -84,14 +88,19 @@ fn steering_is_not_recommended_for_localnet_flood() {
 
 #[test]
 fn estimated_verdict_includes_caveats() {
-    let text = Load::estimated(&[(101, 0)], None).need().to_string();
+    let routers = 101;
+    let localnet_ports = 0;
+    let is_steered = None;
+    let text = Load::estimated(&[(routers, localnet_ports)], is_steered)
+        .need()
+        .to_string();
     assert!(text.starts_with("needs steering, unless it is steered already"));
     assert!(text.contains("(an estimate)"));
 }
 
 #[test]
 fn meter_load_scales_with_routers_and_addresses() {
-    for (routers, addresses, step) in [
+    for (routers, addresses_at_once, step) in [
         (1, 25, Step::Nothing),
         (5, 5, Step::Nothing),
         (12, 2, Step::Heal),
@@ -99,7 +108,10 @@ fn meter_load_scales_with_routers_and_addresses() {
         (26, 0, Step::Steer),
     ] {
         let need = traced_load(routers, DEFAULT_METER).need();
-        assert_eq!((need.addresses_at_once, need.step), (Some(addresses), step));
+        assert_eq!(
+            (need.addresses_at_once, need.step),
+            (Some(addresses_at_once), step)
+        );
         assert_eq!(
             need.summary.contains("does not need"),
             step == Step::Nothing
@@ -142,7 +154,8 @@ fn verdict_reports_single_resubmit_count() {
 #[test]
 fn localnet_ports_are_counted_per_vlan() {
     let answer = |vlans: &[_]| {
-        let mut load = Load::estimated(vlans, None);
+        let is_steered = None;
+        let mut load = Load::estimated(vlans, is_steered);
         load.setup.meter = DEFAULT_METER;
         load.need().answer
     };

@@ -1,27 +1,28 @@
-//! Builds the human-readable summary and reasons for a bridge's verdict.
+//! Builds the human-readable summary and reasons for a bridge's verdict. The parent module explains
+//! steering, healing, room and the two limits.
 
-use super::{Answer, Cost, LIMIT, Limit, Load, Meter, Step};
+use super::{Answer, Cost, Limit, Load, MAX_RESUBMITS, Meter, Step};
 use crate::List;
 
 impl Load {
     pub(super) fn summary(&self, answer: Answer, room: Option<usize>) -> String {
-        let room = match room {
+        let room_clause = match room {
             None => String::new(),
             Some(0) => ": it has no room for another network".to_owned(),
             Some(1) => ": it has room for one more network".to_owned(),
             Some(more) => format!(": it has room for about {more} more networks"),
         };
-        let unless = match self.is_steered {
+        let caveat = match self.is_steered {
             None => ", unless it is steered already",
             Some(_) => "",
         };
         match (answer, self.frames.map(Cost::limit)) {
-            (Answer::Yes, _) => format!("needs steering{unless}"),
-            (Answer::Soon, _) => format!("needs steering soon{unless}{room}"),
+            (Answer::Yes, _) => format!("needs steering{caveat}"),
+            (Answer::Soon, _) => format!("needs steering soon{caveat}{room_clause}"),
             (Answer::No, _) if self.step(answer) == Step::Heal => self.healing_summary(),
-            (Answer::No, _) => format!("does not need steering{room}"),
+            (Answer::No, _) => format!("does not need steering{room_clause}"),
             (Answer::NoCure, _) => {
-                "is over the resubmit limit, and steering does not cure that".to_owned()
+                "is over the resubmit limit, and steering does not fix that".to_owned()
             }
             (Answer::Steered, Some(Limit::Over)) => {
                 "is steered, but over the resubmit limit".to_owned()
@@ -65,11 +66,11 @@ impl Load {
             }
         }
         reasons.push(
-            self.request_reason()
+            self.node_request_reason()
                 .unwrap_or_else(|| self.frames_reason()),
         );
         if self.observed.resubmit_limit {
-            reasons.push("ARP or NDP has exceeded the resubmit limit before: `neighsteer audit` shows which frame does now".to_owned());
+            reasons.push("ARP or NDP has exceeded the resubmit limit before: `neighsteer audit` shows which frame exceeds it now".to_owned());
         }
         List(reasons)
     }
@@ -103,6 +104,7 @@ impl Load {
             );
         }
 
+        // Even a single announcement exceeds the meter.
         let capacity = setup.meter.capacity().unwrap_or_default();
         let limit = format!(
             "{meter} lets only {capacity} of {routers} gateway routers follow one announcement"
@@ -121,13 +123,18 @@ impl Load {
     fn cost_description(&self, cost: Cost) -> String {
         let resubmits = cost.resubmits;
         match (cost.limit(), self.is_estimate) {
-            (Limit::Over, false) => format!("needs more than {LIMIT} resubmits"),
-            (Limit::Over, true) => format!("needs more than {LIMIT} resubmits (an estimate)"),
-            (_, false) => format!("takes up to {resubmits} of {LIMIT} resubmits"),
-            (_, true) => format!("takes about {resubmits} of {LIMIT} resubmits (an estimate)"),
+            (Limit::Over, false) => format!("needs more than {MAX_RESUBMITS} resubmits"),
+            (Limit::Over, true) => {
+                format!("needs more than {MAX_RESUBMITS} resubmits (an estimate)")
+            }
+            (_, false) => format!("takes up to {resubmits} of {MAX_RESUBMITS} resubmits"),
+            (_, true) => {
+                format!("takes about {resubmits} of {MAX_RESUBMITS} resubmits (an estimate)")
+            }
         }
     }
 
+    /// Describes the cost of the most expensive frame that must reach the gateway routers.
     fn frames_reason(&self) -> String {
         let Some(cost) = self.frames else {
             return "resubmits were not checked: no frame was traced".to_owned();
@@ -139,13 +146,14 @@ impl Load {
         match (cost.limit(), &self.localnet_advice) {
             (Limit::Over | Limit::Near, Some(advice)) => format!("{cost_description}; {advice}"),
             (Limit::Over, None) => format!(
-                "{cost_description}: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", and the last routers miss the frame{}",
+                "{cost_description}: ovs-vswitchd logs \"over {MAX_RESUBMITS} resubmit actions\", and the last routers miss the frame{}",
                 if self.setup.is_local_gateway {
                     ""
                 } else {
                     ", so their pods may not reach its sender"
                 }
             ),
+            // `room` is known only if the cost grows with the number of routers.
             _ if cost.room.is_some() => cost_description,
             _ if self.is_steered() => format!("{cost_description}, for any number of networks"),
             _ => format!("{cost_description}, but the traced frames do not reach the routers"),
@@ -154,10 +162,10 @@ impl Load {
 
     /// Describes the cost of requests for the node's address, if they are the bottleneck on this
     /// bridge.
-    fn request_reason(&self) -> Option<String> {
+    fn node_request_reason(&self) -> Option<String> {
         let cost = self.node_request?;
-        let frames = self.frames?;
-        if frames.limit() == Limit::Over || frames.resubmits >= cost.resubmits {
+        let frame_cost = self.frames?;
+        if frame_cost.limit() == Limit::Over || frame_cost.resubmits >= cost.resubmits {
             return None;
         }
         let cost_description = format!(
@@ -166,10 +174,11 @@ impl Load {
         );
         match cost.limit() {
             Limit::Over => Some(format!(
-                "{cost_description}, because every router answers it: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", but the first \
+                "{cost_description}, because every router answers it: ovs-vswitchd logs \"over {MAX_RESUBMITS} resubmit actions\", but the first \
                  replies are still sent, so pods lose no packets"
             )),
-            _ if self.is_steered() || frames.room.is_none() => None,
+            // Leave it to `frames_reason` to explain why the cost does not grow with the routers.
+            _ if self.is_steered() || frame_cost.room.is_none() => None,
             _ => Some(cost_description),
         }
     }

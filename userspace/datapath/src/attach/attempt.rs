@@ -17,11 +17,11 @@ use crate::{
     pins::{self, Pins},
 };
 
-/// An attachment in progress. Dropping it removes the new pins, unless [`Self::keep`] was called.
+/// An attachment in progress. Dropping it removes the new pins, unless [`Self::commit`] was called.
 ///
 /// The maps and program are pinned before attaching, and the link is pinned last. If the process is
 /// killed partway through, it leaves only pins that the next process can take over.
-pub(super) struct Attempt<'a> {
+pub(super) struct PendingAttachment<'a> {
     pub(super) options: &'a AttachOptions,
     pub(super) interface_index: u32,
     /// Whether Open vSwitch offloads the interface through tc, and so creates its qdisc.
@@ -35,11 +35,11 @@ pub(super) struct Attempt<'a> {
     /// Maps that replace the existing pin at their path once the program is attached. `None` if the
     /// object lacks the map.
     pub(super) replacement_maps: Vec<(Option<Map>, PathBuf)>,
-    /// Pins that are removed unless the attempt succeeds.
+    /// Pins that are removed unless the attachment is committed.
     pub(super) new_pins: Vec<PathBuf>,
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for PendingAttachment<'_> {
     fn drop(&mut self) {
         for pin in &self.new_pins {
             if let Err(error) = pins::remove(pin) {
@@ -50,15 +50,15 @@ impl Drop for Attempt<'_> {
     }
 }
 
-impl Attempt<'_> {
+impl PendingAttachment<'_> {
     /// Cancels the rollback, so that the new pins stay, and returns the attachment's warnings.
-    pub(super) fn keep(mut self) -> Vec<Warning> {
+    pub(super) fn commit(mut self) -> Vec<Warning> {
         self.new_pins.clear();
         std::mem::take(&mut self.warnings)
     }
 
     /// Pins the maps that are not pinned yet, and pins the program under a temporary name.
-    pub(super) fn begin(
+    pub(super) fn pin_maps_and_program(
         &mut self,
         pin_program: impl FnOnce(&Path) -> Result<(), PinError>,
     ) -> Result<(), DatapathError> {
@@ -70,7 +70,7 @@ impl Attempt<'_> {
                 self.new_pins.push(pin.clone());
             }
         }
-        let temp_pin = self.pins.next_program();
+        let temp_pin = self.pins.temporary_program();
         pins::remove(&temp_pin).map_err(cannot_pin(&temp_pin))?;
         pin_program(&temp_pin).map_err(cannot_pin(&temp_pin))?;
         self.new_pins.push(temp_pin);
@@ -79,13 +79,13 @@ impl Attempt<'_> {
 
     /// Moves the program pin to its final name, pins the replacement maps, and removes pins left by
     /// other ABI versions.
-    pub(super) fn finish(&mut self) -> Result<(), DatapathError> {
-        self.move_pin(&self.pins.next_program(), self.pins.program())?;
+    pub(super) fn finalise_pins(&mut self) -> Result<(), DatapathError> {
+        self.move_pin(&self.pins.temporary_program(), self.pins.program())?;
         for (map, pin) in &self.replacement_maps {
-            let is_new = !pins::remove(pin).map_err(cannot_pin(pin))?;
+            let was_pinned = pins::remove(pin).map_err(cannot_pin(pin))?;
             if let Some(map) = map {
                 map.pin(pin).map_err(cannot_pin(pin))?;
-                if is_new {
+                if !was_pinned {
                     self.new_pins.push(pin.clone());
                 }
             }
@@ -100,7 +100,7 @@ impl Attempt<'_> {
         link: FdLink,
         destination: PathBuf,
     ) -> Result<(), DatapathError> {
-        let temp_pin = self.pins.next_link();
+        let temp_pin = self.pins.temporary_link();
         pins::remove(&temp_pin).map_err(cannot_pin(&temp_pin))?;
         link.pin(&temp_pin).map_err(cannot_pin(&temp_pin))?;
         self.new_pins.push(temp_pin.clone());
@@ -119,7 +119,7 @@ impl Attempt<'_> {
     /// Waits for the kernel to detach the unpinned `old_link`, so that frames are no longer counted
     /// twice. Adds a warning on timeout.
     pub(super) fn wait_for_detach(&mut self, old_link: Option<OpenLink>) {
-        if old_link.is_some_and(|old_link| !old_link.wait_until_gone(self.interface_index)) {
+        if old_link.is_some_and(|old_link| !old_link.wait_until_detached(self.interface_index)) {
             self.warnings.push(Warning::FormerLinkHeld {
                 interface: self.options.interface.clone(),
             });

@@ -30,7 +30,7 @@ impl EarlierAttachment {
         {
             let opened = links::open(&path).map_err(cannot(format!("use {}", path.display())))?;
             let Some(found) = opened else { continue };
-            if found.is_on(interface_index) {
+            if found.is_attached_to(interface_index) {
                 link.get_or_insert(found);
             } else if let Some(interface_index) = found.interface_index {
                 return Err(DatapathError::AttachedElsewhere {

@@ -22,7 +22,7 @@ mod warning;
 mod xdp;
 
 pub use crate::hook::{Hook, Mode};
-use attempt::Attempt;
+use attempt::PendingAttachment;
 use earlier::EarlierAttachment;
 pub use options::AttachOptions;
 pub use warning::Warning;
@@ -83,7 +83,9 @@ pub fn attach_member(
 /// # Errors
 /// See [`attach`].
 pub fn attach_object(options: &AttachOptions, object: &[u8]) -> Result<Attached, DatapathError> {
-    load_and_attach(options, object, &[], false)
+    let bond = &[];
+    let is_offloaded = false;
+    load_and_attach(options, object, bond, is_offloaded)
 }
 
 fn load_and_attach(
@@ -101,10 +103,11 @@ fn load_and_attach(
     bpffs::ensure(&options.bpffs)?;
     renamed::move_pins_to_current_names(&options.bpffs, interface)?;
 
+    // Find what a previous process left behind.
     let pins = Pins::new(&options.bpffs, interface);
     let other_version_pins =
         other_versions::find(&options.bpffs, interface).map_err(cannot_list(&options.bpffs))?;
-    let earlier = EarlierAttachment::find(
+    let earlier_ingress = EarlierAttachment::find(
         interface_index,
         &pins,
         &other_version_pins,
@@ -118,6 +121,7 @@ fn load_and_attach(
     )?;
 
     let mut reused_maps = other_versions::reusable_maps(object, &pins, &other_version_pins);
+    // Only an uplink has a policy, and only an uplink reports MAC changes.
     if options.policy.is_some() {
         reused_maps.extend(mac_changes::reusable_maps(
             object,
@@ -127,6 +131,7 @@ fn load_and_attach(
         ));
     }
 
+    // Create the maps. Nothing is pinned or attached yet.
     let settings = Settings::new(
         options.direction,
         options.policy.as_ref(),
@@ -143,8 +148,8 @@ fn load_and_attach(
         }
     }
 
-    let replaced = earlier.link.is_some() || earlier.has_filter;
-    let mut attempt = Attempt {
+    let replaced = earlier_ingress.link.is_some() || earlier_ingress.has_filter;
+    let mut pending = PendingAttachment {
         options,
         interface_index,
         is_offloaded,
@@ -159,8 +164,8 @@ fn load_and_attach(
         new_pins: Vec::new(),
     };
     let (mode, program_id) = match options.hook {
-        Hook::Tc => attempt.attach_tc(&mut ebpf, earlier, earlier_egress)?,
-        Hook::Xdp => attempt.attach_xdp(&mut ebpf, earlier, earlier_egress)?,
+        Hook::Tc => pending.attach_tc(&mut ebpf, earlier_ingress, earlier_egress)?,
+        Hook::Xdp => pending.attach_xdp(&mut ebpf, earlier_ingress, earlier_egress)?,
     };
     Ok(Attached {
         interface: interface.clone(),
@@ -169,6 +174,6 @@ fn load_and_attach(
         program_id,
         replaced,
         counters_kept: reused_maps.iter().any(|(name, _)| *name == abi::COUNTERS),
-        warnings: attempt.keep(),
+        warnings: pending.commit(),
     })
 }

@@ -15,7 +15,7 @@ use aya::{
 use neighsteer_common::abi;
 use nix::errno::Errno;
 
-use super::{Attempt, earlier::EarlierAttachment, warning::Warning};
+use super::{PendingAttachment, earlier::EarlierAttachment, warning::Warning};
 use crate::{
     error::{DatapathError, cannot, errno_of},
     hook::{Hook, Mode},
@@ -25,32 +25,35 @@ use crate::{
     pins,
 };
 
-impl Attempt<'_> {
+impl PendingAttachment<'_> {
+    /// Attaches to ingress and egress. Returns the mode and the program ID.
     pub(super) fn attach_tc(
         &mut self,
         ebpf: &mut Ebpf,
-        earlier: EarlierAttachment,
+        earlier_ingress: EarlierAttachment,
         earlier_egress: EarlierAttachment,
     ) -> Result<(Mode, u32), DatapathError> {
         let program: &mut SchedClassifier = load::program(ebpf, abi::TC_INGRESS)?;
         load::load_with_retries(Hook::Tc, || program.load())?;
         let program_id = program.info().map_err(load::program_error)?.id();
-        self.begin(|pin| program.pin(pin))?;
+        self.pin_maps_and_program(|pin| program.pin(pin))?;
 
         // One program serves both hooks, since it infers the direction from the frame.
-        let (mode, old_link) = self.attach_direction(program, earlier, TcAttachType::Ingress)?;
+        let (mode, old_link) =
+            self.attach_direction(program, earlier_ingress, TcAttachType::Ingress)?;
         // This fails on an `ingress` qdisc, which lacks an egress hook. Open vSwitch creates one
         // for hardware offload.
         let old_egress_link =
             match self.attach_direction(program, earlier_egress, TcAttachType::Egress) {
                 Ok((_, old_link)) => old_link,
                 Err(error) => {
+                    // Carry on with ingress only, and warn that outgoing frames are not counted.
                     let reason = error.to_string();
                     self.warnings.push(Warning::LeavingNotCounted { reason });
                     None
                 }
             };
-        self.finish()?;
+        self.finalise_pins()?;
         self.wait_for_detach(old_link);
         self.wait_for_detach(old_egress_link);
         Ok((mode, program_id))
@@ -64,6 +67,7 @@ impl Attempt<'_> {
         mut earlier: EarlierAttachment,
         attach_type: TcAttachType,
     ) -> Result<(Mode, Option<OpenLink>), DatapathError> {
+        // Swap the program in an existing TCX link, unless clsact is forced. Otherwise attach anew.
         let (mode, old_link) = match earlier.link.take() {
             Some(link) if !self.options.clsact && link.link_type == Some(LinkType::Tcx) => {
                 let link = SchedClassifierLink::try_from(link.link)
@@ -81,7 +85,8 @@ impl Attempt<'_> {
         };
         // An earlier attachment through the other mechanism would count each frame twice.
         if mode == Mode::Clsact {
-            pins::remove(&self.pins.link(attach_type)).map_err(cannot("remove the former link"))?;
+            pins::remove(&self.pins.link(attach_type))
+                .map_err(cannot("remove the previous link"))?;
         } else {
             self.remove_earlier_filter(&earlier, attach_type)?;
         }
@@ -120,6 +125,7 @@ impl Attempt<'_> {
             Ok(id) => self
                 .pin_tcx_link(program, id, attach_type)
                 .map(|()| Mode::Tcx),
+            // Kernels without TCX return `EINVAL`.
             Err(error) if errno_of(&error) == Some(Errno::EINVAL) => {
                 self.attach_clsact(program, has_filter, attach_type)
             }
@@ -147,6 +153,7 @@ impl Attempt<'_> {
         attach_type: TcAttachType,
     ) -> Result<Mode, DatapathError> {
         let interface = &self.options.interface;
+        // Swap the program in our existing filter, or add a filter, which needs a qdisc.
         let result = if has_filter {
             let link =
                 filter::link(interface, attach_type).map_err(|error| self.attach_error(error))?;

@@ -8,8 +8,8 @@ use serde::Serialize;
 pub enum Warning {
     /// VLAN offload strips tags before XDP can see them.
     #[error(
-        "rx-vlan-offload is on: XDP sees tagged frames without their tag, and judges them as \
-         untagged; `ethtool -K {interface} rxvlan off` ends that"
+        "rx-vlan-offload is on: XDP sees tagged frames without their tag, and classifies them as \
+         untagged; disable it with `ethtool -K {interface} rxvlan off`"
     )]
     RxVlanOffload {
         /// The interface.
@@ -25,7 +25,7 @@ pub enum Warning {
     /// its BPF link open.
     #[error(
         "another process holds the link of the program that ran on {interface} before: every frame \
-         counts twice until that process ends (`bpftool link` names it)"
+         is counted twice until that process exits (find it with `bpftool link`)"
     )]
     FormerLinkHeld {
         /// The interface.

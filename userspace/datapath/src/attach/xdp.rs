@@ -11,26 +11,29 @@ use aya::{
 use neighsteer_common::abi;
 use nix::errno::Errno;
 
-use super::{Attempt, earlier::EarlierAttachment, warning::Warning};
+use super::{PendingAttachment, earlier::EarlierAttachment, warning::Warning};
 use crate::{
     error::{DatapathError, cannot, errno_of},
     hook::{Hook, Mode},
     load, netlink, pins,
 };
 
-impl Attempt<'_> {
+impl PendingAttachment<'_> {
+    /// Attaches to XDP and removes any earlier tc attachment. Returns the mode and the program ID.
     pub(super) fn attach_xdp(
         &mut self,
         ebpf: &mut Ebpf,
-        mut earlier: EarlierAttachment,
+        mut earlier_ingress: EarlierAttachment,
         earlier_egress: EarlierAttachment,
     ) -> Result<(Mode, u32), DatapathError> {
         let program: &mut Xdp = load::program(ebpf, abi::XDP_INGRESS)?;
         load::load_with_retries(Hook::Xdp, || program.load())?;
         let program_id = program.info().map_err(load::program_error)?.id();
-        self.begin(|pin| program.pin(pin))?;
+        self.pin_maps_and_program(|pin| program.pin(pin))?;
 
-        let old_link = match earlier.link.take() {
+        // Swap the program in an existing XDP link. Otherwise attach anew, and keep any old link so
+        // that we can wait for it to detach.
+        let old_link = match earlier_ingress.link.take() {
             Some(link) if link.link_type == Some(LinkType::Xdp) => {
                 let link =
                     XdpLink::try_from(link.link).map_err(|error| self.attach_error(error))?;
@@ -43,18 +46,20 @@ impl Attempt<'_> {
                 old_link
             }
         };
-        self.finish()?;
+        self.finalise_pins()?;
 
-        self.remove_earlier_filter(&earlier, TcAttachType::Ingress)?;
+        // Remove what is left of an earlier tc attachment.
+        self.remove_earlier_filter(&earlier_ingress, TcAttachType::Ingress)?;
         self.remove_earlier_filter(&earlier_egress, TcAttachType::Egress)?;
         let egress_link = self.pins.link(TcAttachType::Egress);
-        pins::remove(&egress_link).map_err(cannot("remove the former link"))?;
+        pins::remove(&egress_link).map_err(cannot("remove the previous link"))?;
         self.wait_for_detach(old_link);
         self.wait_for_detach(earlier_egress.link);
 
         self.check_rx_vlan_offload();
-        let xdp = netlink::xdp(self.interface_index).map_err(cannot("look at the interface"))?;
-        Ok((xdp.map_or(Mode::XdpNative, |(mode, _)| mode), program_id))
+        let xdp = netlink::xdp(self.interface_index).map_err(cannot("query the interface"))?;
+        let mode = xdp.map_or(Mode::XdpNative, |(mode, _)| mode);
+        Ok((mode, program_id))
     }
 
     fn attach_native_or_generic(&mut self, program: &mut Xdp) -> Result<(), DatapathError> {
@@ -79,6 +84,7 @@ impl Attempt<'_> {
         self.pin_link(link, self.pins.link(TcAttachType::Ingress))
     }
 
+    /// Warns if the NIC strips VLAN tags, which hides them from XDP.
     fn check_rx_vlan_offload(&mut self) {
         match netlink::rx_vlan_offload(&self.options.interface) {
             Ok(false) => {}

@@ -29,7 +29,7 @@ const INGRESS: u32 = 0xffff_fff1;
 /// `RTM_GETTFILTER`.
 const GET_FILTER: u16 = 46;
 /// Length of `struct tcmsg`.
-const TRAFFIC_HEADER: usize = 20;
+const TC_HEADER_LEN: usize = 20;
 // Field offsets in `struct tcmsg`.
 const INDEX_OFFSET: usize = 4;
 const HANDLE_OFFSET: usize = 8;
@@ -58,6 +58,7 @@ pub(crate) fn program_id(
         TcAttachType::Egress => CLSACT_EGRESS,
         _ => CLSACT_INGRESS,
     };
+    // `struct tcmsg`: family, interface index, handle, parent and info.
     let request = Request::new(GET_FILTER).dump().header(&[
         &[0; 4],
         &interface_index.to_ne_bytes(),
@@ -67,7 +68,7 @@ pub(crate) fn program_id(
     ]);
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     let parse_program_id = |body: &Vec<u8>| {
-        let attributes = body.get(TRAFFIC_HEADER..)?;
+        let attributes = body.get(TC_HEADER_LEN..)?;
         let options = attribute(attributes, OPTIONS)?;
         let handle = read_u32(body.get(HANDLE_OFFSET..)?)?;
         // The upper half of `tcm_info` is the priority.
@@ -88,14 +89,14 @@ pub(crate) fn program_id(
 pub(crate) fn qdisc_kind(interface_index: u32) -> io::Result<Option<String>> {
     let request = Request::new(GET_QDISC)
         .dump()
-        .header(&[&[0; TRAFFIC_HEADER]]);
+        .header(&[&[0; TC_HEADER_LEN]]);
     let kind = |body: &Vec<u8>| {
         let index = read_u32(body.get(INDEX_OFFSET..)?)?;
         let parent = read_u32(body.get(PARENT_OFFSET..)?)?;
         if index != interface_index || parent != INGRESS {
             return None;
         }
-        attribute(body.get(TRAFFIC_HEADER..)?, KIND).map(read_text)
+        attribute(body.get(TC_HEADER_LEN..)?, KIND).map(read_text)
     };
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     Ok(bodies.iter().find_map(kind))

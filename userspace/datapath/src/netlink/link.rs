@@ -15,7 +15,7 @@ use crate::hook::Mode;
 /// `RTM_GETLINK`.
 const GET_LINK: u16 = 18;
 /// Length of `struct ifinfomsg`.
-const HEADER: usize = 16;
+const HEADER_LEN: usize = 16;
 // Field offsets in `struct ifinfomsg`.
 const INDEX_OFFSET: usize = 4;
 const FLAGS_OFFSET: usize = 8;
@@ -59,14 +59,14 @@ pub type LinkTable = BTreeMap<u32, Link>;
 
 /// Lists the interfaces of this network namespace.
 pub(super) fn links() -> io::Result<LinkTable> {
-    let request = Request::new(GET_LINK).dump().header(&[&[0; HEADER]]);
+    let request = Request::new(GET_LINK).dump().header(&[&[0; HEADER_LEN]]);
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     Ok(bodies.iter().filter_map(|body| read_link(body)).collect())
 }
 
 fn read_link(body: &[u8]) -> Option<(u32, Link)> {
     let index = read_u32(body.get(INDEX_OFFSET..)?)?;
-    let attributes = body.get(HEADER..)?;
+    let attributes = body.get(HEADER_LEN..)?;
     let mac = attribute(attributes, ADDRESS).and_then(|bytes| <[u8; 6]>::try_from(bytes).ok());
     let link = Link {
         name: read_text(attribute(attributes, NAME)?).into(),
@@ -82,14 +82,14 @@ fn read_link(body: &[u8]) -> Option<(u32, Link)> {
 pub fn vlans() -> io::Result<Vec<(u32, u16)>> {
     let request = Request::new(GET_LINK)
         .dump()
-        .header(&[&[0; HEADER]])
+        .header(&[&[0; HEADER_LEN]])
         .nested(INFO, &[(INFO_KIND, b"vlan\0")]);
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     Ok(bodies.iter().filter_map(|body| read_vlan(body)).collect())
 }
 
 fn read_vlan(body: &[u8]) -> Option<(u32, u16)> {
-    let attributes = body.get(HEADER..)?;
+    let attributes = body.get(HEADER_LEN..)?;
     let info = attribute(attributes, INFO)?;
     // The kernel ignores our filter if the 8021q module is not loaded, so check the kind again.
     if read_text(attribute(info, INFO_KIND)?) != "vlan"
@@ -107,26 +107,31 @@ fn read_vlan(body: &[u8]) -> Option<(u32, u16)> {
 /// If there is no such interface in this network namespace.
 pub fn carrier(interface: &str) -> io::Result<(bool, u32)> {
     let index = if_nametoindex(interface)?;
-    let request = Request::new(GET_LINK).header(&[&[0; 4], &index.to_ne_bytes(), &[0; 8]]);
+    let request = link_request(index);
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
-    let read = |body: &Vec<u8>| {
-        let losses = attribute(body.get(HEADER..)?, CARRIER_DOWN_COUNT).and_then(read_u32);
+    let read_carrier = |body: &Vec<u8>| {
+        let losses = attribute(body.get(HEADER_LEN..)?, CARRIER_DOWN_COUNT).and_then(read_u32);
         let flags = read_u32(body.get(FLAGS_OFFSET..)?)?;
         Some((flags & RUNNING != 0, losses.unwrap_or(0)))
     };
-    bodies.iter().find_map(read).ok_or_else(malformed)
+    bodies.iter().find_map(read_carrier).ok_or_else(malformed)
 }
 
 /// Returns the XDP mode and program IDs, or `None` if no XDP program is attached.
 pub(crate) fn xdp(interface_index: u32) -> io::Result<Option<(Mode, Vec<u32>)>> {
-    let request =
-        Request::new(GET_LINK).header(&[&[0; 4], &interface_index.to_ne_bytes(), &[0; 8]]);
+    let request = link_request(interface_index);
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     Ok(bodies.iter().find_map(|body| read_xdp(body)))
 }
 
+/// Builds the request for a single interface.
+fn link_request(interface_index: u32) -> Request {
+    // `struct ifinfomsg`, with only the index set.
+    Request::new(GET_LINK).header(&[&[0; 4], &interface_index.to_ne_bytes(), &[0; 8]])
+}
+
 fn read_xdp(body: &[u8]) -> Option<(Mode, Vec<u32>)> {
-    let xdp = attribute(body.get(HEADER..)?, XDP)?;
+    let xdp = attribute(body.get(HEADER_LEN..)?, XDP)?;
     // 0 is `XDP_ATTACHED_NONE`, and 2 is `XDP_ATTACHED_SKB`.
     let mode = match attribute(xdp, XDP_ATTACHED)?.first()? {
         0 => return None,

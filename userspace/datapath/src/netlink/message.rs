@@ -9,8 +9,10 @@ const REQUEST_AND_ACK: u16 = 0x1 | 0x4;
 const DUMP: u16 = 0x100 | 0x200;
 /// `NLM_F_REPLACE`.
 const REPLACE: u16 = 0x100;
-const HEADER: usize = 16;
-const ATTRIBUTE_HEADER: usize = 4;
+/// Length of `struct nlmsghdr`.
+const HEADER_LEN: usize = 16;
+/// Length of `struct nlattr`.
+const ATTRIBUTE_HEADER_LEN: usize = 4;
 /// `NLMSG_NOOP`.
 const NOOP: u16 = 1;
 /// `NLMSG_ERROR`. An error code of 0 is an acknowledgement.
@@ -72,7 +74,7 @@ impl Request {
     }
 
     pub(super) fn bytes(&self) -> Vec<u8> {
-        let length = u32::try_from(HEADER + self.body.len()).unwrap_or(u32::MAX);
+        let length = u32::try_from(HEADER_LEN + self.body.len()).unwrap_or(u32::MAX);
         [
             &length.to_ne_bytes()[..],
             &self.kind.to_ne_bytes(),
@@ -87,7 +89,7 @@ impl Request {
 }
 
 fn push_attribute(body: &mut Vec<u8>, kind: u16, value: &[u8]) {
-    let length = u16::try_from(ATTRIBUTE_HEADER + value.len()).unwrap_or(u16::MAX);
+    let length = u16::try_from(ATTRIBUTE_HEADER_LEN + value.len()).unwrap_or(u16::MAX);
     body.extend_from_slice(&length.to_ne_bytes());
     body.extend_from_slice(&kind.to_ne_bytes());
     body.extend_from_slice(value);
@@ -116,7 +118,7 @@ pub(super) fn parse_datagram(mut datagram: &[u8], bodies: &mut Vec<Vec<u8>>) -> 
 fn split_message(datagram: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let length = usize::try_from(read_u32(datagram)?).ok()?;
     let kind = read_u16(datagram.get(4..)?)?;
-    let body = datagram.get(HEADER..length)?;
+    let body = datagram.get(HEADER_LEN..length)?;
     let rest = datagram.get(align(length)..).unwrap_or_default();
     Some((kind, body, rest))
 }
@@ -127,7 +129,7 @@ pub(super) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
     std::iter::from_fn(move || {
         let length = usize::from(read_u16(bytes)?);
         let kind = read_u16(bytes.get(2..)?)? & !ATTRIBUTE_FLAGS;
-        let value = bytes.get(ATTRIBUTE_HEADER..length)?;
+        let value = bytes.get(ATTRIBUTE_HEADER_LEN..length)?;
         bytes = bytes.get(align(length)..).unwrap_or_default();
         Some((kind, value))
     })
@@ -207,11 +209,13 @@ mod tests {
 
     #[test]
     fn parsing_stops_at_malformed_input() {
+        // Messages with a truncated header, an excessive length and a zero length.
         for bytes in [&[1, 2, 3][..], &[200, 0, 0, 0, 1, 0, 0, 0], &[0; 16]] {
             let (result, bodies) = parse(bytes);
             assert_eq!(result.unwrap_err().kind(), io::ErrorKind::InvalidData);
             assert!(bodies.is_empty(), "{bytes:?}");
         }
+        // The same for attributes, plus a length that is shorter than the header.
         for bytes in [&[1][..], &[9, 0, 1, 0], &[0, 0, 1, 0], &[3, 0, 1, 0]] {
             assert_eq!(attributes(bytes).take(9).count(), 0, "{bytes:?}");
         }

@@ -15,7 +15,7 @@ const NEW_NEIGHBOUR: u16 = 28;
 /// `RTM_GETNEIGH`.
 const GET_NEIGHBOUR: u16 = 30;
 /// Length of `struct ndmsg`.
-const HEADER: usize = 12;
+const HEADER_LEN: usize = 12;
 // Field offsets in `struct ndmsg`.
 const INDEX_OFFSET: usize = 4;
 const STATE_OFFSET: usize = 8;
@@ -63,6 +63,7 @@ pub fn replace_neighbour(interface: &str, address: IpAddr, mac: Mac) -> io::Resu
         IpAddr::V6(address) => (IPV6, address.octets().to_vec()),
     };
     let index = if_nametoindex(interface)?.to_ne_bytes();
+    // The header is `struct ndmsg`: padded family, interface index, state, flags and type.
     let request = Request::new(NEW_NEIGHBOUR)
         .replace()
         .header(&[&[family, 0, 0, 0], &index, &STALE.to_ne_bytes(), &[0; 2]])
@@ -75,13 +76,13 @@ fn neighbours_in_states(interface: &str, states: u16) -> io::Result<BTreeMap<IpA
     let interface_index = if_nametoindex(interface)?;
     let request = Request::new(GET_NEIGHBOUR)
         .dump()
-        .header(&[&[0; HEADER]])
+        .header(&[&[0; HEADER_LEN]])
         .attribute(INTERFACE, &interface_index.to_ne_bytes());
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     let neighbours = bodies.iter().filter_map(|body| {
         let is_on_interface = read_u32(body.get(INDEX_OFFSET..)?)? == interface_index;
         let is_wanted = read_u16(body.get(STATE_OFFSET..)?)? & states != 0;
-        let attributes = body.get(HEADER..)?;
+        let attributes = body.get(HEADER_LEN..)?;
         let address = attribute(attributes, DESTINATION)?;
         let address = match *address {
             [a, b, c, d] => IpAddr::from([a, b, c, d]),

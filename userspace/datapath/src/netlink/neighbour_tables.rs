@@ -15,7 +15,7 @@ const GET_NEIGHBOUR: u16 = 30;
 const GET_TABLE: u16 = 66;
 /// `NDTA_THRESH3`.
 const THRESHOLD_3: u16 = 4;
-/// `NDTA_CONFIG`: `struct ndt_config`, whose number of entries follows two 16-bit fields.
+/// `NDTA_CONFIG`, which holds a `struct ndt_config`.
 const CONFIG: u16 = 5;
 /// `NUD_INCOMPLETE | NUD_FAILED`.
 const UNRESOLVED: u16 = 0x01 | 0x20;
@@ -23,11 +23,19 @@ const UNRESOLVED: u16 = 0x01 | 0x20;
 const PERMANENT: u16 = 0x80;
 /// `NTF_EXT_LEARNED`.
 const EXTERNALLY_LEARNT: u8 = 0x10;
+/// Length of `struct ndtmsg`.
+const TABLE_HEADER: usize = 4;
+/// The offset of `ndtc_entries` in `struct ndt_config`.
+const ENTRIES_OFFSET: usize = 4;
+// Field offsets in `struct ndmsg`.
+const INDEX_OFFSET: usize = 4;
+const STATE_OFFSET: usize = 8;
+const FLAGS_OFFSET: usize = 10;
 
 /// How many entries one interface has in the kernel's neighbour table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InterfaceEntries {
-    /// Entries that count against `gc_thresh3`.
+    /// Entries that count against `gc_thresh3`, the table's hard size limit.
     pub counted: u64,
     /// Counted entries that are incomplete or failed.
     pub unresolved: u64,
@@ -51,8 +59,8 @@ pub fn size(family: AddressFamily) -> io::Result<(u64, u64)> {
     bodies
         .iter()
         .find_map(|body| {
-            let attributes = body.get(4..)?;
-            let entries = read_u32(attribute(attributes, CONFIG)?.get(4..)?)?;
+            let attributes = body.get(TABLE_HEADER..)?;
+            let entries = read_u32(attribute(attributes, CONFIG)?.get(ENTRIES_OFFSET..)?)?;
             let limit = read_u32(attribute(attributes, THRESHOLD_3)?)?;
             Some((entries.into(), limit.into()))
         })
@@ -70,9 +78,15 @@ pub fn by_interface(family: AddressFamily) -> io::Result<BTreeMap<u32, Interface
         .header(&[&[family as u8], &[0; 11]]);
     let mut interfaces = BTreeMap::<u32, InterfaceEntries>::new();
     for body in query(SockProtocol::NetlinkRoute, &request)? {
-        let index = body.get(4..).and_then(read_u32).ok_or_else(malformed)?;
-        let state = body.get(8..).and_then(read_u16).ok_or_else(malformed)?;
-        let flags = *body.get(10).ok_or_else(malformed)?;
+        let index = body
+            .get(INDEX_OFFSET..)
+            .and_then(read_u32)
+            .ok_or_else(malformed)?;
+        let state = body
+            .get(STATE_OFFSET..)
+            .and_then(read_u16)
+            .ok_or_else(malformed)?;
+        let flags = *body.get(FLAGS_OFFSET).ok_or_else(malformed)?;
 
         let entries = interfaces.entry(index).or_default();
         if state & PERMANENT != 0 || flags & EXTERNALLY_LEARNT != 0 {

@@ -4,15 +4,27 @@ use proptest::{collection::vec, prelude::*, sample::Index};
 
 use super::message::{Request, attributes, parse_datagram};
 
+/// Any type that is not a control message.
+const MESSAGE_TYPE: u16 = 16;
+const MESSAGE_HEADER_LEN: usize = 16;
+const ATTRIBUTE_HEADER: usize = 4;
+
+/// The type and value of each attribute in one message.
 type Attributes = Vec<(u16, Vec<u8>)>;
 
 fn messages() -> impl Strategy<Value = Vec<Attributes>> {
-    vec(vec((0..0x4000_u16, vec(any::<u8>(), 0..20)), 0..6), 1..5)
+    // The top two bits of an attribute type are flags.
+    let attribute = (0..0x4000_u16, vec(any::<u8>(), 0..20));
+    let message = vec(attribute, 0..6);
+    vec(message, 1..5)
 }
 
 fn encode(attributes: &Attributes) -> Vec<u8> {
     let add = |request: Request, (kind, value): &(u16, Vec<u8>)| request.attribute(*kind, value);
-    attributes.iter().fold(Request::new(16), add).bytes()
+    attributes
+        .iter()
+        .fold(Request::new(MESSAGE_TYPE), add)
+        .bytes()
 }
 
 fn decode(body: &[u8]) -> Attributes {
@@ -37,10 +49,12 @@ proptest! {
         });
         let complete_ends: Vec<_> = ends.filter(|message_end| *message_end <= end).collect();
         let mut bodies = Vec::new();
-        let result = parse_datagram(&datagram[..end], &mut bodies).ok();
+        let is_complete = parse_datagram(&datagram[..end], &mut bodies).ok();
+
+        // A cut between messages parses as an incomplete reply. Any other cut is an error.
         let is_at_boundary = complete_ends.last().unwrap_or(&0) == &end;
         let expected = if is_at_boundary { Some(false) } else { None };
-        prop_assert_eq!(result, expected);
+        prop_assert_eq!(is_complete, expected);
         let decoded: Vec<_> = bodies.iter().map(|body| decode(body)).collect();
         prop_assert_eq!(&decoded[..], &messages[..complete_ends.len()]);
     }
@@ -55,10 +69,12 @@ proptest! {
             *at.get_mut(&mut datagram) = byte;
         }
         let mut bodies = Vec::new();
+        // Parsing may fail. Only the bodies that it has collected matter here.
         drop(parse_datagram(&datagram, &mut bodies));
-        prop_assert!(bodies.iter().map(|body| 16 + body.len()).sum::<usize>() <= datagram.len());
+        let parsed_len: usize = bodies.iter().map(|body| MESSAGE_HEADER_LEN + body.len()).sum();
+        prop_assert!(parsed_len <= datagram.len());
         for body in &bodies {
-            let sizes = attributes(body).take(1_000).map(|(_, value)| 4 + value.len());
+            let sizes = attributes(body).take(1_000).map(|(_, value)| ATTRIBUTE_HEADER + value.len());
             prop_assert!(sizes.sum::<usize>() <= body.len());
         }
     }

@@ -74,6 +74,7 @@ impl Drop for LinkWatch {
 async fn watch_links(notifications: pipe::Receiver, sender: watch::Sender<LinkTable>) {
     let mut is_up_to_date = true;
     loop {
+        // After a failed listing, retry without waiting for another notification.
         if is_up_to_date && let Err(error) = notifications.readable().await {
             tracing::error!(%error, "cannot read link notifications from netlink");
             return;

@@ -2,7 +2,7 @@
 //!
 //! webpki enforces browser rules and is not configurable, so it rejects some real cluster
 //! certificates that kubectl accepts. The copy omits the parts that webpki would object to. See
-//! [`Certificate::relax`] for how extensions are changed.
+//! [`Certificate::process_extension`] for how extensions are changed.
 
 use std::net::Ipv6Addr;
 
@@ -18,18 +18,23 @@ const NAME_CONSTRAINTS: &[u8] = &[0x55, 29, 30];
 const CERTIFICATE_POLICIES: &[u8] = &[0x55, 29, 32];
 const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 29, 37];
 
+// The OIDs of extended key usages.
 const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
 const ANY_PURPOSE: &[u8] = &[0x55, 29, 37, 0];
+/// The `keyCertSign` bit in the first byte of the key usage.
 const KEY_CERT_SIGN: u8 = 0x04;
+/// The DER INTEGER 2, which means X.509 version 3.
 const VERSION_3: &[u8] = &[2, 1, 2];
 
-const VERSION: Tag = tag(0, true);
-const EXTENSIONS: Tag = tag(3, true);
-const EMAIL: Tag = tag(1, false);
-const DNS: Tag = tag(2, false);
-const URI: Tag = tag(6, false);
-const IP: Tag = tag(7, false);
+// Context-specific tags in `TBSCertificate` and `GeneralName`.
+const VERSION: Tag = constructed_tag(0);
+const EXTENSIONS: Tag = constructed_tag(3);
+const EMAIL: Tag = primitive_tag(1);
+const DNS: Tag = primitive_tag(2);
+const URI: Tag = primitive_tag(6);
+const IP: Tag = primitive_tag(7);
 
+/// A certificate's position in the chain.
 #[derive(Clone, Copy)]
 pub(super) enum Role<'a> {
     /// The certificate of the server with this name.
@@ -37,13 +42,14 @@ pub(super) enum Role<'a> {
     Issuer,
 }
 
+/// The normalised copy, and the properties of the original that we check ourselves.
 #[derive(Debug)]
 pub(super) struct Certificate {
-    pub(super) copy: CertificateDer<'static>,
-    /// The `TBSCertificate` of the original, which the issuer has signed.
-    pub(super) signed: Vec<u8>,
+    pub(super) normalised_der: CertificateDer<'static>,
+    /// The `TBSCertificate` ("to be signed" part) of the original, which the issuer has signed.
+    pub(super) original_tbs: Vec<u8>,
     /// The `TBSCertificate` of the copy.
-    pub(super) signed_in_copy: Vec<u8>,
+    pub(super) normalised_tbs: Vec<u8>,
     pub(super) issuer: Any,
     pub(super) subject: Any,
     /// The first second of the validity period, as a Unix timestamp.
@@ -51,11 +57,11 @@ pub(super) struct Certificate {
     /// The last second of the validity period, as a Unix timestamp.
     pub(super) not_after: u64,
     /// Whether the certificate has `CA:TRUE` or uses an X.509 version that predates extensions.
-    pub(super) is_authority: bool,
+    pub(super) is_ca: bool,
     /// Whether the key usage allows `keyCertSign`.
-    pub(super) may_sign: bool,
+    pub(super) allows_cert_signing: bool,
     /// Whether the extended key usage allows `serverAuth`.
-    pub(super) may_serve: bool,
+    pub(super) allows_server_auth: bool,
 }
 
 impl Certificate {
@@ -63,9 +69,9 @@ impl Certificate {
     /// The copy is upgraded to version 3, with unique identifiers removed and dates clamped to 1970
     /// or later.
     pub(super) fn parse(original: &[u8], role: Role<'_>) -> Option<Self> {
-        let [signed, algorithm, signature] = decode_sequence(original)?.try_into().ok()?;
-        let signed = signed.to_der().ok()?;
-        let mut fields = decode_sequence(&signed)?;
+        let [original_tbs, algorithm, signature] = decode_sequence(original)?.try_into().ok()?;
+        let original_tbs = original_tbs.to_der().ok()?;
+        let mut fields = decode_sequence(&original_tbs)?;
         let version = if fields.first()?.tag() == VERSION {
             Some(fields.remove(0))
         } else {
@@ -83,98 +89,109 @@ impl Certificate {
             return None;
         };
         let [mut start, end] = children(validity)?.try_into().ok()?;
+        // The extensions update the three flags below. The copy is filled in last.
         let mut certificate = Self {
-            copy: Vec::new().into(),
-            signed,
-            signed_in_copy: Vec::new(),
+            normalised_der: Vec::new().into(),
+            original_tbs,
+            normalised_tbs: Vec::new(),
             issuer: issuer.clone(),
             subject: subject.clone(),
             not_before: unix_seconds(&start)?,
             not_after: unix_seconds(&end)?,
-            is_authority: !has_extensions,
-            may_sign: true,
-            may_serve: true,
+            is_ca: !has_extensions,
+            allows_cert_signing: true,
+            allows_server_auth: true,
         };
         if certificate.not_before == 0 {
             start = Any::new(Tag::UtcTime, *b"700101000000Z").ok()?;
         }
         *validity = encode_constructed(Tag::Sequence, &[start, end])?;
 
+        // Each extension is an OID, an optional critical flag and a value.
         let mut retained = Vec::new();
         for extension in extensions {
             let mut parts = children(&extension)?;
             let value = parts.pop()?;
             let is_critical = parts.get(1).is_some_and(is_true);
-            match certificate.relax(parts.first()?.value(), is_critical, value.value(), role)? {
-                Change::Keep => retained.push(extension),
-                Change::Remove => {}
-                Change::Replace(items) => {
+            match certificate.process_extension(
+                parts.first()?.value(),
+                is_critical,
+                value.value(),
+                role,
+            )? {
+                ExtensionChange::Keep => retained.push(extension),
+                ExtensionChange::Remove => {}
+                ExtensionChange::Replace(items) => {
                     parts.push(Any::new(Tag::OctetString, items.to_der().ok()?).ok()?);
                     retained.push(encode_constructed(Tag::Sequence, &parts)?);
                 }
             }
         }
 
+        // Reassemble the certificate with the original signature.
         fields.insert(0, Any::new(VERSION, VERSION_3).ok()?);
         fields.push(Any::new(EXTENSIONS, retained.to_der().ok()?).ok()?);
-        certificate.signed_in_copy = fields.to_der().ok()?;
-        let copy = vec![
+        certificate.normalised_tbs = fields.to_der().ok()?;
+        let parts = vec![
             encode_constructed(Tag::Sequence, &fields)?,
             algorithm,
             signature,
         ];
-        certificate.copy = copy.to_der().ok()?.into();
+        certificate.normalised_der = parts.to_der().ok()?.into();
         Some(certificate)
     }
 
     /// Records what an extension permits and decides how to rewrite it in the copy.
-    fn relax(
+    fn process_extension(
         &mut self,
         id: &[u8],
         is_critical: bool,
         value: &[u8],
         role: Role<'_>,
-    ) -> Option<Change> {
+    ) -> Option<ExtensionChange> {
         Some(match (id, role) {
             // `openssl req -x509` writes CA:TRUE into a server's certificate.
-            (BASIC_CONSTRAINTS, Role::Server(_)) => Change::Remove,
+            (BASIC_CONSTRAINTS, Role::Server(_)) => ExtensionChange::Remove,
             (BASIC_CONSTRAINTS, Role::Issuer) => {
-                self.is_authority = decode_sequence(value)?.first().is_some_and(is_true);
-                Change::Keep
+                self.is_ca = decode_sequence(value)?.first().is_some_and(is_true);
+                ExtensionChange::Keep
             }
             (KEY_USAGE, _) => {
                 let bits = Any::from_der(value).ok()?;
+                // Skip the byte that counts unused bits. An all-zero key usage restricts nothing.
                 let bits = bits.value().get(1..)?;
-                self.may_sign &=
+                self.allows_cert_signing &=
                     bits.iter().all(|byte| *byte == 0) || bits.first()? & KEY_CERT_SIGN != 0;
-                Change::Keep
+                ExtensionChange::Keep
             }
             (EXTENDED_KEY_USAGE, _) => {
                 let purposes = decode_sequence(value)?;
                 let has = |wanted| purposes.iter().any(|purpose| purpose.value() == wanted);
                 if purposes.is_empty() || has(ANY_PURPOSE) {
-                    return Some(Change::Remove);
+                    return Some(ExtensionChange::Remove);
                 }
-                self.may_serve &= has(SERVER_AUTH);
-                Change::Keep
+                self.allows_server_auth &= has(SERVER_AUTH);
+                ExtensionChange::Keep
             }
             // We accept any policy, but webpki rejects this extension if it is marked critical.
-            (CERTIFICATE_POLICIES, _) => Change::Remove,
+            (CERTIFICATE_POLICIES, _) => ExtensionChange::Remove,
             (SUBJECT_ALT_NAME, _) => {
                 let names = decode_sequence(value)?.into_iter();
-                Change::Replace(
+                ExtensionChange::Replace(
                     names
                         .filter_map(|name| normalize_alt_name(name, role))
                         .collect(),
                 )
             }
-            (NAME_CONSTRAINTS, _) => Change::Replace(filter_name_constraints(value, is_critical)?),
-            _ => Change::Keep,
+            (NAME_CONSTRAINTS, _) => {
+                ExtensionChange::Replace(filter_name_constraints(value, is_critical)?)
+            }
+            _ => ExtensionChange::Keep,
         })
     }
 }
 
-enum Change {
+enum ExtensionChange {
     Keep,
     Remove,
     /// The value becomes a SEQUENCE of these items.
@@ -185,6 +202,7 @@ enum Change {
 /// identify a host.
 fn normalize_alt_name(name: Any, role: Role<'_>) -> Option<Any> {
     if name.tag() == IP {
+        // Convert an IPv4-mapped IPv6 address to plain IPv4.
         let octets = <[u8; 16]>::try_from(name.value()).ok();
         return match octets.and_then(|octets| Ipv6Addr::from(octets).to_ipv4_mapped()) {
             Some(address) => Any::new(IP, address.octets()).ok(),
@@ -196,10 +214,10 @@ fn normalize_alt_name(name: Any, role: Role<'_>) -> Option<Any> {
     }
 
     let dns_name = str::from_utf8(name.value()).ok()?;
-    let domain = dns_name.strip_prefix("*.");
-    DnsName::try_from(domain.unwrap_or(dns_name)).ok()?;
+    let wildcard_domain = dns_name.strip_prefix("*.");
+    DnsName::try_from(wildcard_domain.unwrap_or(dns_name)).ok()?;
     // webpki rejects wildcards directly under a single label, such as `*.svc`, so expand them here.
-    match (domain.filter(|domain| !domain.contains('.')), role) {
+    match (wildcard_domain.filter(|domain| !domain.contains('.')), role) {
         (None, _) => Some(name),
         (Some(domain), Role::Server(ServerName::DnsName(server))) => {
             let (label, _) = server.as_ref().split_once('.')?;
@@ -218,7 +236,9 @@ fn filter_name_constraints(value: &[u8], is_critical: bool) -> Option<Vec<Any>> 
         let mut retained = Vec::new();
         for subtree in children(&subtrees)? {
             let kind = children(&subtree)?.first()?.tag();
-            if [DNS, IP].contains(&kind) || (is_critical && ![EMAIL, URI].contains(&kind)) {
+            let restricts_hosts = [DNS, IP].contains(&kind);
+            let can_be_ignored = !is_critical || [EMAIL, URI].contains(&kind);
+            if restricts_hosts || !can_be_ignored {
                 retained.push(subtree);
             }
         }
@@ -232,6 +252,7 @@ fn filter_name_constraints(value: &[u8], is_critical: bool) -> Option<Vec<Any>> 
 /// Converts a time to Unix seconds. Times before the epoch, which the `der` crate rejects, are
 /// clamped to 0.
 fn unix_seconds(time: &Any) -> Option<u64> {
+    // `UTCTime` has a two-digit year, where 50 to 99 mean 19xx.
     let century = match (time.tag(), time.value().first()?) {
         (Tag::GeneralizedTime, _) => "",
         (Tag::UtcTime, b'5'..) => "19",
@@ -243,11 +264,17 @@ fn unix_seconds(time: &Any) -> Option<u64> {
     Some(since.as_secs().try_into().unwrap_or(0))
 }
 
-const fn tag(number: u32, constructed: bool) -> Tag {
-    let number = TagNumber(number);
+const fn constructed_tag(number: u32) -> Tag {
     Tag::ContextSpecific {
-        constructed,
-        number,
+        constructed: true,
+        number: TagNumber(number),
+    }
+}
+
+const fn primitive_tag(number: u32) -> Tag {
+    Tag::ContextSpecific {
+        constructed: false,
+        number: TagNumber(number),
     }
 }
 
@@ -260,6 +287,7 @@ fn decode_sequence(encoded: &[u8]) -> Option<Vec<Any>> {
     Vec::from_der(encoded).ok()
 }
 
+/// The elements inside a constructed value, whatever its tag.
 fn children(parent: &Any) -> Option<Vec<Any>> {
     Any::new(Tag::Sequence, parent.value())
         .ok()?

@@ -53,16 +53,16 @@ impl Tls {
         } else {
             None
         };
-        let has_own_verifier = roots.is_some() || !should_verify;
-        if has_own_verifier {
+        let uses_our_verifier = roots.is_some() || !should_verify;
+        if uses_our_verifier {
             // Stop kube from loading CAs itself. This means that after a CA rotation, requests fail
             // until the caller creates a new client.
             config.root_cert = Some(Vec::new());
             config.root_cert_file = None;
         }
 
-        let mut tls = with_identity(config)?;
-        if has_own_verifier {
+        let mut tls = config_with_client_certificate(config)?;
+        if uses_our_verifier {
             let algorithms = tls.crypto_provider().signature_verification_algorithms;
             let verifier = Arc::new(Verifier { roots, algorithms });
             tls.dangerous().set_certificate_verifier(verifier);
@@ -96,8 +96,8 @@ fn system_roots() -> Option<Vec<Vec<u8>>> {
 /// Builds a TLS configuration that includes the client certificate. Also supports X.509 v1, which
 /// rustls normally rejects even though `openssl x509 -req` produces it and the API server accepts
 /// it.
-fn with_identity(mut config: Config) -> Result<ClientConfig, Error> {
-    let refusal = match config.rustls_client_config() {
+fn config_with_client_certificate(mut config: Config) -> Result<ClientConfig, Error> {
+    let certificate_error = match config.rustls_client_config() {
         Err(
             error @ kube::Error::RustlsTls(RustlsTlsError::InvalidPrivateKey(
                 rustls::Error::InvalidCertificate(_),
@@ -105,13 +105,16 @@ fn with_identity(mut config: Config) -> Result<ClientConfig, Error> {
         ) => error,
         result => return Ok(result?),
     };
+    // rustls rejected the client certificate. Build the configuration without it, and then install
+    // it through a resolver, which does not parse it.
     let user = std::mem::take(&mut config.auth_info);
     let mut tls = config.rustls_client_config()?;
-    let identity = load_identity(&user, &tls).ok_or(refusal)?;
+    let identity = load_identity(&user, &tls).ok_or(certificate_error)?;
     tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
     Ok(tls)
 }
 
+/// Loads the user's client certificate chain and private key.
 fn load_identity(user: &AuthInfo, tls: &ClientConfig) -> Option<CertifiedKey> {
     let load = |data: Option<&str>, file: &Option<String>| match data {
         Some(data) => STANDARD.decode(data).ok(),

@@ -18,7 +18,7 @@ pub enum TlsRefusal {
 
 impl TlsRefusal {
     /// Searches an error's source chain for a rejected handshake.
-    pub fn of(error: &(dyn Error + 'static)) -> Option<Self> {
+    pub fn from_error(error: &(dyn Error + 'static)) -> Option<Self> {
         let mut causes = successors(Some(error), |&error| cause(error));
         match causes.find_map(|cause| cause.downcast_ref())? {
             rustls::Error::InvalidCertificate(reason) => Some(Self::ByClient(describe(reason))),
@@ -45,7 +45,7 @@ fn describe(reason: &CertificateError) -> String {
         }
         CertificateError::BadEncoding => "it is malformed",
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "its extended key usage, or that of an issuer, lacks serverAuth"
+            "its own or an issuer's extended key usage lacks serverAuth"
         }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {

@@ -16,25 +16,26 @@ use tokio_rustls::rustls::{
 
 use super::{TlsRefusal, Verifier};
 
-type Change = fn(&mut CertificateParams);
+/// Adjusts the parameters of one certificate in a chain.
+type Profile = fn(&mut CertificateParams);
 
 const HOST: &str = "10.0.0.1";
-const CA: Change = |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-const LEAF: Change = |params| params.is_ca = IsCa::ExplicitNoCa;
-const EXPIRED: Change = |params| {
+const CA: Profile = |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+const LEAF: Profile = |params| params.is_ca = IsCa::ExplicitNoCa;
+const EXPIRED: Profile = |params| {
     CA(params);
     params.not_after = date_time_ymd(2001, 1, 1);
 };
 
 /// Builds a chain in which each certificate is signed by the previous one.
-fn chain(changes: &[Change]) -> Vec<Vec<u8>> {
+fn chain(profiles: &[Profile]) -> Vec<Vec<u8>> {
     let mut issuer = None;
-    let certificates = changes.iter().enumerate().map(|(level, change)| {
+    let certificates = profiles.iter().enumerate().map(|(level, apply_profile)| {
         let mut params = CertificateParams::new([HOST.to_owned()]).unwrap();
         params
             .distinguished_name
             .push(DnType::CommonName, level.to_string());
-        change(&mut params);
+        apply_profile(&mut params);
         let key = KeyPair::generate().unwrap();
         let certificate = match &issuer {
             Some(issuer) => params.signed_by(&key, issuer),
@@ -66,13 +67,13 @@ fn verify_error(chain: &[Vec<u8>], host: &str) -> Option<CertificateError> {
 
 #[test]
 fn expired_certificate_is_rejected_anywhere_in_chain() {
-    for changes in [
+    for profiles in [
         &[EXPIRED][..],
         &[EXPIRED, LEAF],
         &[CA, EXPIRED],
         &[CA, EXPIRED, LEAF],
     ] {
-        let reason = verify_error(&chain(changes), HOST);
+        let reason = verify_error(&chain(profiles), HOST);
         assert!(
             matches!(reason, Some(CertificateError::ExpiredContext { .. })),
             "{reason:?}"
@@ -82,10 +83,10 @@ fn expired_certificate_is_rejected_anywhere_in_chain() {
 
 #[test]
 fn name_mismatch_is_rejected() {
-    for changes in [&[CA][..], &[CA, LEAF], &[CA, CA, CA]] {
-        assert_eq!(verify_error(&chain(changes), HOST), None);
+    for profiles in [&[CA][..], &[CA, LEAF], &[CA, CA, CA]] {
+        assert_eq!(verify_error(&chain(profiles), HOST), None);
         for host in ["10.0.0.2", "api.invalid"] {
-            let reason = verify_error(&chain(changes), host);
+            let reason = verify_error(&chain(profiles), host);
             assert!(
                 matches!(
                     reason,
@@ -103,6 +104,7 @@ fn unknown_ca_is_rejected_even_with_trusted_name() {
     let server_chain = chain(&[CA, LEAF]);
     let verify_with_root =
         |level: usize| verify_error(&[&other[level..=level], &server_chain].concat(), HOST);
+    // Certificates are named after their level, so only level 0 has the real issuer's name.
     assert_eq!(verify_with_root(2), Some(CertificateError::UnknownIssuer));
     assert_eq!(verify_with_root(0), Some(CertificateError::BadSignature));
 }
@@ -110,7 +112,8 @@ fn unknown_ca_is_rejected_even_with_trusted_name() {
 #[test]
 fn leaf_certificate_cannot_act_as_issuer() {
     assert_eq!(verify_error(&chain(&[CA, CA, LEAF]), HOST), None);
-    for leaf in [LEAF, |_| {}] {
+    let no_basic_constraints: Profile = |_| {};
+    for leaf in [LEAF, no_basic_constraints] {
         assert!(verify_error(&chain(&[CA, leaf, LEAF]), HOST).is_some());
         assert!(verify_error(&chain(&[leaf, LEAF]), HOST).is_some());
     }
@@ -120,16 +123,21 @@ fn leaf_certificate_cannot_act_as_issuer() {
 fn handshake_errors_have_readable_messages() {
     let message = |error: Error| {
         let wrapped = io::Error::other(io::Error::other(error));
-        TlsRefusal::of(&wrapped).unwrap().to_string()
+        TlsRefusal::from_error(&wrapped).unwrap().to_string()
     };
-    let last_ca: Change = |params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    let pathlen_zero_ca: Profile =
+        |params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    // The trusted certificate comes from a different chain than the server's.
     let unrelated = [&chain(&[CA, CA, CA])[2..], &chain(&[LEAF])].concat();
     for (chain, reason) in [
         (
             chain(&[CA, LEAF, LEAF]),
             "an issuer in its chain lacks CA:TRUE",
         ),
-        (chain(&[CA, last_ca, CA, LEAF]), "its chain is longer than"),
+        (
+            chain(&[CA, pathlen_zero_ca, CA, LEAF]),
+            "its chain is longer than",
+        ),
         (
             chain(&[LEAF, LEAF]),
             "the certificate authority lacks CA:TRUE",
@@ -146,7 +154,7 @@ fn handshake_errors_have_readable_messages() {
         "the server refuses the TLS connection: it requires a client certificate"
     );
     assert_eq!(
-        TlsRefusal::of(&io::Error::other("invalid peer certificate")),
+        TlsRefusal::from_error(&io::Error::other("invalid peer certificate")),
         None
     );
 }
@@ -169,7 +177,7 @@ fn tampering_is_detected_even_in_stripped_fields() {
 
 #[test]
 fn validity_may_span_years_1_to_9999() {
-    let max_validity: Change = |params| {
+    let max_validity: Profile = |params| {
         CA(params);
         params.not_before = date_time_ymd(1, 1, 1);
         params.not_after = date_time_ymd(9999, 12, 31);
@@ -179,10 +187,10 @@ fn validity_may_span_years_1_to_9999() {
 
 #[test]
 fn ipv4_mapped_san_matches_host_and_obeys_constraints() {
-    let mapped: Change = |params| {
+    let mapped: Profile = |params| {
         params.subject_alt_names = vec![SanType::IpAddress("::ffff:10.0.0.1".parse().unwrap())];
     };
-    let constrained_ca: Change = |params| {
+    let constrained_ca: Profile = |params| {
         CA(params);
         let network = CidrSubnet::from_v4_prefix([10, 0, 0, 0], 8);
         params.name_constraints = Some(NameConstraints {

@@ -21,7 +21,7 @@ use tokio_rustls::rustls::{
 
 use super::certificate::{Certificate, Role};
 
-const NO_AUTHORITY: &str = "the certificate authority lacks CA:TRUE or keyCertSign: \
+const NOT_A_CA: &str = "the certificate authority lacks CA:TRUE or keyCertSign: \
     issue it again, or put the server's own certificate into certificate-authority";
 
 /// Verifies the certificate presented by the API server.
@@ -40,56 +40,70 @@ impl Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let parse_issuer =
-            |der: &[u8]| Certificate::parse(der, Role::Issuer).filter(|issuer| issuer.may_sign);
+        let parse_issuer = |der: &[u8]| {
+            Certificate::parse(der, Role::Issuer).filter(|issuer| issuer.allows_cert_signing)
+        };
         let intermediates: Vec<_> = intermediates
             .iter()
             .filter_map(|der| parse_issuer(der))
             .collect();
-        let sent: Vec<_> = intermediates.iter().chain([server]).collect();
+        let presented: Vec<_> = intermediates.iter().chain([server]).collect();
 
+        // Collect the valid roots that issued a presented certificate.
         let mut anchors = RootCertStore::empty();
         let mut first_root_error = None;
         let roots = self.roots.iter().flatten();
         for root in roots.filter_map(|der| Certificate::parse(der, Role::Issuer)) {
-            if sent.iter().any(|sent| sent.issuer == root.subject) {
-                let result = if root.is_authority && root.may_sign {
-                    check_trusted(&root, now).and_then(|()| anchors.add(root.copy))
+            if presented
+                .iter()
+                .any(|certificate| certificate.issuer == root.subject)
+            {
+                let result = if root.is_ca && root.allows_cert_signing {
+                    check_dates_and_purpose(&root, now)
+                        .and_then(|()| anchors.add(root.normalised_der))
                 } else {
-                    let error = Box::<dyn std::error::Error + Send + Sync>::from(NO_AUTHORITY);
+                    let error = Box::<dyn std::error::Error + Send + Sync>::from(NOT_A_CA);
                     Err(CertificateError::Other(OtherError(error.into())).into())
                 };
                 first_root_error = first_root_error.or(result.err());
             }
         }
+        // An unusable root matters only if no usable one remains.
         if let Some(error) = first_root_error
             && anchors.is_empty()
         {
             return Err(error);
         }
 
+        // webpki sees the normalised copies, but the signatures cover the original bytes.
         let wrappers: Vec<_> = self
             .algorithms
             .all
             .iter()
             .map(|&algorithm| VerifyOriginal {
                 algorithm,
-                sent: &sent,
+                presented: &presented,
             })
             .collect();
         let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
             wrappers.iter().map(|algorithm| algorithm as _).collect();
-        let copies: Vec<_> = intermediates
+        let normalised_intermediates: Vec<_> = intermediates
             .iter()
-            .map(|issuer| issuer.copy.clone())
+            .map(|issuer| issuer.normalised_der.clone())
             .collect();
-        let server = ParsedCertificate::try_from(&server.copy)?;
-        verify_server_cert_signed_by_trust_anchor(&server, &anchors, &copies, now, &algorithms)
+        let server = ParsedCertificate::try_from(&server.normalised_der)?;
+        verify_server_cert_signed_by_trust_anchor(
+            &server,
+            &anchors,
+            &normalised_intermediates,
+            now,
+            &algorithms,
+        )
     }
 }
 
 /// Checks the dates and the purpose of a trusted certificate.
-fn check_trusted(trusted: &Certificate, time: UnixTime) -> Result<(), Error> {
+fn check_dates_and_purpose(trusted: &Certificate, time: UnixTime) -> Result<(), Error> {
     let not_before = UnixTime::since_unix_epoch(Duration::from_secs(trusted.not_before));
     let not_after = UnixTime::since_unix_epoch(Duration::from_secs(trusted.not_after));
     if time < not_before {
@@ -98,7 +112,7 @@ fn check_trusted(trusted: &Certificate, time: UnixTime) -> Result<(), Error> {
     if time > not_after {
         return Err(CertificateError::ExpiredContext { time, not_after }.into());
     }
-    if !trusted.may_serve {
+    if !trusted.allows_server_auth {
         return Err(CertificateError::InvalidPurpose.into());
     }
     Ok(())
@@ -113,7 +127,7 @@ fn parse(der: &[u8], role: Role<'_>) -> Result<Certificate, CertificateError> {
 #[derive(Debug)]
 struct VerifyOriginal<'a> {
     algorithm: &'static dyn SignatureVerificationAlgorithm,
-    sent: &'a [&'a Certificate],
+    presented: &'a [&'a Certificate],
 }
 
 impl SignatureVerificationAlgorithm for VerifyOriginal<'_> {
@@ -123,9 +137,13 @@ impl SignatureVerificationAlgorithm for VerifyOriginal<'_> {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let original = self.sent.iter().find(|sent| sent.signed_in_copy == message);
-        let signed = &original.ok_or(InvalidSignature)?.signed;
-        self.algorithm.verify_signature(key, signed, signature)
+        let original = self
+            .presented
+            .iter()
+            .find(|certificate| certificate.normalised_tbs == message);
+        let original_tbs = &original.ok_or(InvalidSignature)?.original_tbs;
+        self.algorithm
+            .verify_signature(key, original_tbs, signature)
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {
@@ -154,12 +172,13 @@ impl ServerCertVerifier for Verifier {
             name => name.clone(),
         };
         let server = parse(original, Role::Server(&name))?;
+        // A server certificate that is itself trusted needs no chain.
         if roots.iter().any(|root| **root == **original) {
-            check_trusted(&server, now)?;
+            check_dates_and_purpose(&server, now)?;
         } else {
             self.verify_chain(&server, intermediates, now)?;
         }
-        verify_server_name(&ParsedCertificate::try_from(&server.copy)?, &name)?;
+        verify_server_name(&ParsedCertificate::try_from(&server.normalised_der)?, &name)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -174,7 +193,7 @@ impl ServerCertVerifier for Verifier {
         }
         // The role is irrelevant here, since only the public key is used.
         let server = parse(server, Role::Issuer)?;
-        crypto::verify_tls12_signature(message, &server.copy, signature, &self.algorithms)
+        crypto::verify_tls12_signature(message, &server.normalised_der, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -187,7 +206,7 @@ impl ServerCertVerifier for Verifier {
             return Ok(HandshakeSignatureValid::assertion());
         }
         let server = parse(server, Role::Issuer)?;
-        crypto::verify_tls13_signature(message, &server.copy, signature, &self.algorithms)
+        crypto::verify_tls13_signature(message, &server.normalised_der, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

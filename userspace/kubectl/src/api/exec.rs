@@ -7,7 +7,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::protocol::Message;
 
-use super::{Api, Error, invalid, websocket::connection_lost};
+use super::{Api, Error, invalid_response, websocket::connection_lost};
 use crate::text::Text;
 
 // Channel numbers in the exec protocol.
@@ -41,17 +41,18 @@ impl Exit {
     ///
     /// A non-zero code is not an error as long as the output parses, because `why` can print a
     /// valid report and still exit with 2.
-    pub(crate) fn answer<T>(&self, parsed: serde_json::Result<T>) -> Result<(T, u8), Error> {
+    pub(crate) fn with_output<T>(&self, parsed: serde_json::Result<T>) -> Result<(T, u8), Error> {
         match parsed {
-            Ok(answer) => Ok((answer, self.code)),
+            Ok(output) => Ok((output, self.code)),
+            // Codes above 1 mean that the command failed, which stderr explains better.
             Err(_) if self.code > 1 => Err(self.error()),
-            Err(error) => Err(invalid(error)),
+            Err(error) => Err(invalid_response(error)),
         }
     }
 
     /// Extracts notes and warnings from stderr. Warnings from the logger have their timestamp and
     /// module stripped.
-    pub(crate) fn caveats(&self) -> Vec<Text> {
+    pub(crate) fn warnings(&self) -> Vec<Text> {
         let stderr = String::from_utf8_lossy(&self.stderr);
         stderr
             .lines()
@@ -79,6 +80,7 @@ impl Exit {
     }
 }
 
+/// The Kubernetes `Status` object that reports how the command ended.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Status {
@@ -102,12 +104,12 @@ struct Cause {
 
 impl Status {
     fn code(&self) -> Result<u8, Error> {
-        let code = self
+        let exit_cause = self
             .details
             .causes
             .iter()
             .find(|cause| cause.reason == "ExitCode");
-        match code.and_then(|cause| cause.message.parse().ok()) {
+        match exit_cause.and_then(|cause| cause.message.parse().ok()) {
             Some(code) => Ok(code),
             None if self.status == "Success" => Ok(0),
             None => Err(Error::other(format!("exec failed: {}", self.message))),
@@ -149,6 +151,7 @@ impl Api {
             let Message::Binary(message) = message.map_err(connection_lost)? else {
                 continue;
             };
+            // The first byte of each message is its channel number.
             match message.split_first() {
                 Some((&STDOUT, bytes)) => {
                     stdout_len += bytes.len();

@@ -20,7 +20,7 @@ const MAX_HEAD: usize = 8 << 10;
 impl Api {
     /// Sends a GET to a pod's port, and returns the HTTP status and the body. Fails as soon as the
     /// response exceeds `max_mib` MiB.
-    pub(crate) async fn forward(
+    pub(crate) async fn get_via_port_forward(
         &self,
         container: &Container,
         port: u16,
@@ -40,12 +40,15 @@ impl Api {
             let Message::Binary(message) = message.map_err(connection_lost)? else {
                 continue;
             };
+            // The first byte of each message is its channel number.
             match message.split_first() {
                 Some((&DATA, bytes)) => data.extend(bytes),
                 Some((&ERROR, bytes)) => error.extend(bytes),
                 _ => {}
             }
-            if let Some(text @ [_, ..]) = error.get(PORT_PREFIX_LEN..) {
+            if let Some(text) = error.get(PORT_PREFIX_LEN..)
+                && !text.is_empty()
+            {
                 let text = String::from_utf8_lossy(text);
                 return Err(Error::other(format!("port-forward failed: {text}")));
             }

@@ -22,14 +22,14 @@ use neighsteer_common::plain_file::text;
 use neighsteer_kubeclient::{Error as ClientError, redacted};
 use secrecy::ExposeSecret as _;
 
-use crate::args::Access;
+use crate::args::ClusterAccess;
 
 /// Maximum kubeconfig size in bytes. This leaves plenty of room for keys and certificates.
 const MAX_KUBECONFIG: u64 = 16 << 20;
 /// Maximum number of bytes to read from a token file. No server would accept a longer header.
 const MAX_TOKEN: u64 = 1 << 20;
 
-pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
+pub(super) fn client(access: &ClusterAccess) -> anyhow::Result<Client> {
     ensure!(
         !(access.insecure_skip_tls_verify && access.certificate_authority.is_some()),
         "--insecure-skip-tls-verify and --certificate-authority are mutually exclusive"
@@ -58,7 +58,7 @@ fn warn_once(text: &'static str) {
 
 /// Loads the kubeconfig from `--kubeconfig`, `$KUBECONFIG` or `~/.kube/config`, in that order of
 /// preference. Missing files in `$KUBECONFIG` are skipped.
-pub(crate) fn read(access: &Access) -> Result<Kubeconfig, KubeconfigError> {
+pub(crate) fn read(access: &ClusterAccess) -> Result<Kubeconfig, KubeconfigError> {
     if let Some(path) = &access.kubeconfig {
         return read_file(path);
     }
@@ -96,7 +96,7 @@ fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
 
 /// Builds the client configuration for the selected context, with flags overriding the kubeconfig.
 /// Falls back to the in-cluster configuration if there is no context, `--cluster` or `--server`.
-fn config(access: &Access) -> Result<Config, ClientError> {
+fn config(access: &ClusterAccess) -> Result<Config, ClientError> {
     let file = read(access)?;
     let name = access.context.clone().or(file.current_context);
     let mut context = match name.filter(|name| !name.is_empty()) {
@@ -111,6 +111,7 @@ fn config(access: &Access) -> Result<Config, ClientError> {
         None if access.cluster.is_some() || access.server.is_some() => Default::default(),
         // Like kubectl, use the service account when running in a pod.
         None => {
+            // The error to report if this is not a pod.
             let error = if file.clusters.is_empty() {
                 KubeconfigError::FindPath
             } else {
@@ -125,6 +126,7 @@ fn config(access: &Access) -> Result<Config, ClientError> {
         .clusters
         .into_iter()
         .find(|item| item.name == context.cluster);
+    // The cluster may be missing only if `--server` is given without `--cluster`.
     if cluster.is_none() && (access.server.is_none() || access.cluster.is_some()) {
         return Err(KubeconfigError::LoadClusterOfContext(context.cluster).into());
     }
@@ -168,7 +170,8 @@ fn config(access: &Access) -> Result<Config, ClientError> {
     neighsteer_kubeclient::config(effective_config, warn_once)
 }
 
-fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
+fn apply_flags(access: &ClusterAccess, cluster: &mut Cluster, user: &mut AuthInfo) {
+    // `--server` also discards the kubeconfig's TLS name, which belongs to the replaced server.
     if access.server.is_some() || access.tls_server_name.is_some() {
         cluster.server = access.server.clone().or(cluster.server.take());
         cluster.tls_server_name.clone_from(&access.tls_server_name);
@@ -203,7 +206,7 @@ fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
 
 /// Applies `--as`, `--as-group`, `--as-uid` and `--as-user-extra`. Each flag overrides only the
 /// corresponding kubeconfig field.
-fn impersonate(access: &Access, user: &mut AuthInfo) -> anyhow::Result<()> {
+fn impersonate(access: &ClusterAccess, user: &mut AuthInfo) -> anyhow::Result<()> {
     user.impersonate = access.as_user.clone().or(user.impersonate.take());
     user.impersonate_uid = access.as_uid.clone().or(user.impersonate_uid.take());
     if !access.as_group.is_empty() {

@@ -17,7 +17,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::exec::{Container, Exit};
-use crate::{args::Access, text::Text};
+use crate::{args::ClusterAccess, text::Text};
 
 /// Number of objects to request per page.
 const PAGE_SIZE: &str = "100";
@@ -79,6 +79,7 @@ impl Error {
         let message = serde_json::from_slice(body)
             .map(|error_body: ErrorBody| error_body.message)
             .unwrap_or_else(|_| Text::new(status.to_string()));
+        // An RBAC message reads `User "u" cannot list resource "pods" … in the namespace "n"`.
         let parse_rbac_denial = || {
             let (_, rest) = message.split_once("\" cannot ")?;
             let (verb, rest) = rest.split_once(" resource \"")?;
@@ -104,7 +105,7 @@ impl Error {
 }
 
 /// Builds the error for an agent response that fails to parse.
-pub(crate) fn invalid(error: serde_json::Error) -> Error {
+pub(crate) fn invalid_response(error: serde_json::Error) -> Error {
     Error::other(format!("the answer is invalid: {error}"))
 }
 
@@ -132,12 +133,12 @@ struct Page<T> {
 #[derive(Deserialize)]
 struct PageMetadata {
     #[serde(default, rename = "continue")]
-    next: String,
+    continue_token: String,
 }
 
 impl Api {
     /// Creates a client from the kubeconfig. This may run a credential plugin.
-    pub(crate) fn new(access: &Access, timeout: Duration) -> anyhow::Result<Self> {
+    pub(crate) fn new(access: &ClusterAccess, timeout: Duration) -> anyhow::Result<Self> {
         let client = kubeconfig::client(access)?;
         Ok(Self { client, timeout })
     }
@@ -152,20 +153,24 @@ impl Api {
         self.fetch(path, "application/json").await
     }
 
-    /// Lists objects and calls `each` on every one. Only one page is held in memory at a time.
+    /// Lists objects and passes each to `on_object`. Only one page is held in memory at a time.
     pub(crate) async fn list<T: DeserializeOwned>(
         &self,
         query: Query<'_>,
-        mut each: impl FnMut(T),
+        mut on_object: impl FnMut(T),
     ) -> Result<(), Error> {
         let accept = if query.only_metadata {
             ONLY_METADATA
         } else {
             "application/json"
         };
-        let mut next = String::new();
+        let mut continue_token = String::new();
         for _ in 0..MAX_PAGES {
-            let token = if next.is_empty() { None } else { Some(&next) };
+            let token = if continue_token.is_empty() {
+                None
+            } else {
+                Some(&continue_token)
+            };
             let parameters = form_urlencoded::Serializer::new(String::new())
                 .append_pair("limit", PAGE_SIZE)
                 .extend_pairs(query.selector.map(|selector| ("labelSelector", selector)))
@@ -174,10 +179,10 @@ impl Api {
             let target = format!("{}?{parameters}", query.path);
             let page: Page<T> = self.fetch(&target, accept).await?;
             for object in page.items.into_iter().flatten() {
-                each(object);
+                on_object(object);
             }
-            next = page.metadata.next;
-            if next.is_empty() {
+            continue_token = page.metadata.continue_token;
+            if continue_token.is_empty() {
                 return Ok(());
             }
         }
@@ -233,11 +238,12 @@ impl Api {
                     .unwrap_or_default();
                 return Err(Error::from_response(status, &body));
             }
-            let retry_after = response
+            let retry_after_secs = response
                 .headers()
                 .get("retry-after")
                 .and_then(|value| value.to_str().ok()?.parse::<u8>().ok());
-            sleep(backoff.max(Duration::from_secs(retry_after.unwrap_or(0).into()))).await;
+            let requested_delay = Duration::from_secs(retry_after_secs.unwrap_or(0).into());
+            sleep(backoff.max(requested_delay)).await;
             backoff = (backoff * 2).min(Duration::from_secs(8));
         }
     }
@@ -246,7 +252,7 @@ impl Api {
 /// Builds the error for a request that received no response. Only the innermost cause is reported,
 /// as it is the most specific.
 fn no_response(error: &kube::Error) -> Error {
-    let cause = redacted(error).unwrap_or_else(|| match TlsRefusal::of(error) {
+    let cause = redacted(error).unwrap_or_else(|| match TlsRefusal::from_error(error) {
         Some(TlsRefusal::ByClient(reason)) => format!(
             "the API server's certificate is refused ({reason}): check the kubeconfig's server \
              and certificate-authority"

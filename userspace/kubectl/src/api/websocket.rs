@@ -20,7 +20,7 @@ impl Api {
         target: &str,
         protocols: &str,
     ) -> Result<WebSocketStream<TokioIo<Upgraded>>, Error> {
-        // 16 random bytes in base64.
+        // The key must be 16 bytes in base64: 21 arbitrary digits, a final digit and the padding.
         let key = (0..21)
             .map(|_| fastrand::alphanumeric())
             .collect::<String>()

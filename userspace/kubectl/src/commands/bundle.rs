@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 
 use crate::{
     api::Error,
-    args::is_name,
+    args::is_kubernetes_name,
     clock::now_ms,
     fleet::{Agent, Fleet},
     merge::{
@@ -45,9 +45,9 @@ pub(super) async fn run(
     fleet: &Fleet,
     folder: Option<&Path>,
 ) -> anyhow::Result<(BundleReport, Coverage)> {
-    let default = || PathBuf::from(format!("neighsteer-bundle-{}", now_ms() / 1_000));
+    let default_folder = || PathBuf::from(format!("neighsteer-bundle-{}", now_ms() / 1_000));
     let is_default = folder.is_none();
-    let folder = &folder.map_or_else(default, Path::to_owned);
+    let folder = &folder.map_or_else(default_folder, Path::to_owned);
     let name = Text::new(folder.to_string_lossy());
     let mut entries = create_private_dir(folder)
         .and_then(|()| fs::read_dir(folder))
@@ -91,8 +91,9 @@ fn save_error(error: impl Into<io::Error>) -> Error {
     Error::other(format!("cannot save the answer: {}", error.into()))
 }
 
+/// Downloads and validates one node's bundle, and saves it as `<node>.tar.gz`.
 async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<SavedBundle, Error> {
-    if !is_name(&agent.node) {
+    if !is_kubernetes_name(&agent.node) {
         return Err(Error::other("the node's name is not valid as a file name"));
     }
     // Use a temporary file so that partial or timed-out downloads are deleted.
@@ -116,12 +117,12 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<SavedBundle
         };
     }
 
-    fleet.add_caveats(agent, exit.caveats());
+    fleet.add_caveats(agent, exit.warnings());
     let archive = BufReader::new(file.reopen().map_err(save_error)?);
     let validation = spawn_blocking(|| validate_archive(archive))
         .await
         .map_err(save_error)?;
-    validation.map_err(|error| Error::other(format!("the archive is refused: {error}")))?;
+    validation.map_err(|error| Error::other(format!("the archive was rejected: {error}")))?;
     let path = format!("{}.tar.gz", agent.node);
     let file = file
         .persist_noclobber(folder.join(&path))
@@ -133,6 +134,7 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<SavedBundle
     })
 }
 
+/// Saves the output of each of the [`FALLBACK_COMMANDS`] in the directory `<node>.answers`.
 async fn save_fallback_output(
     fleet: &Fleet,
     agent: &Agent,
@@ -155,6 +157,7 @@ async fn save_fallback_output(
             .exec(&agent.container, &arguments, &mut file, remaining_mib)
             .await;
         match exit {
+            // Exit code 1 only signals findings, so that output is still saved.
             Ok(exit) if exit.code > 1 => {
                 saved
                     .notes

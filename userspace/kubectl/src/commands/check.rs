@@ -36,24 +36,28 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)
 /// Checks one node. The commands run sequentially because they share the agent pod's memory limit.
 async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
     let mut check = NodeCheck::default();
-    let (doctor, _): (List<Check>, _) = fleet.exec_json(agent, &["doctor"]).await?;
+    let (doctor, _exit_code): (List<Check>, _) = fleet.exec_json(agent, &["doctor"]).await?;
     check.add_doctor(&doctor);
+    // The remaining checks need OVN, which runs on the DPU and not on its host.
     if agent.is_dpu_host {
         return Ok(check);
     }
     // Errors can be ignored, since `doctor` has already reported an unresponsive agent.
     let status = fleet.exec_json::<Status>(agent, &["status"]).await.ok();
     match fleet.exec_json::<List<Audit>>(agent, &["audit"]).await {
-        Ok((audits, _)) => check.add_audit(&audits, status.as_ref().map(|(status, _)| status)),
+        Ok((audits, _exit_code)) => {
+            check.add_audit(&audits, status.as_ref().map(|(status, _)| status))
+        }
         Err(error) => check.add_error(format!("audit: {error}")),
     }
     match dry_run(fleet, agent).await {
-        Ok((run, _)) => check.add_dry_run(&run),
+        Ok((run, _exit_code)) => check.add_dry_run(&run),
         Err(error) => check.add_error(format!("dry run: {error}")),
     }
     Ok(check)
 }
 
+/// Returns what the agent would do with steering enabled, and the command's exit code.
 async fn dry_run(fleet: &Fleet, agent: &Agent) -> Result<(DryRun, u8), Error> {
     let run = async |flag: &str| {
         let arguments = [["agent", flag], STEERING_FLAGS].concat();

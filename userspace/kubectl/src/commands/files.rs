@@ -18,7 +18,7 @@ use crate::{
     files::{CollectedData, Collector, Node},
     merge::files::FilesReport,
     output::print,
-    text::{Text, names},
+    text::{Text, short_list},
 };
 
 /// Maximum number of paths listed in a warning, unless `-o wide` is used.
@@ -27,6 +27,7 @@ const MAX_PATHS: usize = 5;
 /// Feeds the files under one input path to the collector, showing progress on the terminal.
 struct PathReader<'a> {
     collector: &'a mut Collector,
+    /// The `--from` path being read, or `-` for a pipe.
     root: &'a Path,
     /// All input paths, with symlinks resolved.
     roots: &'a [PathBuf],
@@ -40,17 +41,20 @@ impl PlainFiles for PathReader<'_> {
         let name = Text::new(path.file_name().unwrap_or_default().to_string_lossy());
         self.progress.set_message(name.to_string());
         let mut content = self.progress.wrap_read(content);
-        self.collector
-            .add_file(path, &mut content, path == self.root);
+        let is_explicit = path == self.root;
+        self.collector.add_file(path, &mut content, is_explicit);
     }
 
     fn failed(&mut self, path: &Path, error: Error) {
         self.has_files = true;
         let is_under_root =
             |target: PathBuf| self.roots.iter().any(|root| target.starts_with(root));
-        if !(matches!(error, Error::Link) && path.canonicalize().is_ok_and(is_under_root)) {
-            self.collector
-                .record_failure(path, &error, path == self.root);
+        // A symlink to another input is harmless, because its target is read anyway.
+        let is_link_to_input =
+            matches!(error, Error::Link) && path.canonicalize().is_ok_and(is_under_root);
+        if !is_link_to_input {
+            let is_explicit = path == self.root;
+            self.collector.record_failure(path, &error, is_explicit);
         }
     }
 }
@@ -60,14 +64,16 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         args.selection.node_selector.is_none(),
         "a database has no labels: choose nodes with --node"
     );
-    let mut found = collect_files(args)?;
-    print_skipped_paths("warning: not searched", &found.unsearched_paths, args);
-    if found.nodes.is_empty() {
-        let (report, _) = FilesReport::new(found);
-        for line in report.other_logs_and_unread_sections(true) {
+    let mut collected = collect_files(args)?;
+    print_skipped_paths("warning: not searched", &collected.unsearched_paths, args);
+    if collected.nodes.is_empty() {
+        // Before failing, list the logs that were found and the files that could not be read.
+        let (report, _) = FilesReport::new(collected);
+        let is_wide = true;
+        for line in report.other_logs_and_unread_sections(is_wide) {
             eprintln!("{line}");
         }
-        let paths = names(args.from.iter().map(|path| path.display()), false);
+        let paths = short_list(args.from.iter().map(|path| path.display()));
         bail!(
             "no node can be judged: {paths} contains no readable OVN database or bundle. Pass \
              a must-gather with network_logs, a sosreport, or a node's ovnnb_db.db and \
@@ -75,8 +81,8 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         );
     }
 
-    retain_selected_nodes(&mut found, args)?;
-    print(args.output, FilesReport::new(found))
+    retain_selected_nodes(&mut collected, args)?;
+    print(args.output, FilesReport::new(collected))
 }
 
 /// Reads every `--from` path, showing progress on the terminal.
@@ -123,7 +129,7 @@ fn collect_files(args: &Args) -> anyhow::Result<CollectedData> {
 }
 
 /// Drops everything unrelated to the nodes selected with `--node`, if any.
-fn retain_selected_nodes(found: &mut CollectedData, args: &Args) -> anyhow::Result<()> {
+fn retain_selected_nodes(collected: &mut CollectedData, args: &Args) -> anyhow::Result<()> {
     let selected_nodes: Vec<_> = args.selection.nodes.iter().map(Text::new).collect();
     if selected_nodes.is_empty() {
         return Ok(());
@@ -131,15 +137,17 @@ fn retain_selected_nodes(found: &mut CollectedData, args: &Args) -> anyhow::Resu
 
     let missing = selected_nodes
         .iter()
-        .filter(|node| !found.nodes.contains_key(node));
-    let missing = names(missing, false);
+        .filter(|node| !collected.nodes.contains_key(node));
+    let missing = short_list(missing);
     if !missing.is_empty() {
-        print_skipped_paths("not read", &found.unread_paths, args);
+        print_skipped_paths("not read", &collected.unread_paths, args);
         bail!("the files have no readable database for {missing}");
     }
-    found.nodes.retain(|node, _| selected_nodes.contains(node));
+    collected
+        .nodes
+        .retain(|node, _| selected_nodes.contains(node));
     // Keep logs whose node is unknown: they may belong to a selected node.
-    found.logs.retain(|log| {
+    collected.logs.retain(|log| {
         log.host
             .as_ref()
             .is_none_or(|node| selected_nodes.contains(node))
@@ -147,13 +155,13 @@ fn retain_selected_nodes(found: &mut CollectedData, args: &Args) -> anyhow::Resu
     // Unreadable files can't be attributed to a node. If the selected nodes are complete, only
     // report the archives their databases came from, since those may also have contained their
     // logs.
-    if found
+    if collected
         .nodes
         .values()
         .all(|node| node.database_problem().is_none())
     {
-        let sources = || found.nodes.values().flat_map(Node::sources);
-        found
+        let sources = || collected.nodes.values().flat_map(Node::sources);
+        collected
             .unread_paths
             .retain(|path, _| sources().any(|source| source.path.starts_with(&**path)));
     }

@@ -39,14 +39,19 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
     if let Command::Version { .. } = args.command {
         return version::run(args.output, commit);
     }
+
+    // With `--from`, the command reads files and never contacts the cluster.
     match &*args.from {
         [] => {}
         _ if matches!(args.command, Command::Check) => return files::run(args),
         [path] => return recorded::run(args, path),
         _ => bail!("--from takes one path: put the bundles into one folder, and pass that folder"),
     }
+
     let selection = &args.selection;
     let format = args.output;
+    // `pause` needs an explicit scope, whereas `resume` defaults to all nodes. For `resume`,
+    // only check that `--all-nodes` is not combined with a node selection.
     if let Command::Pause { all_nodes }
     | Command::Resume {
         all_nodes: all_nodes @ true,
@@ -67,6 +72,7 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
         .agent_namespace
         .as_deref()
         .or(selection.namespace.as_deref());
+    // Only `why` takes a pod. For the other commands, `pod` is empty and unused.
     let (pod, agents) = match (&args.command, explicit_namespace) {
         (Command::Why(why), _) => why::locate(&api, selection, &why.pod).await?,
         (_, explicit_namespace) => {
@@ -88,8 +94,8 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
         Command::Audit(flags) => print(format, audit(fleet, flags).await?),
         Command::Bindings(flags) => print(format, bindings(fleet, flags).await?),
         Command::Version { .. } => version::run(format, commit),
-        Command::Pause { .. } => print(format, pause(fleet, "pause").await?),
-        Command::Resume { .. } => print(format, pause(fleet, "resume").await?),
+        Command::Pause { .. } => print(format, pause_or_resume(fleet, "pause").await?),
+        Command::Resume { .. } => print(format, pause_or_resume(fleet, "resume").await?),
         Command::Bundle { folder } => print(format, bundle::run(fleet, folder.as_deref()).await?),
     }
 }
@@ -103,7 +109,10 @@ async fn incidents(
         arguments.push("--all");
     }
     let query = async |agent: &Agent| {
-        let via_exec = async { Ok(fleet.exec_json(agent, &arguments).await?.0) };
+        let via_exec = async {
+            let (incidents, _exit_code) = fleet.exec_json(agent, &arguments).await?;
+            Ok(incidents)
+        };
         port_forward_or_exec(fleet.http_get(agent, "/incidents"), via_exec).await
     };
     let mut merger = incidents::Merger::new(include_resolved);
@@ -120,19 +129,19 @@ async fn incidents(
 async fn doctor(fleet: &Fleet) -> anyhow::Result<(DoctorReport, Coverage)> {
     let query = async |agent: &Agent| fleet.exec_json(agent, &["doctor"]).await;
     let mut report = DoctorReport::default();
-    let merge = |agent: &Agent, (checks, _)| {
+    let merge = |agent: &Agent, (checks, _exit_code)| {
         report.nodes.insert(agent.node.clone(), checks);
     };
     let coverage = fleet.query_each(fleet.agents(), query, merge).await?;
     Ok((report, coverage))
 }
 
-async fn audit(fleet: &Fleet, flags: &args::Bridges) -> anyhow::Result<(AuditReport, Coverage)> {
+async fn audit(fleet: &Fleet, flags: &args::BridgeArgs) -> anyhow::Result<(AuditReport, Coverage)> {
     let query = async |agent: &Agent| fleet.exec_json(agent, &flags.arguments("audit")).await;
     let mut report = AuditReport::default();
-    let merge = |agent: &Agent, (audits, code): (List<Audit>, u8)| {
+    let merge = |agent: &Agent, (List(audits), exit_code): (List<Audit>, u8)| {
         fleet.add_caveats(agent, audits.iter().filter_map(caveats::for_audit));
-        report.add(&agent.node, audits.0, code);
+        report.add(&agent.node, audits, exit_code);
     };
     let coverage = fleet
         .query_each(fleet.agents_with_ovn(), query, merge)
@@ -142,7 +151,7 @@ async fn audit(fleet: &Fleet, flags: &args::Bridges) -> anyhow::Result<(AuditRep
 
 async fn bindings(
     fleet: &Fleet,
-    flags: &args::Bridges,
+    flags: &args::BridgeArgs,
 ) -> anyhow::Result<(BindingsReport, Coverage)> {
     let arguments = flags.arguments("bindings");
     let query = async |agent: &Agent| {
@@ -151,8 +160,8 @@ async fn bindings(
             .await
     };
     let mut report = BindingsReport::default();
-    let merge = |agent: &Agent, (bridges, code): (List<Bindings>, u8)| {
-        report.add(&agent.node, bridges.0, code);
+    let merge = |agent: &Agent, (List(bridges), exit_code): (List<Bindings>, u8)| {
+        report.add(&agent.node, bridges, exit_code);
     };
     let coverage = fleet
         .query_each(fleet.agents_with_ovn(), query, merge)
@@ -162,10 +171,10 @@ async fn bindings(
 
 /// Runs `verb` (`pause` or `resume`) on the selected nodes. DPU hosts are skipped because they
 /// don't steer.
-async fn pause(fleet: &Fleet, verb: &str) -> anyhow::Result<(PauseReport, Coverage)> {
+async fn pause_or_resume(fleet: &Fleet, verb: &str) -> anyhow::Result<(PauseReport, Coverage)> {
     let query = async |agent: &Agent| fleet.exec_json(agent, &[verb]).await;
     let mut report = PauseReport::default();
-    let merge = |agent: &Agent, (answer, _)| {
+    let merge = |agent: &Agent, (answer, _exit_code)| {
         report.nodes.insert(agent.node.clone(), answer);
     };
     let coverage = fleet

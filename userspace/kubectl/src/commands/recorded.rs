@@ -11,13 +11,13 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use neighsteer_bundles::{FORMAT, Found, Input};
+use neighsteer_bundles::{BundleInfo, FORMAT, Input};
 use neighsteer_contract::{
     List,
     audit::Audit,
     bindings::Bindings,
     incidents::Incidents,
-    neighbors::{Neighbor, Wanted},
+    neighbors::{AddressOrMac, Neighbor},
     status::Status,
     why as contract,
 };
@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 
 use super::neighbors::MAX_ADDRESSES;
 use crate::{
-    api::{Error, Exit, invalid},
+    api::{Error, Exit, invalid_response},
     args::{Args, Command, Why},
     clock::now_ms,
     merge::{
@@ -38,13 +38,13 @@ use crate::{
         why::WhyReport,
     },
     output::print,
-    text::{Text, age, names},
+    text::{Text, age, full_list, short_list},
 };
 
 /// The selected bundles, one per node.
 struct BundleSet {
     input: Input,
-    bundles: BTreeMap<Text, Found>,
+    bundles: BTreeMap<Text, BundleInfo>,
     /// Errors for bundles too damaged to identify their node, keyed by path. Empty if the user
     /// selected specific nodes.
     unidentified_bundles: BTreeMap<Text, Text>,
@@ -83,24 +83,25 @@ impl BundleSet {
             eprintln!("warning: not searched for bundles: {failure}");
         }
 
-        let mut bundles = BTreeMap::<Text, Found>::new();
-        for found in search.bundles {
-            if !nodes.is_empty() && !nodes.contains(&found.node) {
+        let mut bundles = BTreeMap::<Text, BundleInfo>::new();
+        for bundle in search.bundles {
+            if !nodes.is_empty() && !nodes.contains(&bundle.node) {
                 continue;
             }
-            let node = Text::new(&found.node);
+            let node = Text::new(&bundle.node);
             if let Some(other) = bundles.get(&node) {
-                let paths = names([other, &found].map(|bundle| bundle.path.display()), true);
+                let paths = full_list([other, &bundle].map(|bundle| bundle.path.display()));
                 bail!("it has several bundles for {node}: choose one with --from, such as {paths}");
             }
-            bundles.insert(node, found);
+            bundles.insert(node, bundle);
         }
         let missing = nodes.iter().map(Text::new);
-        let missing = names(missing.filter(|node| !bundles.contains_key(node)), false);
+        let missing = short_list(missing.filter(|node| !bundles.contains_key(node)));
         ensure!(missing.is_empty(), "it has no bundle for {missing}");
 
         let mut unidentified_bundles = BTreeMap::new();
         if nodes.is_empty() {
+            // `lost` holds the bundles that are too damaged to name their node.
             for (path, reason) in search.lost {
                 unidentified_bundles.insert(Text::new(path.to_string_lossy()), Text::new(reason));
             }
@@ -126,7 +127,7 @@ impl BundleSet {
     fn newest_at_ms(&self) -> i64 {
         self.bundles
             .values()
-            .map(|found| found.at_ms)
+            .map(|bundle| bundle.at_ms)
             .max()
             .unwrap_or_default()
     }
@@ -139,27 +140,31 @@ impl BundleSet {
         mut merge: impl FnMut(&Text, T) -> Vec<Text>,
     ) -> Coverage {
         let mut coverage = self.initial_coverage();
-        let is_readable = |found: &&Found| found.format <= FORMAT && !found.is_damaged;
-        for (node, found) in &self.bundles {
-            let reason = if is_readable(&found) {
+        let is_readable = |bundle: &&BundleInfo| bundle.format <= FORMAT && !bundle.is_damaged;
+        // Start with every node marked as unanswered, and clear the mark once its part is parsed.
+        for (node, bundle) in &self.bundles {
+            let reason = if is_readable(&bundle) {
                 format!("its bundle lacks {part}: no agent answered when it was recorded")
-            } else if found.is_damaged {
+            } else if bundle.is_damaged {
                 "its bundle is damaged or cut off; copy it again".to_owned()
             } else {
-                format!("its bundle has format {}: use a newer plugin", found.format)
+                format!(
+                    "its bundle has format {}: use a newer plugin",
+                    bundle.format
+                )
             };
             coverage.unanswered.insert(node.clone(), Text::new(reason));
         }
 
         let readable = self.bundles.values().filter(is_readable);
         let now_ms = now_ms();
-        self.input.read_part(readable, part, |found, bytes| {
-            let node = Text::new(&found.node);
+        self.input.read_part(readable, part, |bundle, bytes| {
+            let node = Text::new(&bundle.node);
             let bytes =
-                bytes.map_err(|error| Error::other(format!("its bundle is refused: {error}")));
-            match bytes.and_then(|bytes| serde_json::from_slice(&bytes).map_err(invalid)) {
+                bytes.map_err(|error| Error::other(format!("its bundle was rejected: {error}")));
+            match bytes.and_then(|bytes| serde_json::from_slice(&bytes).map_err(invalid_response)) {
                 Ok(answer) => {
-                    let recorded = age(now_ms, found.at_ms);
+                    let recorded = age(now_ms, bundle.at_ms);
                     let caveat =
                         format!("recorded {recorded}; a bundle cannot show what has changed since");
                     coverage.add_caveats(&node, [Text::new(caveat)]);
@@ -181,6 +186,7 @@ impl BundleSet {
         let mut report = StatusReport::default();
         let coverage = self.parse_each("agent/status.json", |node, status: Status| {
             let caveats = caveats::for_status(&status);
+            // A bundle records neither the agent's pod nor its image.
             let status = NodeStatus::new(status, Text::new("-"), Text::new("-"));
             report.nodes.insert(node.clone(), status);
             caveats
@@ -198,16 +204,18 @@ impl BundleSet {
         (merger.finish(self.newest_at_ms()), coverage)
     }
 
-    fn neighbors(&self, wanted: Wanted) -> (impl Report + use<>, Coverage) {
+    fn neighbors(&self, wanted: AddressOrMac) -> (impl Report + use<>, Coverage) {
         const PART: &str = "agent/neighbors.json";
+        // The first pass finds the matching addresses. The second compares them across nodes.
         let mut addresses = BTreeSet::new();
         self.parse_each(PART, |_, entries: Vec<Neighbor>| {
-            let entries = entries.iter().filter(|entry| wanted.is(entry));
+            let entries = entries.iter().filter(|entry| wanted.matches(entry));
             addresses.extend(entries.map(|entry| entry.address));
             Vec::new()
         });
         let mut addresses = addresses.into_iter();
         let targets: Vec<_> = addresses.by_ref().take(MAX_ADDRESSES).collect();
+
         let mut merger = neighbors::Merger::default();
         let coverage = self.parse_each(PART, |node, mut entries: Vec<Neighbor>| {
             entries.retain(|entry| targets.contains(&entry.address));
@@ -216,25 +224,29 @@ impl BundleSet {
             caveats
         });
         let mut report = merger.finish(wanted, &Owners::default(), self.newest_at_ms());
+        // The addresses beyond the limit are listed, but not compared.
         report.more_addresses = addresses.collect();
         (report, coverage)
     }
 
     fn audit(&self, arguments: &[&str]) -> anyhow::Result<(AuditReport, Coverage)> {
         let mut report = AuditReport::default();
-        let coverage =
-            self.run_on_each(arguments, |node, audits: List<Audit>, code, coverage| {
+        let coverage = self.run_on_each(
+            arguments,
+            |node, List(audits): List<Audit>, code, coverage| {
                 coverage.add_caveats(node, audits.iter().filter_map(caveats::for_audit));
-                report.add(node, audits.0, code);
-            })?;
+                report.add(node, audits, code);
+            },
+        )?;
         Ok((report, coverage))
     }
 
     fn bindings(&self, arguments: &[&str]) -> anyhow::Result<(BindingsReport, Coverage)> {
         let mut report = BindingsReport::default();
-        let coverage = self.run_on_each(arguments, |node, bridges: List<Bindings>, code, _| {
-            report.add(node, bridges.0, code);
-        })?;
+        let coverage =
+            self.run_on_each(arguments, |node, List(bridges): List<Bindings>, code, _| {
+                report.add(node, bridges, code);
+            })?;
         Ok((report, coverage))
     }
 
@@ -245,10 +257,10 @@ impl BundleSet {
         mut merge: impl FnMut(&Text, T, u8, &mut Coverage),
     ) -> anyhow::Result<Coverage> {
         let mut coverage = self.initial_coverage();
-        for (node, found) in &self.bundles {
-            let (stdout, exit) = run_neighsteer(arguments, &self.input, found)?;
-            coverage.add_caveats(node, exit.caveats());
-            match exit.answer(serde_json::from_slice(&stdout)) {
+        for (node, bundle) in &self.bundles {
+            let (stdout, exit) = run_neighsteer(arguments, &self.input, bundle)?;
+            coverage.add_caveats(node, exit.warnings());
+            match exit.with_output(serde_json::from_slice(&stdout)) {
                 Ok((answer, code)) => {
                     coverage.answered += 1;
                     merge(node, answer, code, &mut coverage);
@@ -263,8 +275,8 @@ impl BundleSet {
     }
 
     fn why(&self, args: &Why, namespace: Option<&str>) -> anyhow::Result<(WhyReport, Coverage)> {
-        let [(node, found)] = *self.bundles.iter().collect::<Vec<_>>() else {
-            let nodes = names(self.bundles.keys(), true);
+        let [(node, bundle)] = *self.bundles.iter().collect::<Vec<_>>() else {
+            let nodes = full_list(self.bundles.keys());
             bail!("there are bundles for {nodes}: name the pod's node with --node");
         };
         let pod = match namespace {
@@ -274,20 +286,21 @@ impl BundleSet {
         let (stdout, exit) = run_neighsteer(
             &["why", &pod, &args.address.to_string()],
             &self.input,
-            found,
+            bundle,
         )?;
-        let (why, _) = exit.answer::<contract::Why>(serde_json::from_slice(&stdout))?;
+        let (why, _) = exit.with_output::<contract::Why>(serde_json::from_slice(&stdout))?;
         let mut coverage = Coverage {
             answered: 1,
             ..Coverage::default()
         };
-        coverage.add_caveats(node, exit.caveats());
-        let passive = Why {
+        coverage.add_caveats(node, exit.warnings());
+        // Nothing can be probed from a bundle, and no other nodes are compared.
+        let passive_args = Why {
             passive: true,
             ..args.clone()
         };
         let report = WhyReport::new(
-            &passive,
+            &passive_args,
             Text::new(pod),
             node.clone(),
             why.into(),
@@ -302,8 +315,9 @@ impl BundleSet {
 fn run_neighsteer(
     arguments: &[&str],
     input: &Input,
-    bundle: &Found,
+    bundle: &BundleInfo,
 ) -> anyhow::Result<(Vec<u8>, Exit)> {
+    // Prefer the binary next to the plugin, and fall back to PATH.
     let program = env::current_exe()
         .map(|plugin| plugin.with_file_name("neighsteer"))
         .ok()
@@ -312,7 +326,8 @@ fn run_neighsteer(
     let mut from = OsString::from("--from=");
     from.push(&bundle.path);
     command.args(arguments).args(["--output", "json"]).arg(from);
-    // Inherit stdin, since the path may be /dev/stdin redirected from a file.
+    // If we consumed a pipe, replay its bytes to the child. Otherwise inherit stdin, since the path
+    // may be /dev/stdin redirected from a file.
     command.stdin(if input.piped_bytes().is_some() {
         Stdio::piped()
     } else {
@@ -328,9 +343,10 @@ fn run_neighsteer(
     if let Some((mut stdin, bytes)) = child.stdin.take().zip(input.piped_bytes()) {
         // The child reads all its input before printing, so this can't deadlock. If it exits early,
         // its exit code and stderr will explain why.
-        drop(stdin.write_all(bytes));
+        let _ = stdin.write_all(bytes);
     }
     let output = child.wait_with_output()?;
     let code = output.status.code().and_then(|code| code.try_into().ok());
+    // A child that was killed by a signal has no code. Use 2, which means that the command failed.
     Ok((output.stdout, Exit::new(code.unwrap_or(2), output.stderr)))
 }

@@ -8,11 +8,11 @@ use neighsteer_contract::why as contract;
 
 use crate::{
     api::{Api, Error, objects::Pod},
-    args::{Selection, Why, is_name},
+    args::{Selection, Why, is_kubernetes_name},
     fleet::{Agent, Fleet, agents, port_forward_or_exec},
     merge::{
         Coverage,
-        why::{Path, WhyReport},
+        why::{PathDiagnosis, WhyReport},
     },
     text::Text,
 };
@@ -37,17 +37,19 @@ pub(super) async fn locate(
     let context_namespace = api.default_namespace();
     let flag_namespace = selection.namespace.as_deref();
     let pod_namespace = pod.split_once('/').map(|(namespace, _)| namespace);
-    let namespaces = match (
+    let agent_namespaces = match (
         selection.agent_namespace.as_deref(),
         flag_namespace,
         pod_namespace,
     ) {
         (Some(agent_namespace), ..) => vec![agent_namespace],
+        // The pod names a different namespace, so `-n` must refer to the agents.
         (None, Some(flag_namespace), Some(pod_namespace)) if flag_namespace != pod_namespace => {
             vec![flag_namespace]
         }
+        // `-n` is ambiguous. Use its old meaning if that finds both the pod and the agents.
         (None, Some(flag_namespace), None)
-            if flag_namespace != context_namespace && is_name(context_namespace) =>
+            if flag_namespace != context_namespace && is_kubernetes_name(context_namespace) =>
         {
             if pod_exists(api, context_namespace, pod).await
                 && let Ok(agents) = agents::find(api, selection, &[flag_namespace]).await
@@ -58,12 +60,15 @@ pub(super) async fn locate(
         }
         _ => agents::usual_namespaces(api, flag_namespace),
     };
-    let agents = agents::find(api, selection, &namespaces).await?;
+    let agents = agents::find(api, selection, &agent_namespaces).await?;
     if pod_namespace.is_some() {
         return Ok((pod.to_owned(), agents));
     }
     let namespace = flag_namespace.unwrap_or(context_namespace);
-    ensure!(is_name(namespace), "specify the pod as NAMESPACE/POD");
+    ensure!(
+        is_kubernetes_name(namespace),
+        "specify the pod as NAMESPACE/POD"
+    );
     Ok((format!("{namespace}/{pod}"), agents))
 }
 
@@ -82,10 +87,10 @@ pub(super) async fn run(
         .split_once('/')
         .context("specify the pod as NAMESPACE/POD")?;
     let pod = Text::new(pod);
-    let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
+    let pod_url = format!("/api/v1/namespaces/{namespace}/pods/{name}");
     let spec = fleet
         .api
-        .get::<Pod>(&path)
+        .get::<Pod>(&pod_url)
         .await
         .with_context(|| format!("cannot get the pod {pod}"))?
         .spec;
@@ -103,14 +108,13 @@ pub(super) async fn run(
         !agent.is_dpu_host,
         "the pod {pod} is on {node}, the host of a DPU: run `neighsteer why` in the agent's pod on that DPU"
     );
-    let path = fleet
-        .query_one(agent, query_path(fleet, agent, &pod, args))
+    let result = fleet
+        .query_one(agent, diagnose_path(fleet, agent, &pod, args))
         .await;
-    let path = match path {
-        Err(Error::Forbidden { .. }) if !args.passive => {
-            path.context("a probe needs exec; --passive sends none, and needs only port-forward")?
-        }
-        _ => path.with_context(|| node.to_string())?,
+    let diagnosis = match result {
+        Err(Error::Forbidden { .. }) if !args.passive => result
+            .context("a probe needs exec; --passive sends none, and needs only port-forward")?,
+        _ => result.with_context(|| node.to_string())?,
     };
 
     // Every probe is a broadcast, so only query a small, evenly spaced sample of nodes.
@@ -120,35 +124,46 @@ pub(super) async fn run(
         .collect();
     let step = (candidates.len() / args.others.max(1)).max(1);
     let sample = candidates.into_iter().step_by(step).take(args.others);
-    // This name was supplied by a node, so make sure other nodes can't parse it as a flag.
-    let network = path
+    // The other nodes don't have the pod, so they start from its network. That name was supplied by
+    // a node, so make sure that it can't be parsed as a flag.
+    let network = diagnosis
         .network
         .as_deref()
         .filter(|name| !name.starts_with('-'))
         .unwrap_or(DEFAULT_NETWORK);
-    let query = async |agent: &Agent| match query_path(fleet, agent, network, args).await {
+    let query = async |agent: &Agent| match diagnose_path(fleet, agent, network, args).await {
         // The network may not exist on this node, or an older agent may not recognise the name.
         Err(_) if network != DEFAULT_NETWORK => {
-            query_path(fleet, agent, DEFAULT_NETWORK, args).await
+            diagnose_path(fleet, agent, DEFAULT_NETWORK, args).await
         }
         result => result,
     };
     let mut others = BTreeMap::new();
-    let merge = |agent: &Agent, path| {
-        others.insert(agent.node.clone(), path);
+    let merge = |agent: &Agent, diagnosis| {
+        others.insert(agent.node.clone(), diagnosis);
     };
     let mut coverage = fleet.query_each(sample, query, merge).await?;
+    // Count the pod's own node too.
     coverage.answered += 1;
-    Ok((WhyReport::new(args, pod, node, path, others), coverage))
+    Ok((WhyReport::new(args, pod, node, diagnosis, others), coverage))
 }
 
-async fn query_path(fleet: &Fleet, agent: &Agent, from: &str, args: &Why) -> Result<Path, Error> {
+/// Runs `why` on one node. `from` names a pod or a network.
+async fn diagnose_path(
+    fleet: &Fleet,
+    agent: &Agent,
+    from: &str,
+    args: &Why,
+) -> Result<PathDiagnosis, Error> {
     let address = args.address.to_string();
     let mut arguments = vec!["why", from, &address];
     if args.passive {
         arguments.push("--passive");
     }
-    let via_exec = async { Ok(fleet.exec_json::<contract::Why>(agent, &arguments).await?.0) };
+    let via_exec = async {
+        let (why, _exit_code) = fleet.exec_json::<contract::Why>(agent, &arguments).await?;
+        Ok(why)
+    };
     let why = if args.passive {
         let query = form_urlencoded::Serializer::new(String::new())
             .extend_pairs([("from", from), ("address", &address)])

@@ -1,5 +1,6 @@
 //! Reassembles a neighsteer bundle from its files ("parts"), which arrive one at a time in
-//! arbitrary order.
+//! arbitrary order. Only the parts needed for the verdict (whether the node needs steering) are
+//! read.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +16,7 @@ use neighsteer_ovn::{constants::SYSTEM_ID_KEY, node_checks::Meters};
 use neighsteer_ovsdb::{Datum, Snapshot, Uuid};
 use serde::Deserialize;
 
-use super::{Node, Source, names::Names, northbound, southbound, text};
+use super::{Node, Source, names::Interner, northbound, southbound, text};
 
 const NORTHBOUND: &str = "rows/northbound.jsonl";
 const BINDINGS: &str = "rows/mac-bindings.jsonl";
@@ -23,7 +24,7 @@ const METERS: &str = "rows/meters.jsonl";
 /// In bundles from 0.4.0 and earlier, this is the only part that reveals the gateway mode.
 const ROUTING: &str = "rows/routing.jsonl";
 const STATUS: &str = "agent/status.json";
-const ROWS: [&str; 6] = [
+const ROW_PARTS: [&str; 6] = [
     ROUTING,
     METERS,
     NORTHBOUND,
@@ -38,6 +39,7 @@ pub(super) struct Parts {
     manifest: Option<Manifest>,
     part_names: BTreeSet<String>,
     rows: Snapshot,
+    /// The rows of the [`METERS`] and [`ROUTING`] parts. All other rows are in `rows`.
     meters: Meters,
     status: Status,
     /// Whether each bridge is steered.
@@ -63,8 +65,9 @@ fn dumped_bridge(part: &str) -> Option<&str> {
     part.strip_prefix("switch/")?.strip_suffix(".flows")
 }
 
+/// Returns `true` if `part` contributes to the verdict on whether the node needs steering.
 fn is_needed(part: &str) -> bool {
-    ROWS.contains(&part) || part == STATUS || dumped_bridge(part).is_some()
+    ROW_PARTS.contains(&part) || part == STATUS || dumped_bridge(part).is_some()
 }
 
 /// Splits `path` into the bundle directory and part name, if it looks like a part needed for the
@@ -143,8 +146,9 @@ impl Parts {
     pub(super) fn finish(
         mut self,
         path: &Path,
-        names: &mut Names,
+        names: &mut Interner,
     ) -> anyhow::Result<(String, Node)> {
+        // A newer format may only look damaged, so let it through to the more helpful error below.
         let is_intact = self.is_complete() && !self.is_damaged;
         let manifest = self
             .manifest
@@ -156,12 +160,14 @@ impl Parts {
             "it is a bundle of format {format}: use a newer plugin"
         );
 
-        let mut ids = self
+        // The rows may cover several nodes. Pick the one whose chassis recorded the bundle.
+        let mut external_ids = self
             .rows
             .rows("Open_vSwitch")
             .find_map(|(_, row)| row.string_map("external_ids").ok())
             .unwrap_or_default();
-        let chassis = ids.remove(SYSTEM_ID_KEY);
+        let chassis = external_ids.remove(SYSTEM_ID_KEY);
+        // Without the meters part, the node's rate limits are assumed rather than known.
         self.meters.are_assumed = !self.part_names.contains(METERS);
         let (name, routers) = northbound::routers_by_node(&self.rows, &self.meters, names)
             .into_iter()
@@ -171,15 +177,17 @@ impl Parts {
                     .is_none_or(|local| *local == routers.chassis)
             })
             .context("this bundle has no gateway router")?;
+
         let mut bindings = southbound::bindings_by_node(&self.rows, names)
             .remove(&name)
             .unwrap_or_default();
         // A bundle only includes some datapaths, so it can't be used to detect a mismatch between
         // the databases. Reuse the northbound routers.
         bindings.routers = routers.clone();
-        let mappings = ids.remove("ovn-bridge-mappings");
-        let mappings = mappings.map(|mappings| (Arc::clone(&routers.chassis), mappings));
-        bindings.mappings = Arc::new(mappings.into_iter().collect());
+        let chassis_mappings = external_ids
+            .remove("ovn-bridge-mappings")
+            .map(|mappings| (Arc::clone(&routers.chassis), mappings));
+        bindings.mappings = Arc::new(chassis_mappings.into_iter().collect());
 
         let source = Source {
             path: path.to_owned(),

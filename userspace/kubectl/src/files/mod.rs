@@ -29,7 +29,7 @@ use neighsteer_ovsdb::file::{Contents, DatabaseFile, is_database};
 
 pub(crate) use self::node::{Node, Source};
 use self::{
-    names::Names,
+    names::Interner,
     paths::{SOS_COMMANDS, dumped_bridge, is_named_like_archive, is_named_like_database},
     text::LogSummary,
 };
@@ -70,14 +70,16 @@ pub(crate) struct CollectedData {
 /// Accumulates node data from a stream of files.
 #[derive(Default)]
 pub(crate) struct Collector {
-    found: CollectedData,
-    names: Names,
+    collected: CollectedData,
+    /// Shares one copy of each name between all nodes.
+    names: Interner,
     /// Partially read bundles, keyed by directory.
     bundles: BTreeMap<PathBuf, bundle::Parts>,
     dumps: Vec<FlowDump>,
     /// Nodes that have a Node object in a must-gather.
     listed_nodes: BTreeSet<Text>,
-    /// The most recent obfuscated database. Obfuscation also corrupts any archives that contain it.
+    /// The most recent database in which an anonymising tool has replaced values with placeholders.
+    /// Such obfuscation also corrupts any archives that contain the database.
     last_obfuscated: PathBuf,
     /// Unreadable archives, excluding any passed directly on the command line.
     unread_archives: BTreeSet<Text>,
@@ -131,6 +133,7 @@ impl Collector {
             };
             self.add_unread_archive(path, reason, is_explicit);
         } else {
+            // Any other file may be a log.
             let mut hosts = BTreeMap::new();
             if let Err(error) = text::tally_log_messages(content, &mut hosts) {
                 self.record_failure(path, &error.into(), is_explicit);
@@ -140,9 +143,8 @@ impl Collector {
                 path: path.to_owned(),
                 summary,
             });
-            self.found
-                .logs
-                .extend(logs.take(MAX_ITEMS.saturating_sub(self.found.logs.len())));
+            let remaining = MAX_ITEMS.saturating_sub(self.collected.logs.len());
+            self.collected.logs.extend(logs.take(remaining));
         }
     }
 
@@ -153,16 +155,19 @@ impl Collector {
         if matches!(error, Error::Link) && path.ancestors().skip(1).any(is_sosreport) {
             return;
         }
-        let is_archive = matches!(error, Error::CutOff | Error::NoEndMarker | Error::LargeZip);
-        let sources = || self.found.nodes.values().flat_map(Node::sources);
+        let is_archive_error =
+            matches!(error, Error::CutOff | Error::NoEndMarker | Error::LargeZip);
+        let sources = || self.collected.nodes.values().flat_map(Node::sources);
         let contains_node_data = || sources().any(|source| source.path.starts_with(path));
         let may_link_to_databases = || {
             matches!(error, Error::Link)
                 && (path.is_dir() || (!path.exists() && paths::may_have_databases(path)))
         };
+
+        // A failure that may hide a node's data is a finding ("unread"). Any other is a warning.
         if self.last_obfuscated.starts_with(path) {
-            add_reason(&mut self.found.unread_paths, path, obfuscation::REASON);
-        } else if is_named_like_archive(path) || is_archive {
+            add_reason(&mut self.collected.unread_paths, path, obfuscation::REASON);
+        } else if is_named_like_archive(path) || is_archive_error {
             // Copying through a TTY rewrites line endings, which looks like any other corruption.
             let advice = match error {
                 Error::Damaged | Error::CutOff => ", and run `kubectl exec` or ssh without -t",
@@ -174,14 +179,14 @@ impl Collector {
             || may_link_to_databases()
             || contains_node_data()
         {
-            add_reason(&mut self.found.unread_paths, path, error);
+            add_reason(&mut self.collected.unread_paths, path, error);
         } else {
-            add_reason(&mut self.found.unsearched_paths, path, error);
+            add_reason(&mut self.collected.unsearched_paths, path, error);
         }
     }
 
     fn add_unread_archive(&mut self, path: &Path, reason: impl Display, is_explicit: bool) {
-        add_reason(&mut self.found.unread_paths, path, reason);
+        add_reason(&mut self.collected.unread_paths, path, reason);
         if !is_explicit && self.unread_archives.len() < MAX_ITEMS {
             self.unread_archives
                 .insert(Text::new(path.to_string_lossy()));
@@ -190,31 +195,34 @@ impl Collector {
 
     /// Records that a directory or archive passed on the command line is empty.
     pub(crate) fn record_empty(&mut self, path: &Path) {
-        add_reason(&mut self.found.unread_paths, path, "it has no files");
+        add_reason(&mut self.collected.unread_paths, path, "it has no files");
     }
 
     fn add_database(&mut self, path: &Path, content: &mut dyn Read, is_explicit: bool) {
+        // An unreadable backup or unrelated database is only a warning.
         let is_needed = is_explicit
             || is_named_like_database(path)
             || !(paths::is_named_like_leftover(path) || paths::is_named_like_other_database(path));
+        // Keep the start of the file, to check it for obfuscation if parsing fails.
         let start = match obfuscation::read_start(content) {
             Ok(start) => start,
+            // Report a needed database as if it had been passed explicitly.
             Err(error) => return self.record_failure(path, &error.into(), is_needed),
         };
         let file = DatabaseFile::open(start.as_slice().chain(content));
-        let Err(error) = file
+        let result = file
             .map_err(Into::into)
-            .and_then(|file| self.read_database(path, file))
-        else {
+            .and_then(|file| self.read_database(path, file));
+        let Err(error) = result else {
             return;
         };
         if !is_needed {
-            add_reason(&mut self.found.unsearched_paths, path, error);
+            add_reason(&mut self.collected.unsearched_paths, path, error);
         } else if obfuscation::has_placeholders(&start) {
             path.clone_into(&mut self.last_obfuscated);
-            add_reason(&mut self.found.unread_paths, path, obfuscation::REASON);
+            add_reason(&mut self.collected.unread_paths, path, obfuscation::REASON);
         } else {
-            add_reason(&mut self.found.unread_paths, path, error);
+            add_reason(&mut self.collected.unread_paths, path, error);
         }
     }
 
@@ -229,7 +237,7 @@ impl Collector {
             let contents = file.read(&northbound::request())?;
             for (node, routers) in northbound::routers_by_node(
                 &contents.snapshot,
-                &Meters::read(&contents.snapshot),
+                &Meters::from_snapshot(&contents.snapshot),
                 &mut self.names,
             ) {
                 nodes.entry(node).or_default().routers = Some((source(&contents), routers));
@@ -261,7 +269,7 @@ impl Collector {
     }
 
     fn add_node(&mut self, name: &str, node: Node) -> anyhow::Result<()> {
-        let nodes = &mut self.found.nodes;
+        let nodes = &mut self.collected.nodes;
         let name = Text::new(name);
         let has_room = nodes.len() < MAX_ITEMS || nodes.contains_key(&name);
         ensure!(has_room, "the files have more than {MAX_ITEMS} nodes");
@@ -272,7 +280,7 @@ impl Collector {
     fn finish_bundle(&mut self, dir: &Path, parts: bundle::Parts) {
         let node = parts.finish(dir, &mut self.names);
         if let Err(error) = node.and_then(|(name, node)| self.add_node(&name, node)) {
-            add_reason(&mut self.found.unread_paths, dir, error);
+            add_reason(&mut self.collected.unread_paths, dir, error);
         }
     }
 
@@ -283,14 +291,16 @@ impl Collector {
                 self.finish_bundle(&dir, parts);
             }
         }
-        self.found.ignore_unrelated(&self.unread_archives);
-        if !self.found.nodes.is_empty() {
+        self.collected
+            .downgrade_unrelated_failures(&self.unread_archives);
+        // Add the nodes that have no databases, so that the report shows them as missing.
+        if !self.collected.nodes.is_empty() {
             for node in self.listed_nodes {
-                self.found.nodes.entry(node).or_default();
+                self.collected.nodes.entry(node).or_default();
             }
         }
 
-        let CollectedData { nodes, logs, .. } = &mut self.found;
+        let CollectedData { nodes, logs, .. } = &mut self.collected;
         for FlowDump {
             path,
             bridge,
@@ -306,20 +316,21 @@ impl Collector {
             *host = log_owner(nodes, host.take(), path);
         }
         logs.sort_by(|one, other| one.path.cmp(&other.path));
-        self.found
+        self.collected
     }
 }
 
 impl CollectedData {
     /// Moves unrelated archives and obsolete databases from `unread_paths` to `unsearched_paths`,
     /// since they don't contain node data.
-    fn ignore_unrelated(&mut self, archives: &BTreeSet<Text>) {
+    fn downgrade_unrelated_failures(&mut self, archives: &BTreeSet<Text>) {
         let sources = || {
             self.nodes
                 .values()
                 .flat_map(Node::sources)
                 .map(|source| &*source.path)
         };
+        // The roots of the must-gathers and sosreports that have yielded node data.
         let reports: BTreeSet<_> = sources().filter_map(paths::report_root).collect();
         let unrelated = self.unread_paths.extract_if(.., |path, _| {
             let is_archive = archives.contains(path);
@@ -327,6 +338,8 @@ impl CollectedData {
             if !is_archive {
                 return sources().any(|source| paths::is_replaced_by(path, source));
             }
+            // An archive is unrelated if it merely accompanies a report and shows no sign of
+            // holding databases.
             let is_in_report = path.ancestors().any(|dir| reports.contains(dir));
             (is_in_report || paths::is_named_like_attachment(path))
                 && !paths::may_have_databases(path)
@@ -352,6 +365,7 @@ fn log_owner(nodes: &BTreeMap<Text, Node>, host: Option<Text>, log: &Path) -> Op
     if let Some(node) = exactly_one(matching_nodes) {
         return Some(node.clone());
     }
+    // In a sosreport, the log belongs to that report's node, whatever the hostname.
     let sosreport_node = sosreport_root(log).and_then(|_| colocated_node(nodes, log));
     Some(sosreport_node.unwrap_or(host))
 }

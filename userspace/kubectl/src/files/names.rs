@@ -5,9 +5,9 @@ use std::{collections::HashSet, sync::Arc};
 /// A string interner. Every node has a router for each network, so interning makes additional nodes
 /// cheap.
 #[derive(Default)]
-pub(super) struct Names(HashSet<Arc<str>>);
+pub(super) struct Interner(HashSet<Arc<str>>);
 
-impl Names {
+impl Interner {
     pub(super) fn intern(&mut self, name: &str) -> Arc<str> {
         let shared = self.0.get(name).cloned().unwrap_or_else(|| name.into());
         self.0.insert(Arc::clone(&shared));

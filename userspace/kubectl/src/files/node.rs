@@ -31,7 +31,9 @@ pub(crate) struct Source {
 /// Everything collected about one node.
 #[derive(Default)]
 pub(crate) struct Node {
+    /// Data from the northbound database.
     pub(crate) routers: Option<(Source, Routers)>,
+    /// Data from the southbound database.
     pub(crate) bindings: Option<(Source, Bindings)>,
     /// Whether each bridge is steered. Only covers bridges with a flow dump.
     pub(crate) steered_by_bridge: BTreeMap<String, bool>,
@@ -83,6 +85,7 @@ impl Node {
             };
             return Some(missing.to_owned());
         };
+        // A southbound database that doesn't list this chassis belongs to another node.
         if !bindings.mappings.is_empty() && !bindings.mappings.contains_key(&routers.chassis) {
             return Some(name_clash_message(&north.path, &south.path));
         }
@@ -93,25 +96,26 @@ impl Node {
         } else {
             0
         };
-        let northbound_stems = routers.stems();
-        let southbound_stems = bindings.routers.stems();
-        if northbound_stems
-            .symmetric_difference(&southbound_stems)
+        // Routers are compared by stem: their external port's name without the node suffix.
+        let northbound_routers = routers.stems();
+        let southbound_routers = bindings.routers.stems();
+        if northbound_routers
+            .symmetric_difference(&southbound_routers)
             .count()
             <= tolerance
         {
             return None;
         }
-        let difference = if northbound_stems.len() == southbound_stems.len() {
+        let difference = if northbound_routers.len() == southbound_routers.len() {
             format!(
                 "each has {} that the other lacks",
-                northbound_stems.difference(&southbound_stems).count()
+                northbound_routers.difference(&southbound_routers).count()
             )
         } else {
             format!(
                 "the northbound one has {}, the southbound one {}",
-                northbound_stems.len(),
-                southbound_stems.len()
+                northbound_routers.len(),
+                southbound_routers.len()
             )
         };
         Some(format!(
@@ -120,43 +124,57 @@ impl Node {
         ))
     }
 
+    /// Sets `name_clash` if `other` describes a different node that has the same name.
+    fn detect_name_clash(&mut self, other: &Self) {
+        if let Some((source, routers)) = &self.routers
+            && let Some((other_source, other_routers)) = &other.routers
+        {
+            let differ_at_same_time =
+                || source.at_ms == other_source.at_ms && routers.stems() != other_routers.stems();
+            if routers.chassis != other_routers.chassis || differ_at_same_time() {
+                self.name_clash = Some(sorted_paths(source, other_source));
+            }
+        }
+
+        if self.name_clash.is_none()
+            && let Some((source, bindings)) = &self.bindings
+            && let Some((other_source, other_bindings)) = &other.bindings
+        {
+            // `mappings` has one key for each chassis in the database.
+            let both_list_chassis =
+                !bindings.mappings.is_empty() && !other_bindings.mappings.is_empty();
+            let share_a_chassis = bindings
+                .mappings
+                .keys()
+                .any(|chassis| other_bindings.mappings.contains_key(chassis));
+            if both_list_chassis && !share_a_chassis {
+                self.name_clash = Some(sorted_paths(source, other_source));
+            }
+        }
+    }
+
     /// Merges in data for this node from another file. If both contain the same database, the newer
     /// copy wins.
     pub(super) fn merge(&mut self, other: Self) {
-        if let (Some((first, current)), Some((second, new))) = (&self.routers, &other.routers)
-            && (current.chassis != new.chassis
-                || first.at_ms == second.at_ms && current.stems() != new.stems())
-        {
-            self.name_clash = Some(sorted_paths(first, second));
-        }
-        if let (Some((first, current)), Some((second, new))) = (&self.bindings, &other.bindings)
-            && self.name_clash.is_none()
-            && !current.mappings.is_empty()
-            && !new.mappings.is_empty()
-            && !current
-                .mappings
-                .keys()
-                .any(|chassis| new.mappings.contains_key(chassis))
-        {
-            self.name_clash = Some(sorted_paths(first, second));
-        }
+        self.detect_name_clash(&other);
 
-        let newest = |node: &Self| node.sources().map(|source| source.at_ms).max();
-        if newest(&other) >= newest(self) {
+        let last_change = |node: &Self| node.sources().map(|source| source.at_ms).max();
+        if last_change(&other) >= last_change(self) {
             self.steered_by_bridge.extend(other.steered_by_bridge);
             self.observed.extend(other.observed);
         }
         for (note, kind) in other.notes {
             self.insert_note(&note, kind);
         }
-        let older = [
+        let discarded_paths = [
             keep_newer(&mut self.routers, other.routers),
             keep_newer(&mut self.bindings, other.bindings),
         ];
-        for path in older.into_iter().flatten() {
+        for path in discarded_paths.into_iter().flatten() {
             let note = format!("{} is ignored: another copy is newer", path.display());
             self.insert_note(&note, NoteKind::OlderCopy);
         }
+        // After a clash, the ignored files belong to another node and are not older copies.
         if self.name_clash.is_some() {
             self.notes.retain(|_, kind| *kind != NoteKind::OlderCopy);
         }

@@ -16,7 +16,7 @@ use neighsteer_ovn::{
 };
 use neighsteer_ovsdb::{MonitorRequest, Row, Snapshot, TableRequest};
 
-use super::names::Names;
+use super::names::Interner;
 
 const TABLES: [Table; 5] = [
     Table::LogicalRouter,
@@ -33,6 +33,7 @@ pub(crate) struct Routers {
     /// The routers' external ports, by physical network.
     pub(crate) ports: BTreeMap<Arc<str>, Vec<Port>>,
     pub(crate) next_hops: BTreeSet<IpAddr>,
+    /// The settings that affect the verdict, such as the gateway mode and the meter's rate.
     pub(crate) setup: Setup,
     /// The subnets of the external ports, each with its VLAN.
     pub(crate) subnets: BTreeSet<(Prefix, Option<u16>)>,
@@ -41,7 +42,8 @@ pub(crate) struct Routers {
 }
 
 impl Routers {
-    /// The stem of each router's first external port.
+    /// Identifies each router by the stem (the name without the node suffix) of its first external
+    /// port, which OVN-Kubernetes names `rtoe-<router>` ("router to external").
     pub(crate) fn stems(&self) -> BTreeSet<&str> {
         self.ports
             .values()
@@ -62,6 +64,7 @@ pub(crate) struct Port {
     pub(crate) vlan: Option<u16>,
 }
 
+/// Returns the tables and columns to read from the database file.
 pub(super) fn request() -> MonitorRequest {
     let tables = TABLES.map(|table| {
         let request = TableRequest::new(table.name(), table.columns().iter().copied());
@@ -71,6 +74,7 @@ pub(super) fn request() -> MonitorRequest {
             _ => request,
         }
     });
+    // Where both requests cover a table, keep the one above, which has more columns.
     let mut request = Meters::request();
     request
         .tables
@@ -82,7 +86,7 @@ pub(super) fn request() -> MonitorRequest {
 pub(super) fn routers_by_node(
     snapshot: &Snapshot,
     meters: &Meters,
-    names: &mut Names,
+    names: &mut Interner,
 ) -> BTreeMap<String, Routers> {
     let mut rows = Rows::default();
     // In a large zone most ports and routes belong to other nodes, so filter them out early.
@@ -102,9 +106,10 @@ pub(super) fn routers_by_node(
         }
     }
 
+    // Collect each node's external ports and their subnets.
     let mut nodes = BTreeMap::<String, Routers>::new();
     let mut router_names = BTreeMap::<String, Vec<&str>>::new();
-    let networks: BTreeMap<_, _> = rows
+    let cidrs_by_port: BTreeMap<_, _> = rows
         .router_ports
         .values()
         .map(|port| (&port.name, &port.networks))
@@ -117,13 +122,12 @@ pub(super) fn routers_by_node(
             chassis: port.chassis,
             ..Routers::default()
         });
-        let name = rows.routers.get(&port.router).map(|router| &*router.name);
-        router_names
-            .entry(node.to_owned())
-            .or_default()
-            .extend(name);
-        for network in networks.get(&port.name).copied().into_iter().flatten() {
-            if let Ok(prefix) = network.parse::<Prefix>()
+        let node_router_names = router_names.entry(node.to_owned()).or_default();
+        if let Some(router) = rows.routers.get(&port.router) {
+            node_router_names.push(&router.name);
+        }
+        for cidr in cidrs_by_port.get(&port.name).copied().into_iter().flatten() {
+            if let Ok(prefix) = cidr.parse::<Prefix>()
                 && !is_masquerade(prefix.address)
             {
                 routers.subnets.insert((prefix.network(), port.vlan));
@@ -137,24 +141,27 @@ pub(super) fn routers_by_node(
         });
     }
 
+    // A route belongs to the node that its output port is named after.
     for route in rows.routes.values() {
         if let Some(port) = route.output_port.as_deref()
             && let Some((_, node)) = names.split_port(port)
             && let Some(routers) = nodes.get_mut(node)
+            && let Ok(next_hop) = route.next_hop.parse::<IpAddr>()
         {
-            routers.next_hops.extend(route.next_hop.parse::<IpAddr>());
+            routers.next_hops.insert(next_hop);
         }
     }
 
-    // In a multi-node zone, the database doesn't record which node a port is on.
+    // In a multi-node zone, the database doesn't record which node a localnet network's port is on.
     let is_single_node_zone = nodes.len() == 1;
+    // Both maps have the same keys, so their values line up.
     for (routers, router_names) in nodes.values_mut().zip(router_names.into_values()) {
         let addresses: Vec<_> = routers
             .subnets
             .iter()
             .map(|(subnet, _)| subnet.address)
             .collect();
-        routers.setup = meters.of_routers(router_names.into_iter(), &addresses);
+        routers.setup = meters.setup_for_routers(router_names.into_iter(), &addresses);
         if is_single_node_zone {
             routers.localnet_ports = localnet_ports(&rows);
         }
@@ -171,6 +178,7 @@ const fn is_masquerade(address: IpAddr) -> bool {
     }
 }
 
+/// Counts the ports on the switches of localnet networks, by physical network and VLAN.
 fn localnet_ports(rows: &Rows) -> BTreeMap<(Arc<str>, Option<u16>), usize> {
     let mut ports = BTreeMap::new();
     for switch in rows.switches.values() {

@@ -13,13 +13,13 @@ const NETWORK_LOGS: &str = "network_logs";
 /// downloads.
 fn normalised_name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let plain = name.rsplit_once('(').and_then(|(start, rest)| {
+    let without_counter = name.rsplit_once('(').and_then(|(start, rest)| {
         let end = rest
             .trim_start_matches(char::is_numeric)
             .strip_prefix(')')?;
         Some([start.trim_end(), end].concat())
     });
-    plain.as_deref().unwrap_or(&name).to_lowercase()
+    without_counter.as_deref().unwrap_or(&name).to_lowercase()
 }
 
 /// Returns `true` if the file name ends with one of `suffixes`, ignoring compression and partial
@@ -38,8 +38,9 @@ fn has_suffix(path: &Path, suffixes: &[&str]) -> bool {
     let name = ignored_extensions
         .iter()
         .fold(&*name, |name, suffix| name.trim_end_matches(suffix));
-    let is_output = path.iter().any(|dir| dir == SOS_COMMANDS);
-    !is_output && suffixes.iter().any(|suffix| name.ends_with(suffix))
+    // Command output is named after the command's arguments, so its suffix means nothing.
+    let is_command_output = path.iter().any(|dir| dir == SOS_COMMANDS);
+    !is_command_output && suffixes.iter().any(|suffix| name.ends_with(suffix))
 }
 
 pub(super) fn is_named_like_database(path: &Path) -> bool {
@@ -140,9 +141,11 @@ fn name_contains(path: &Path, words: &[&str]) -> bool {
 
 /// Returns the root of the must-gather or sosreport containing this database.
 pub(super) fn report_root(database: &Path) -> Option<&Path> {
+    // Databases are in `<root>/network_logs` in a must-gather, and `<root>/var/lib` in a sosreport.
     let mut dirs = database.ancestors();
     dirs.find(|dir| {
-        dir.ends_with(NETWORK_LOGS) || dir.ends_with("var") && database.starts_with(dir.join("lib"))
+        dir.ends_with(NETWORK_LOGS)
+            || (dir.ends_with("var") && database.starts_with(dir.join("lib")))
     })?
     .parent()
 }

@@ -1,5 +1,5 @@
 //! Extracts bridge names from a southbound database snapshot and finds the addresses for which
-//! routers have conflicting MACs. This module does no I/O.
+//! routers have conflicting MACs ("disputes"). This module does no I/O.
 
 use std::{
     cmp::Reverse,
@@ -13,7 +13,7 @@ use neighsteer_ovn::{constants::is_external_port, node_checks::Meters};
 use neighsteer_ovsdb::{MonitorRequest, Row, Snapshot, TableRequest};
 
 use super::{
-    names::Names,
+    names::Interner,
     northbound::{Port, Routers},
 };
 
@@ -22,7 +22,7 @@ const MAX_DISPUTES: usize = 32;
 /// The physical network name that OVN-Kubernetes uses for the default network.
 const DEFAULT_PHYSICAL_NETWORK: &str = "physnet";
 /// Maximum number of undisputed addresses to keep per node.
-const MAX_AGREED: usize = 256;
+const MAX_UNDISPUTED: usize = 256;
 
 /// The MAC bindings of one node.
 #[derive(Default)]
@@ -49,24 +49,28 @@ pub(crate) struct Binding {
     pub(crate) at_ms: i64,
 }
 
+/// Returns the tables and columns to read from the database file.
 pub(super) fn request() -> MonitorRequest {
     let dynamic = TableRequest::new("MAC_Binding", ["logical_port", "ip", "mac"]);
-    let columns = ["logical_port", "ip", "override_dynamic_mac"];
+    let static_columns = ["logical_port", "ip", "override_dynamic_mac"];
     MonitorRequest::new()
         .table(TableRequest::new("Chassis", ["name", "other_config"]))
         .table(TableRequest::new("Datapath_Binding", ["external_ids"]))
-        .table(TableRequest::new("Static_MAC_Binding", columns))
+        .table(TableRequest::new("Static_MAC_Binding", static_columns))
         .table(dynamic.optional_column("timestamp"))
 }
 
 /// Groups the MAC bindings in `snapshot` by node.
 pub(super) fn bindings_by_node(
     snapshot: &Snapshot,
-    names: &mut Names,
+    names: &mut Interner,
 ) -> BTreeMap<String, Bindings> {
     let rows = |table| snapshot.rows(table).map(|(_, row)| row);
     let map_value = |row: &Row, column, key| row.string_map(column).ok()?.remove(key);
     let mut nodes = BTreeMap::<String, Bindings>::new();
+
+    // Derive each gateway router's external port from the name of its datapath. The port is named
+    // `rtoe-GR_<network>_<node>`, or `rtoe-GR_<node>` on the default network.
     for router in rows("Datapath_Binding").filter_map(|row| map_value(row, "external_ids", "name"))
     {
         let port = format!("rtoe-{router}");
@@ -93,29 +97,29 @@ pub(super) fn bindings_by_node(
             .zip(map_value(row, "other_config", "ovn-bridge-mappings"))
     });
     let mappings = Arc::new(mappings.collect::<BTreeMap<_, _>>());
-    let mut addresses = bindings_by_address(snapshot, names);
-    for node in addresses.keys() {
+    let mut addresses_by_node = bindings_by_address(snapshot, names);
+    for node in addresses_by_node.keys() {
         // Bundles don't include named router datapaths, so the node may not have an entry yet.
         nodes.entry(node.clone()).or_default();
     }
 
+    // The meter is configured in the northbound database, so assume the default one here.
     let mut meters = Meters::default();
     meters.are_assumed = true;
     for (node, bindings) in &mut nodes {
-        let mut addresses = addresses.remove(node).unwrap_or_default();
+        let mut addresses = addresses_by_node.remove(node).unwrap_or_default();
         addresses.sort_by_key(|(_, rows)| Reverse(rows.len()));
-        let families: Vec<_> = addresses.iter().map(|(address, _)| *address).collect();
-        bindings.routers.setup = meters.of_routers(std::iter::empty(), &families);
-        let (mut disputes, agreed): (Vec<_>, Vec<_>) =
-            addresses.into_iter().partition(|(_, rows)| {
-                rows.iter()
-                    .zip(rows.iter().skip(1))
-                    .any(|(one, next)| one.mac != next.mac)
-            });
-        let agreed = agreed
+        let ips: Vec<_> = addresses.iter().map(|(address, _)| *address).collect();
+        let router_names = std::iter::empty();
+        bindings.routers.setup = meters.setup_for_routers(router_names, &ips);
+
+        let (mut disputes, undisputed): (Vec<_>, Vec<_>) = addresses
+            .into_iter()
+            .partition(|(_, rows)| has_conflicting_macs(rows));
+        let undisputed = undisputed
             .iter()
             .filter_map(|(address, rows)| Some((*address, rows.first()?.mac)));
-        bindings.undisputed_macs = agreed.take(MAX_AGREED).collect();
+        bindings.undisputed_macs = undisputed.take(MAX_UNDISPUTED).collect();
         bindings.omitted_disputes = disputes.len().saturating_sub(MAX_DISPUTES);
         bindings.disputes = disputes.drain(..).take(MAX_DISPUTES).collect();
         bindings.mappings = Arc::clone(&mappings);
@@ -123,13 +127,18 @@ pub(super) fn bindings_by_node(
     nodes
 }
 
+fn has_conflicting_macs(rows: &[Binding]) -> bool {
+    rows.first()
+        .is_some_and(|first| rows.iter().any(|row| row.mac != first.mac))
+}
+
 /// Groups `MAC_Binding` rows by node and address, skipping any that a static binding overrides.
 fn bindings_by_address(
     snapshot: &Snapshot,
-    names: &mut Names,
+    names: &mut Interner,
 ) -> BTreeMap<String, Vec<(IpAddr, Vec<Binding>)>> {
     let rows = |table| snapshot.rows(table).map(|(_, row)| row);
-    let key = |row: &Row| -> Option<(Arc<str>, IpAddr)> {
+    let port_and_address = |row: &Row| -> Option<(Arc<str>, IpAddr)> {
         row.string("logical_port")
             .ok()
             .zip(row.string("ip").ok()?.parse().ok())
@@ -137,12 +146,12 @@ fn bindings_by_address(
     let overrides = |row: &&Row| row.boolean("override_dynamic_mac") == Ok(true);
     let overridden: BTreeSet<_> = rows("Static_MAC_Binding")
         .filter(overrides)
-        .filter_map(key)
+        .filter_map(port_and_address)
         .collect();
 
     let mut addresses = BTreeMap::<_, Vec<_>>::new();
     for row in rows("MAC_Binding") {
-        let key = key(row).filter(|key| !overridden.contains(key));
+        let key = port_and_address(row).filter(|key| !overridden.contains(key));
         let mac = row.string("mac").ok().and_then(|mac| mac.parse().ok());
         if let Some((port, address)) = key
             && port.contains("rtoe-GR_")

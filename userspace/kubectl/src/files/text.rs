@@ -58,23 +58,25 @@ pub(super) fn tally_log_messages(
     hosts: &mut BTreeMap<Option<Text>, LogSummary>,
 ) -> io::Result<()> {
     each_line_with(file, RESUBMIT_LIMIT_MESSAGE, |line| {
+        // The journal writes `TIME HOST ovs-vswitchd[PID]: ...`, and the log file `TIME|...`.
         let journal = line.split_once(" ovs-vswitchd[");
         let (time, host) = match journal.and_then(|(start, _)| start.rsplit_once(' ')) {
             Some((time, host)) => (time, Some(Text::new(host))),
             None => (line.split_once('|').map_or("", |(time, _)| time), None),
         };
+        // Beyond the limit, messages from new hosts are counted without a hostname.
         let host =
             host.filter(|host| hosts.len() < MAX_HOSTS || hosts.contains_key(&Some(host.clone())));
         let summary = hosts.entry(host).or_default();
         let (_, frame) = line.split_once("while processing ").unwrap_or_default();
         // ICMPv6 types 133 to 136 are router and neighbour solicitations and advertisements.
-        let is_neighbour = |field| {
+        let is_arp_or_ndp = |field| {
             matches!(
                 field,
                 "arp" | "icmp_type=133" | "icmp_type=134" | "icmp_type=135" | "icmp_type=136"
             )
         };
-        if frame.trim_end().split(',').any(is_neighbour) {
+        if frame.trim_end().split(',').any(is_arp_or_ndp) {
             summary.neighbour_lines += 1;
         } else {
             summary.other_lines += 1;
@@ -98,6 +100,7 @@ pub(super) fn is_steered(dump: impl Read) -> io::Result<Option<bool>> {
 /// Returns `true` if the object describes a Windows node. These don't run OVN.
 pub(super) fn is_windows_node(object: impl Read) -> bool {
     let mut is_windows = false;
+    // After a read error, go by the lines read so far.
     each_line_with(object, "kubernetes.io/os: windows", |_| is_windows = true).ok();
     is_windows
 }

@@ -10,13 +10,13 @@ use crate::{
         Api, Container, Error, Query,
         objects::{NODES, Object, Pod},
     },
-    args::{Selection, is_name},
-    text::{Text, names},
+    args::{Selection, is_kubernetes_name},
+    text::{Text, short_list},
 };
 
 /// Namespaces that OVN-Kubernetes runs in. We deliberately don't search the whole cluster, because
 /// any tenant could put our label on a pod.
-const NAMESPACES: [&str; 2] = ["ovn-kubernetes", "openshift-ovn-kubernetes"];
+const OVN_NAMESPACES: [&str; 2] = ["ovn-kubernetes", "openshift-ovn-kubernetes"];
 /// Name of the agent container in the chart.
 const CONTAINER: &str = "agent";
 
@@ -57,17 +57,21 @@ impl Agent {
         let container_name = container
             .map(|container| container.name.clone())
             .unwrap_or_default();
-        let state = status
+        let container_status = status
             .container_statuses
             .iter()
             .find(|status| status.name == container_name);
-        let unreachable_reason = match state.and_then(|status| status.state.first_key_value()) {
-            _ if !is_name(name) => Some("the agent's pod has an invalid name".to_owned()),
+        // Kubernetes reports the state as a map with one key: `running`, `waiting` or `terminated`.
+        let state = container_status.and_then(|status| status.state.first_key_value());
+        let unreachable_reason = match state {
+            _ if !is_kubernetes_name(name) => {
+                Some("the agent's pod has an invalid name".to_owned())
+            }
             _ if pod.spec.node_name.is_empty() => Some("not scheduled to a node yet".to_owned()),
-            Some((state, _)) if state == "running" => None,
-            state => {
+            Some((state_name, _)) if state_name == "running" => None,
+            _ => {
                 let reason = state
-                    .and_then(|(_, state)| state.reason.as_ref())
+                    .and_then(|(_, details)| details.reason.as_ref())
                     .unwrap_or(&status.phase);
                 Some(format!("the agent's container is not running: {reason}"))
             }
@@ -124,13 +128,13 @@ fn http_port(settings: &str) -> Option<u16> {
 /// Returns the default namespaces to search for agents, in order: the OVN-Kubernetes namespaces,
 /// the context namespace, `extra`, and the namespace created by the OpenShift instructions.
 pub(crate) fn usual_namespaces<'a>(api: &'a Api, extra: Option<&'a str>) -> Vec<&'a str> {
-    let mut namespaces = Vec::from(NAMESPACES);
+    let mut namespaces = Vec::from(OVN_NAMESPACES);
     for namespace in [api.default_namespace()]
         .into_iter()
         .chain(extra)
         .chain(["neighsteer"])
     {
-        if is_name(namespace) && !namespaces.contains(&namespace) {
+        if is_kubernetes_name(namespace) && !namespaces.contains(&namespace) {
             namespaces.push(namespace);
         }
     }
@@ -147,7 +151,7 @@ pub(crate) async fn find(
     namespaces: &[impl AsRef<str>],
 ) -> anyhow::Result<Vec<Agent>> {
     let namespaces: Vec<_> = namespaces.iter().map(AsRef::as_ref).collect();
-    let mut forbidden = None;
+    let mut first_forbidden = None;
     for namespace in &namespaces {
         let mut agents = BTreeMap::<Text, Agent>::new();
         let query = Query {
@@ -167,11 +171,14 @@ pub(crate) async fn find(
         match request.await {
             Ok(()) if agents.is_empty() => {}
             Ok(()) => return Ok(agents.into_values().collect()),
-            Err(error @ Error::Forbidden { .. }) => forbidden = forbidden.or(Some(error)),
+            // Try the remaining namespaces, and report this only if they have no agents.
+            Err(error @ Error::Forbidden { .. }) => {
+                first_forbidden = first_forbidden.or(Some(error))
+            }
             Err(error) => return Err(error).context("cannot list the agents' pods"),
         }
     }
-    match forbidden {
+    match first_forbidden {
         Some(error) => Err(error.into()),
         None => bail!(
             "no pod has the labels {} in {}: install the chart, or name the agents' namespace \
@@ -216,7 +223,7 @@ pub(super) async fn select_nodes(
             .binary_search_by(|agent| agent.node.cmp(node))
             .is_ok()
     };
-    let missing = names(explicit_nodes.iter().filter(|node| !has_agent(node)), false);
+    let missing = short_list(explicit_nodes.iter().filter(|node| !has_agent(node)));
     ensure!(missing.is_empty(), "there is no agent pod on {missing}");
     let Some(selector) = &selection.node_selector else {
         return Ok(if explicit_nodes.is_empty() {

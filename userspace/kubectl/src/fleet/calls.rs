@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::spawn_blocking;
 
 use super::{Agent, Fleet};
-use crate::api::{Error, Exit, invalid};
+use crate::api::{Error, Exit, invalid_response};
 
 /// Maximum size of a JSON response. This is ten times the status size for a node with 500 networks
 /// and 200 incidents.
@@ -26,7 +26,7 @@ impl Fleet {
             .api
             .exec(&agent.container, arguments, &mut stdout, MAX_ANSWER_MIB)
             .await?;
-        self.add_caveats(agent, exit.caveats());
+        self.add_caveats(agent, exit.warnings());
         Ok((stdout, exit))
     }
 
@@ -38,7 +38,7 @@ impl Fleet {
         arguments: &[&str],
     ) -> Result<(T, u8), Error> {
         let (stdout, exit) = self.exec(agent, &[arguments, &JSON_FLAGS].concat()).await?;
-        exit.answer(serde_json::from_slice(&stdout))
+        exit.with_output(serde_json::from_slice(&stdout))
     }
 
     /// Like [`Fleet::exec_json`], but parses up to `max_mib` MiB as a stream. Intended for large
@@ -52,7 +52,7 @@ impl Fleet {
         let read_error =
             |error: io::Error| Error::other(format!("cannot read the answer: {error}"));
         let (reader, mut writer) = io::pipe().map_err(read_error)?;
-        let parsed = spawn_blocking(move || {
+        let parser = spawn_blocking(move || {
             let mut reader = BufReader::new(reader);
             let parsed = serde_json::from_reader::<_, T>(&mut reader);
             // Drain the output even if the JSON is invalid: the exit code follows it and explains
@@ -64,10 +64,11 @@ impl Fleet {
             .api
             .exec(&agent.container, &arguments, &mut writer, max_mib)
             .await?;
+        // Close the pipe so that the parser reaches the end of its input.
         drop(writer);
-        self.add_caveats(agent, exit.caveats());
-        let parsed = parsed.await.map_err(|error| read_error(error.into()))?;
-        exit.answer(parsed.map_err(read_error)?)
+        self.add_caveats(agent, exit.warnings());
+        let parsed = parser.await.map_err(|error| read_error(error.into()))?;
+        exit.with_output(parsed.map_err(read_error)?)
     }
 
     /// Fetches JSON from `route` on the agent's HTTP port using port-forward.
@@ -82,10 +83,10 @@ impl Fleet {
         }
         let answer = self
             .api
-            .forward(&agent.container, port, route, MAX_ANSWER_MIB)
+            .get_via_port_forward(&agent.container, port, route, MAX_ANSWER_MIB)
             .await;
         match answer {
-            Ok((200, body)) => serde_json::from_slice(&body).map_err(invalid),
+            Ok((200, body)) => serde_json::from_slice(&body).map_err(invalid_response),
             Ok((404, _)) => Err(Error::other(
                 "the agent is too old to answer this without permission to create pods/exec",
             )),

@@ -22,6 +22,10 @@ use crate::{
     text::Text,
 };
 
+/// The default deadline allows one per-node timeout for each round of parallel queries, and for at
+/// least this many rounds.
+const MIN_ROUNDS: u32 = 4;
+
 /// A handle for querying the agents in a cluster.
 pub(crate) struct Fleet {
     pub(crate) api: Api,
@@ -50,7 +54,9 @@ impl Fleet {
         let selected_nodes = agents::select_nodes(&api, selection, &agents).await?;
         let nodes = selected_nodes.as_ref().map_or(agents.len(), BTreeSet::len);
         let rounds = u32::try_from(nodes.div_ceil(selection.parallel.into())).unwrap_or(1);
-        let timeout = selection.timeout.unwrap_or(node_timeout * rounds.max(4));
+        let timeout = selection
+            .timeout
+            .unwrap_or(node_timeout * rounds.max(MIN_ROUNDS));
         Ok(Self {
             selected_nodes,
             api,

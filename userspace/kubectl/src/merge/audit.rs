@@ -18,8 +18,8 @@ pub(crate) struct AuditReport {
 
 #[derive(Debug, Serialize)]
 struct NodeAudit {
-    /// Whether `neighsteer audit` exited with a non-zero code. Fan-out is not considered a fault if
-    /// the agent is only observing.
+    /// Whether `neighsteer audit` exited with a non-zero code. Flooding frames to every router is
+    /// not considered a fault if the agent is only observing.
     has_fault: bool,
     bridges: Vec<Bridge>,
 }
@@ -33,8 +33,28 @@ struct Bridge {
     /// The findings, truncated. `findings_left_out` is the number omitted.
     findings: Vec<Text>,
     findings_left_out: usize,
-    /// Not reported by 0.3.0 and earlier.
+    /// Whether the bridge needs steering. Not reported by 0.3.0 and earlier.
     need: Option<Need>,
+}
+
+/// The report section that lists a bridge's findings.
+#[derive(PartialEq, Eq)]
+enum FindingGroup {
+    Fault,
+    ObservedOnly,
+    WithinLimit,
+}
+
+impl FindingGroup {
+    const fn for_bridge(audit: &NodeAudit, bridge: &Bridge) -> Self {
+        if audit.has_fault {
+            Self::Fault
+        } else if bridge.steered {
+            Self::WithinLimit
+        } else {
+            Self::ObservedOnly
+        }
+    }
 }
 
 impl From<Audit> for Bridge {
@@ -43,6 +63,7 @@ impl From<Audit> for Bridge {
         Self {
             bridge: audit.bridge,
             steered: audit.steered,
+            // Each traced frame reports its resubmit count as `lookups`.
             resubmits: audit.lookups.iter().map(|frame| frame.lookups).max(),
             findings_left_out: audit.findings.left_out,
             need: audit.verdict.and_then(|verdict| verdict.need),
@@ -96,24 +117,20 @@ impl Report for AuditReport {
         let verdicts = verdicts.iter().map(|(node, text)| (*node, text));
         lines.extend(section("verdicts:", group_by_message(verdicts, is_wide)));
 
-        for (heading, has_fault, is_steered) in [
-            ("findings:", true, None),
+        for (group, heading) in [
+            (FindingGroup::Fault, "findings:"),
             (
+                FindingGroup::ObservedOnly,
                 "no fault yet, because these agents only observe:",
-                false,
-                Some(false),
             ),
             (
+                FindingGroup::WithinLimit,
                 "no fault yet, because no frame exceeds the limit:",
-                false,
-                Some(true),
             ),
         ] {
             let mut messages = Vec::new();
             for (node, audit, bridge) in self.bridges() {
-                if audit.has_fault != has_fault
-                    || is_steered.is_some_and(|steered| steered != bridge.steered)
-                {
+                if FindingGroup::for_bridge(audit, bridge) != group {
                     continue;
                 }
                 for finding in &bridge.findings {

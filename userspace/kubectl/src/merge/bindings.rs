@@ -1,5 +1,8 @@
 //! Builds the `bindings` report, which shows how many follower rows are out of sync with the source
 //! on each bridge.
+//!
+//! The source is the gateway router that learns MACs from the network. Its `MAC_Binding` rows are
+//! copied to the bridge's other gateway routers, the followers.
 
 use std::collections::BTreeMap;
 
@@ -50,19 +53,20 @@ impl Report for BindingsReport {
         ];
         let rows = self.nodes.iter().flat_map(|(node, result)| {
             result.bridges.iter().map(move |bridge| {
-                let rows = &bridge.total;
+                let totals = &bridge.total;
                 let states = [
-                    rows.right,
-                    rows.missing,
-                    rows.stale,
-                    rows.wrong,
-                    rows.shared,
-                    rows.expiring,
-                    rows.other_datapath,
+                    totals.right,
+                    totals.missing,
+                    totals.stale,
+                    totals.wrong,
+                    totals.shared,
+                    totals.expiring,
+                    totals.other_datapath,
                 ];
+                let binding_count = bridge.bindings.0;
+                let follower_count = bridge.followers.0;
                 let mut cells = vec![node.to_string(), bridge.bridge.to_string()];
-                cells
-                    .extend([bridge.bindings.0, bridge.followers.0].map(|count| count.to_string()));
+                cells.extend([binding_count, follower_count].map(|count| count.to_string()));
                 cells.extend(states.map(|count| count.to_string()));
                 cells
             })

@@ -78,11 +78,12 @@ pub(crate) fn validate_archive(archive: impl Read) -> io::Result<()> {
         }
         let path = String::from_utf8_lossy(&path);
         let mut parts = path.split(['/', '\\', '\0']);
+        // Reject absolute paths, Windows drive letters and parent directories.
         if path.starts_with(['/', '\\'])
             || path.get(1..2) == Some(":")
             || parts.any(|part| part == "..")
         {
-            return reject(format!("its path {path} leads out of its folder"));
+            return reject(format!("its path {path} escapes its folder"));
         }
 
         entries += 1;
@@ -94,7 +95,8 @@ pub(crate) fn validate_archive(archive: impl Read) -> io::Result<()> {
             return reject(too_large);
         }
     }
-    match (decoder.limit(), entries) {
+    let remaining_byte_budget = decoder.limit();
+    match (remaining_byte_budget, entries) {
         (0, _) => reject(too_large),
         (_, 0) => reject("it is empty".to_owned()),
         _ => Ok(()),

@@ -22,12 +22,14 @@ pub(crate) fn for_status(status: &Status) -> Vec<Text> {
     }
     for group in status.groups.iter() {
         let bridge = &group.bridge;
-        let reason = group.not_counted.as_ref();
-        caveats.extend(reason.map(|why| format!("frames of {bridge} are not counted: {why}")));
+        if let Some(reason) = &group.not_counted {
+            caveats.push(format!("frames of {bridge} are not counted: {reason}"));
+        }
     }
     for (bridge, mirror) in &status.mirror {
-        let warning = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref());
-        caveats.extend(warning.map(|warning| format!("bridge {bridge}: {warning}")));
+        if let Some(warning) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref()) {
+            caveats.push(format!("bridge {bridge}: {warning}"));
+        }
     }
     for (bridge, lookup) in &status.shared_lookup {
         if &*lookup.state == "unavailable" {
@@ -35,8 +37,9 @@ pub(crate) fn for_status(status: &Status) -> Vec<Text> {
             caveats.push(format!("bridge {bridge}: {warning}"));
         }
     }
-    if status.skipped.0 > 0 {
-        let objects = count(status.skipped.0, "object");
+    let skipped_count = status.skipped.0;
+    if skipped_count > 0 {
+        let objects = count(skipped_count, "object");
         caveats.push(format!("left out: {objects}; see `neighsteer topology`"));
     }
     caveats.into_iter().map(Text::new).collect()

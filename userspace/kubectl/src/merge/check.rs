@@ -19,7 +19,7 @@ use super::{
 };
 use crate::text::{Text, count};
 
-const LIMIT: u64 = RESUBMIT_LIMIT as u64;
+const MAX_RESUBMITS: u64 = RESUBMIT_LIMIT as u64;
 /// Percentage of the resubmit limit at which a bridge is considered close to it.
 const NEAR_PERCENT: u64 = 80;
 /// Per-node cap, applied separately to errors and warnings.
@@ -56,6 +56,7 @@ struct Bridge {
     networks: Option<usize>,
     /// Resubmit count for the most expensive frame, or `None` if no frame was traced.
     resubmits: Option<u32>,
+    /// How close the bridge is to the resubmit limit.
     limit: Limit,
     /// Number of networks that can be added before hitting the limit. `None` if unknown or if the
     /// bridge is steered.
@@ -77,6 +78,7 @@ impl Bridge {
         bridge
     }
 
+    /// Returns whether the bridge needs steering, if the agent reports that.
     fn answer(&self) -> Option<Answer> {
         self.need.as_ref().map(|need| need.answer)
     }
@@ -91,25 +93,27 @@ impl Bridge {
 
     /// Estimates the limit status and headroom for 0.2.0 and earlier, which don't report a verdict.
     fn estimated(audit: &Audit, networks: Option<usize>) -> Self {
+        // Each traced frame reports its resubmit count as `lookups`.
         let frames = audit.lookups.iter();
         let resubmits = frames.clone().map(|frame| frame.lookups).max();
+        // On a steered bridge, a frame that reaches only one router doesn't grow with the networks.
+        let baseline_routers = u32::from(audit.steered);
         // Assume each new router adds the current average cost. The average includes fixed
         // overhead, so the estimate is conservative.
-        let room = frames
+        let room_per_frame = frames
             .clone()
-            .filter(|frame| frame.routers > u32::from(audit.steered))
+            .filter(|frame| frame.routers > baseline_routers)
             .filter_map(|frame| {
                 let used = u64::from(frame.lookups);
                 let routers = u64::from(frame.routers);
-                (LIMIT.saturating_sub(used) * routers).checked_div(used)
+                (MAX_RESUBMITS.saturating_sub(used) * routers).checked_div(used)
             });
-        let (limit, room) = match room.min() {
+        let is_near_limit = u64::from(resubmits.unwrap_or(0)) * 100 >= MAX_RESUBMITS * NEAR_PERCENT;
+        let (limit, room) = match room_per_frame.min() {
             _ if frames.clone().any(|frame| frame.over_limit) => (Limit::Over, Some(0)),
             None if audit.steered && resubmits.is_some() => (Limit::Steered, None),
             None => (Limit::Unknown, None),
-            room if u64::from(resubmits.unwrap_or(0)) * 100 >= LIMIT * NEAR_PERCENT => {
-                (Limit::Near, room)
-            }
+            room if is_near_limit => (Limit::Near, room),
             room => (Limit::Below, room),
         };
         Self {
@@ -166,6 +170,7 @@ impl NodeCheck {
     }
 
     pub(crate) fn add_dry_run(&mut self, run: &DryRun) {
+        // The lists in a dry run are deserialised as their lengths, which `.0` unwraps.
         let flows = run
             .bridges
             .iter()
@@ -175,28 +180,30 @@ impl NodeCheck {
             flows: flows.fold(0, usize::saturating_add),
             rows: run.bindings.0.saturating_add(static_rows),
         });
+
         let mut warn = |text: &str| self.add_warning(format!("dry run: {text}"));
         if run.paused {
             warn("the agent is paused, and steers only after `neighsteer resume`");
         }
         for bridge in run.bridges.iter() {
-            let mut warn = |text: &str| warn(&format!("bridge {}: {text}", bridge.bridge));
+            let mut warn_for_bridge =
+                |text: &str| warn(&format!("bridge {}: {text}", bridge.bridge));
             if bridge.standing_down {
-                warn("another program steers it, so the agent would not");
+                warn_for_bridge("another program steers it, so the agent would not");
             }
             if bridge.waits_for_manager {
-                warn("the agent would wait for the flows of ovnkube-node");
+                warn_for_bridge("the agent would wait for the flows of ovnkube-node");
             }
             // In `auto` mode only 0.3.0 skips neighbours, and that is expected on a large segment.
             let is_auto = bridge.mirror.iter().any(|mode| &*mode.setting == "auto");
             if bridge.neighbours_left_out > 0 && !is_auto {
                 let neighbours = count(bridge.neighbours_left_out, "neighbour");
-                warn(&format!(
+                warn_for_bridge(&format!(
                     "{neighbours} would not be mirrored: see --mirror-neighbours"
                 ));
             }
             for warning in bridge.mirror.iter().flat_map(|mode| &mode.warning) {
-                warn(warning);
+                warn_for_bridge(warning);
             }
         }
         if run.left_out.0 > 0 {
@@ -227,7 +234,7 @@ impl NodeCheck {
 
     fn row(&self, node: &Text, bridge: Option<&Bridge>) -> Vec<String> {
         let need = bridge.and_then(|bridge| bridge.need.as_ref());
-        // Versions up to 0.3.0 only check the resubmit limit, so derive the step from that.
+        // Versions up to 0.3.0 only check the resubmit limit, so the recommendation uses that.
         let fallback_step = bridge.and_then(|bridge| match bridge.limit {
             Limit::Over => Some("steer"),
             Limit::Near => Some("steer-soon"),
@@ -245,7 +252,7 @@ impl NodeCheck {
             cell(bridge.and_then(|bridge| bridge.networks)),
             cell(need.map(verdicts::step_cell).or(fallback_step)),
             cell(need.and_then(|need| need.addresses_at_once)),
-            verdicts::resubmits_cell(resubmits, false),
+            verdicts::resubmits_cell(resubmits),
             cell(bridge.and_then(Bridge::room)),
             self.errors.len().to_string(),
             self.other_warnings().count().to_string(),
@@ -265,11 +272,13 @@ impl CheckReport {
         };
         let needing_steering = count_nodes(Some(Answer::Yes));
         let soon = count_nodes(Some(Answer::Soon));
-        let unjudged = match count_nodes(None) {
+        let unassessed_note = match count_nodes(None) {
             0 => String::new(),
-            older => format!("; {older} not judged: the agent is too old to check OVN's meter"),
+            older => format!("; {older} not assessed: the agent is too old to check OVN's meter"),
         };
-        format!("{needing_steering} of {total} in need of steering, {soon} soon{unjudged}")
+        format!(
+            "{needing_steering} of {total} in need of steering, {soon} will need it soon{unassessed_note}"
+        )
     }
 }
 

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::{
     files::{Node, northbound::Port, southbound::Binding},
-    text::{Text, count, names},
+    text::{Text, count, names, short_list},
 };
 
 /// Maximum number of MACs listed per address.
@@ -43,6 +43,7 @@ pub(super) struct MacHolders {
 
 impl Disagreement {
     /// Groups the `rows` belonging to `ports` by MAC. Returns `None` unless they conflict.
+    /// `ports` is keyed by `stem`, the port name without the node suffix.
     pub(super) fn conflicting_macs(
         ports: &BTreeMap<&str, &Port>,
         rows: &[Binding],
@@ -69,15 +70,15 @@ impl Disagreement {
 
     /// Formats the message without network names, so that nodes that missed the same failover
     /// produce identical text.
-    pub(super) fn short_sentence(&self) -> Text {
+    pub(super) fn short_message(&self) -> Text {
         let macs: BTreeSet<_> = self.macs.iter().map(|holders| holders.mac).collect();
         self.format_message(&format!(
             "{}; `--node` names the networks",
-            names(macs, false)
+            short_list(macs)
         ))
     }
 
-    pub(super) fn sentence(&self, is_wide: bool) -> Text {
+    pub(super) fn message(&self, is_wide: bool) -> Text {
         let mut macs: Vec<_> = self.macs.iter().collect();
         // Long messages are truncated, so put the smallest groups first.
         macs.sort_by_key(|holders| holders.networks.len());
@@ -108,6 +109,7 @@ const fn address_role(is_next_hop: bool) -> &'static str {
 /// Returns a warning for every address that a node resolves differently from other nodes in its
 /// subnet.
 pub(super) fn cross_node_warnings(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, Text)> {
+    // Group the nodes by address and subnet, and then by MAC. Next hops sort first.
     let mut addresses = BTreeMap::<_, BTreeMap<Mac, Vec<&Text>>>::new();
     for (name, node) in nodes {
         let (Some((_, routers)), Some((_, bindings))) = (&node.routers, &node.bindings) else {
@@ -142,10 +144,10 @@ pub(super) fn cross_node_warnings(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, T
         let list: Vec<_> = macs
             .iter()
             .take(MAX_MACS)
-            .map(|(mac, nodes)| format!("{mac} on {}", names(nodes, false)))
+            .map(|(mac, nodes)| format!("{mac} on {}", short_list(nodes)))
             .collect();
         let text = Text::new(format!(
-            "nodes disagree on the {} {address}: {}; that is load sharing, or a missed failover",
+            "nodes disagree on the {} {address}: {}; this indicates load sharing or a missed failover",
             address_role(is_next_hop),
             list.join("; ")
         ));

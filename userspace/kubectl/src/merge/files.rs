@@ -16,7 +16,12 @@ use super::{
     verdicts::{self, COLUMNS},
 };
 use crate::{
-    files::{CollectedData, HostLog, Node, northbound::Port, text::LogSummary},
+    files::{
+        CollectedData, HostLog, Node,
+        northbound::{Port, Routers},
+        southbound::Bindings,
+        text::LogSummary,
+    },
     text::{Text, count},
 };
 
@@ -27,6 +32,7 @@ pub(crate) struct FilesReport {
     other_logs: Vec<Text>,
     /// Errors for databases, bundles and archives that could not be read, keyed by path.
     unread: BTreeMap<Text, Text>,
+    /// Whether any log shows an ARP or NDP frame hitting the resubmit limit.
     #[serde(skip)]
     has_logged_loss: bool,
 }
@@ -38,7 +44,9 @@ struct NodeReport {
     warnings: Vec<Text>,
     /// Addresses that routers disagree on. Each also has a message in `errors`.
     disagreements: Vec<Disagreement>,
-    cannot_show: Vec<Text>,
+    /// What cannot be determined from the files.
+    #[serde(rename = "cannot_show")]
+    limitations: Vec<Text>,
     /// Time of the latest change in the node's files, in ms since the epoch.
     at_ms: Option<i64>,
 }
@@ -79,13 +87,13 @@ impl Bridge {
 
 /// Looks up the bridge for a physical network in `ovn-bridge-mappings`, falling back to the network
 /// name.
-fn bridge_name<'a>(mappings: Option<&'a Arc<str>>, physical: &'a str) -> &'a str {
+fn bridge_name<'a>(mappings: Option<&'a Arc<str>>, physical_network: &'a str) -> &'a str {
     mappings
         .into_iter()
         .flat_map(|pairs| pairs.split(','))
         .filter_map(|pair| pair.trim().split_once(':'))
-        .find(|(network, _)| *network == physical)
-        .map_or(physical, |(_, bridge)| bridge)
+        .find(|(network, _)| *network == physical_network)
+        .map_or(physical_network, |(_, bridge)| bridge)
 }
 
 impl NodeReport {
@@ -97,39 +105,22 @@ impl NodeReport {
             at_ms: node.sources().filter_map(|source| source.at_ms).max(),
             ..Self::default()
         };
+        // Prefer the routers in the northbound database, and fall back to the southbound one.
         let Some(routers) = routers.or(bindings.map(|bindings| &bindings.routers)) else {
-            report.errors.extend(database_problem.map(Text::new));
+            if let Some(problem) = database_problem {
+                report.errors.push(Text::new(problem));
+            }
             report.add_logs(logs);
             return report;
         };
 
-        // Group the routers' external ports by bridge.
+        // Without a northbound database the chassis is unknown, so use the first mappings.
         let mappings = bindings.and_then(|bindings| match &node.routers {
             Some(_) => bindings.mappings.get(&routers.chassis),
             None => bindings.mappings.values().next(),
         });
-        let mut bridges = BTreeMap::<_, Vec<&Port>>::new();
-        for (physical, ports) in &routers.ports {
-            bridges
-                .entry(bridge_name(mappings, physical))
-                .or_default()
-                .extend(ports);
-        }
-        if database_problem.is_some() {
-            // The northbound file may be the incomplete one, so add routers that only appear in the
-            // southbound database.
-            let known_stems = routers.stems();
-            for (physical, ports) in bindings.iter().flat_map(|bindings| &bindings.routers.ports) {
-                for port in ports.iter().filter(|port| {
-                    ports.len() > known_stems.len() && !known_stems.contains(&*port.stem)
-                }) {
-                    bridges
-                        .entry(bridge_name(mappings, physical))
-                        .or_default()
-                        .push(port);
-                }
-            }
-        }
+        let is_partial = database_problem.is_some();
+        let bridges = ports_by_bridge(routers, bindings, mappings, is_partial);
 
         // Find each bridge's MAC conflicts and estimate its load.
         for (name, ports) in bridges {
@@ -150,6 +141,7 @@ impl NodeReport {
                     .or_default()
                     .insert(&*port.stem, port);
             }
+            // `disputes` holds the rows of each address that has more than one MAC.
             for (address, rows) in bindings.iter().flat_map(|bindings| &bindings.disputes) {
                 let macs = vlans
                     .values()
@@ -167,15 +159,15 @@ impl NodeReport {
                 .iter()
                 .map(|(vlan, ports)| (*vlan, (ports.len(), 0)))
                 .collect();
-            for ((physical, vlan), ports) in &routers.localnet_ports {
-                if bridge_name(mappings, physical) == name {
+            for ((physical_network, vlan), ports) in &routers.localnet_ports {
+                if bridge_name(mappings, physical_network) == name {
                     let (_, localnet_ports) = sizes.entry(*vlan).or_default();
                     *localnet_ports += ports;
                 }
             }
             let mut load = Load::estimated(&sizes.into_values().collect::<Vec<_>>(), is_steered);
             load.setup = routers.setup;
-            load.is_partial = database_problem.is_some();
+            load.is_partial = is_partial;
             load.observed = node.observed.get(name).copied().unwrap_or_default();
             load.observed.stale_macs |= report
                 .disagreements
@@ -190,22 +182,25 @@ impl NodeReport {
         report
             .disagreements
             .sort_by_key(|disagreement| (!disagreement.is_next_hop, disagreement.address));
+        let is_wide = false;
         report.errors = report
             .disagreements
             .iter()
-            .map(|disagreement| disagreement.sentence(false))
+            .map(|disagreement| disagreement.message(is_wide))
             .collect();
-        report.errors.extend(database_problem.map(Text::new));
-        report.add_caveats_for_missing_data(node);
+        if let Some(problem) = database_problem {
+            report.errors.push(Text::new(problem));
+        }
+        report.note_missing_data(node);
         report.add_logs(logs);
         report
     }
 
     fn add_limitation(&mut self, what: impl AsRef<str>) {
-        self.cannot_show.push(Text::new(what));
+        self.limitations.push(Text::new(what));
     }
 
-    fn add_caveats_for_missing_data(&mut self, node: &Node) {
+    fn note_missing_data(&mut self, node: &Node) {
         if let Some((_, bindings)) = &node.bindings
             && bindings.omitted_disputes > 0
         {
@@ -262,19 +257,20 @@ impl NodeReport {
     }
 
     fn add_log(&mut self, path: &Path, summary: &LogSummary) {
-        let is_expected = self.has_answer(Answer::Yes)
+        // These verdicts predict trouble. `NoCure` means that steering would not fix it.
+        let is_explained_by_verdict = self.has_answer(Answer::Yes)
             || self.has_answer(Answer::Soon)
             || self.has_answer(Answer::NoCure);
-        let [neighbour, other] = log_messages(path, summary);
-        match neighbour {
-            Some(sentence) if is_expected => self.errors.push(sentence),
-            Some(sentence) => self.errors.push(Text::new(format!(
-                "{sentence}; the estimate does not explain that: the lines may be older than \
+        let [arp_ndp_message, other_frames_message] = log_messages(path, summary);
+        match arp_ndp_message {
+            Some(message) if is_explained_by_verdict => self.errors.push(message),
+            Some(message) => self.errors.push(Text::new(format!(
+                "{message}; the estimate does not explain that: the lines may be older than \
                  the verdict, or about requests for the node's address"
             ))),
             None => {}
         }
-        self.warnings.extend(other);
+        self.warnings.extend(other_frames_message);
     }
 
     fn has_answer(&self, answer: Answer) -> bool {
@@ -284,11 +280,52 @@ impl NodeReport {
     }
 }
 
+/// Groups the routers' external ports by bridge. `is_partial` is set if the node's databases are
+/// incomplete or inconsistent.
+fn ports_by_bridge<'a>(
+    routers: &'a Routers,
+    bindings: Option<&'a Bindings>,
+    mappings: Option<&'a Arc<str>>,
+    is_partial: bool,
+) -> BTreeMap<&'a str, Vec<&'a Port>> {
+    let mut bridges = BTreeMap::<_, Vec<&Port>>::new();
+    for (physical_network, ports) in &routers.ports {
+        bridges
+            .entry(bridge_name(mappings, physical_network))
+            .or_default()
+            .extend(ports);
+    }
+    if is_partial {
+        // The northbound file may be the incomplete one, so add routers that only appear in the
+        // southbound database.
+        // A stem is a port name without the node suffix.
+        let known_stems = routers.stems();
+        for (physical_network, ports) in bindings
+            .into_iter()
+            .flat_map(|bindings| &bindings.routers.ports)
+        {
+            if ports.len() <= known_stems.len() {
+                continue;
+            }
+            for port in ports
+                .iter()
+                .filter(|port| !known_stems.contains(&*port.stem))
+            {
+                bridges
+                    .entry(bridge_name(mappings, physical_network))
+                    .or_default()
+                    .push(port);
+            }
+        }
+    }
+    bridges
+}
+
 /// Summarises a log as two optional messages: one for ARP or NDP, and one for other frames.
 fn log_messages(path: &Path, summary: &LogSummary) -> [Option<Text>; 2] {
     let path = path.display();
     let last = &summary.last_timestamp;
-    let sentence = |lines: usize, kind: &str| {
+    let message = |lines: usize, kind: &str| {
         if lines == 0 {
             return None;
         }
@@ -298,19 +335,19 @@ fn log_messages(path: &Path, summary: &LogSummary) -> [Option<Text>; 2] {
         )))
     };
     [
-        sentence(summary.neighbour_lines, "ARP or NDP"),
-        sentence(summary.other_lines, "other frames"),
+        message(summary.neighbour_lines, "ARP or NDP"),
+        message(summary.other_lines, "other frames"),
     ]
 }
 
 impl FilesReport {
-    pub(crate) fn new(found: CollectedData) -> (Self, Coverage) {
+    pub(crate) fn new(collected: CollectedData) -> (Self, Coverage) {
         let mut report = Self {
-            unread: found.unread_paths,
+            unread: collected.unread_paths,
             ..Self::default()
         };
         let mut coverage = Coverage {
-            answered: found.nodes.len(),
+            answered: collected.nodes.len(),
             ..Coverage::default()
         };
         let mut logs = BTreeMap::<_, Vec<_>>::new();
@@ -318,23 +355,24 @@ impl FilesReport {
             host,
             path,
             summary,
-        } in &found.logs
+        } in &collected.logs
         {
             report.has_logged_loss |= summary.neighbour_lines > 0;
-            if let Some(node) = host.as_ref().filter(|host| found.nodes.contains_key(host)) {
+            if let Some(node) = host
+                .as_ref()
+                .filter(|host| collected.nodes.contains_key(host))
+            {
                 logs.entry(node).or_default().push((&**path, summary));
                 continue;
             }
-            let sentences = log_messages(path, summary).into_iter().flatten();
-            report
-                .other_logs
-                .extend(sentences.map(|sentence| match host {
-                    Some(host) => Text::new(format!("{host}: {sentence}")),
-                    None => sentence,
-                }));
+            let messages = log_messages(path, summary).into_iter().flatten();
+            report.other_logs.extend(messages.map(|message| match host {
+                Some(host) => Text::new(format!("{host}: {message}")),
+                None => message,
+            }));
         }
 
-        for (name, node) in &found.nodes {
+        for (name, node) in &collected.nodes {
             coverage.add_caveats(name, node.notes.keys().cloned());
             for source in node.sources().filter(|source| source.is_cut_off) {
                 let caveat = format!(
@@ -348,7 +386,7 @@ impl FilesReport {
                 .nodes
                 .insert(name.clone(), NodeReport::new(node, &logs));
         }
-        for (name, warning) in cross_node_warnings(&found.nodes) {
+        for (name, warning) in cross_node_warnings(&collected.nodes) {
             if let Some(node) = report.nodes.get_mut(name) {
                 node.warnings.push(warning);
             }
@@ -372,7 +410,8 @@ impl FilesReport {
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        let unknown = |name: &str, errors: usize| {
+        // A row of `COLUMNS` in which only the name and the error count are known.
+        let unknown_row = |name: &str, errors: usize| {
             [
                 name,
                 "-",
@@ -390,7 +429,7 @@ impl FilesReport {
         let mut rows = Vec::new();
         for (name, node) in &self.nodes {
             if node.bridges.is_empty() {
-                rows.push(unknown(name, node.errors.len()));
+                rows.push(unknown_row(name, node.errors.len()));
             }
             for bridge in &node.bridges {
                 rows.push(vec![
@@ -399,7 +438,7 @@ impl FilesReport {
                     bridge.networks.to_string(),
                     verdicts::step_cell(&bridge.need).to_owned(),
                     cell(bridge.need.addresses_at_once),
-                    verdicts::resubmits_cell(bridge.resubmits, true),
+                    verdicts::estimated_resubmits_cell(bridge.resubmits),
                     cell(bridge.need.room),
                     node.errors.len().to_string(),
                     node.warnings.len().to_string(),
@@ -407,7 +446,7 @@ impl FilesReport {
             }
         }
         if !self.unread.is_empty() {
-            rows.push(unknown("<unread>", self.unread.len()));
+            rows.push(unknown_row("<unread>", self.unread.len()));
         }
         rows
     }
@@ -442,19 +481,19 @@ impl Report for FilesReport {
         };
         let needing_steering = count_nodes(Answer::Yes);
         let soon = count_nodes(Answer::Soon);
-        let all = count(self.nodes.len(), "node");
+        let total_nodes = count(self.nodes.len(), "node");
         let is_unknown =
             |node: &&NodeReport| node.bridges.is_empty() || node.has_answer(Answer::Unknown);
         let unknown = match self.nodes.values().filter(is_unknown).count() {
             0 => String::new(),
-            nodes => format!("; {nodes} not judged"),
+            nodes => format!("; {nodes} not assessed"),
         };
         let unread = match self.unread.len() {
             0 => String::new(),
             paths => format!("; {} not read", count(paths, "path")),
         };
         lines.push(format!(
-            "\n{needing_steering} of {all} in need of steering, {soon} soon{unknown}{unread}"
+            "\n{needing_steering} of {total_nodes} in need of steering, {soon} will need it soon{unknown}{unread}"
         ));
         let bridges = self.nodes.iter().flat_map(|(name, node)| {
             node.bridges
@@ -469,21 +508,22 @@ impl Report for FilesReport {
             .filter(|node| !node.disagreements.is_empty());
         let show_networks = is_wide || conflicting_nodes.count() == 1;
         lines.extend(self.section("errors:", is_wide, |node| {
-            let sentences = node.disagreements.iter().map(|disagreement| {
+            let messages = node.disagreements.iter().map(|disagreement| {
                 if show_networks {
-                    disagreement.sentence(is_wide)
+                    disagreement.message(is_wide)
                 } else {
-                    disagreement.short_sentence()
+                    disagreement.short_message()
                 }
             });
+            // `errors` starts with one message per disagreement, which `messages` replaces.
             let others = node.errors.iter().skip(node.disagreements.len()).cloned();
-            sentences.chain(others).collect()
+            messages.chain(others).collect()
         }));
         lines.extend(self.section("warnings:", is_wide, |node| node.warnings.clone()));
         lines.extend(self.other_logs_and_unread_sections(is_wide));
         if is_wide {
             lines.extend(self.section("these files cannot show:", is_wide, |node| {
-                node.cannot_show.clone()
+                node.limitations.clone()
             }));
         } else {
             lines.push(

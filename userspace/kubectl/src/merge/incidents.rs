@@ -27,13 +27,20 @@ struct Key {
     subject: Text,
 }
 
+#[derive(Clone, Copy)]
+enum State {
+    Open,
+    Resolved,
+}
+
 /// Accumulates incidents as node responses arrive.
 #[derive(Debug, Default)]
 pub(crate) struct Merger {
     open: Incidents,
     /// Resolved incidents. Only collected with `--all`.
-    over: Option<Incidents>,
-    left_out: BTreeMap<Text, u64>,
+    resolved: Option<Incidents>,
+    /// Per-node count of incidents that aren't tracked because too many are open.
+    untracked: BTreeMap<Text, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +52,7 @@ struct MergedIncident {
     cause: Text,
     bridge: Option<Text>,
     subject: Text,
+    /// A sentence that describes the fault.
     what: Text,
     effect: Text,
     advice: Text,
@@ -60,19 +68,20 @@ struct MergedIncident {
 }
 
 impl MergedIncident {
-    fn absorb(&mut self, mut other: Self) {
+    fn merge(&mut self, mut other: Self) {
         // Prefer the most specific cause, then reports from newer agents, which include a runbook
         // link and more detail.
         let rank = |incident: &Self| {
-            let cause = DUPLICATE_ADDRESS_CAUSES
+            let cause_rank = DUPLICATE_ADDRESS_CAUSES
                 .iter()
                 .position(|cause| **cause == *incident.cause);
             (
-                cause,
+                cause_rank,
                 incident.runbook.is_none(),
                 incident.reported_by.clone(),
             )
         };
+        // Keep the description with the lower rank in `self`.
         if rank(&other) < rank(self) {
             std::mem::swap(self, &mut other);
         }
@@ -85,6 +94,7 @@ impl MergedIncident {
         self.nodes.extend(other.nodes);
     }
 
+    /// Renders the incident. `scope` says where it occurs, as in "on 2 of 3 nodes".
     fn lines(&self, scope: &str, now_ms: i64, is_wide: bool) -> Vec<String> {
         let Self { what, cause, .. } = self;
         let bridge = self.bridge.as_ref().map(|bridge| format!("{bridge}: "));
@@ -101,7 +111,9 @@ impl MergedIncident {
         }
         lines.push(format!("  effect: {}", self.effect));
         lines.push(format!("  to do:  {}", self.advice));
-        lines.extend(self.runbook.iter().map(|url| format!("  see:    {url}")));
+        if let Some(url) = &self.runbook {
+            lines.push(format!("  see:    {url}"));
+        }
         lines
     }
 }
@@ -128,33 +140,34 @@ fn merge_key(incident: &Incident) -> Key {
 impl Merger {
     pub(crate) fn new(include_resolved: bool) -> Self {
         Self {
-            over: include_resolved.then(Incidents::default),
+            resolved: include_resolved.then(Incidents::default),
             ..Self::default()
         }
     }
 
     pub(crate) fn add(&mut self, node: &Text, answer: contract::Incidents) {
         if answer.left_out > 0 {
-            self.left_out.insert(node.clone(), answer.left_out);
+            self.untracked.insert(node.clone(), answer.left_out);
         }
-        self.open.add(node, answer.open.0, false);
-        if let Some(over) = &mut self.over {
-            over.add(node, answer.over.0, true);
+        self.open.add(node, answer.open.0, State::Open);
+        if let Some(resolved) = &mut self.resolved {
+            // The agent lists its resolved incidents under `over`.
+            resolved.add(node, answer.over.0, State::Resolved);
         }
     }
 
     pub(crate) fn finish(self, now_ms: i64) -> IncidentsReport {
         IncidentsReport {
             open: self.open.finish(),
-            over: self.over.map(Incidents::finish),
-            left_out: self.left_out,
+            resolved: self.resolved.map(Incidents::finish),
+            untracked: self.untracked,
             now_ms,
         }
     }
 }
 
 impl Incidents {
-    fn add(&mut self, node: &Text, incidents: Vec<Incident>, is_resolved: bool) {
+    fn add(&mut self, node: &Text, incidents: Vec<Incident>, state: State) {
         for incident in incidents {
             let key = merge_key(&incident);
             let merged = MergedIncident {
@@ -167,10 +180,9 @@ impl Incidents {
                 runbook: Some(incident.runbook).filter(|url| !url.is_empty()),
                 reported_by: node.clone(),
                 since_ms: incident.since_ms,
-                last_ms: if is_resolved {
-                    Some(incident.last_ms)
-                } else {
-                    None
+                last_ms: match state {
+                    State::Open => None,
+                    State::Resolved => Some(incident.last_ms),
                 },
                 nodes: BTreeSet::from([node.clone()]),
             };
@@ -180,7 +192,7 @@ impl Incidents {
 
     fn insert(&mut self, key: Key, merged: MergedIncident) {
         match self.0.entry(key) {
-            Entry::Occupied(mut entry) => entry.get_mut().absorb(merged),
+            Entry::Occupied(mut entry) => entry.get_mut().merge(merged),
             Entry::Vacant(entry) => {
                 entry.insert(merged);
             }
@@ -200,9 +212,10 @@ impl Incidents {
                 self.insert(key, merged);
             }
         }
-        let mut all: Vec<_> = self.0.into_values().collect();
-        all.sort_by_key(|merged| (Reverse(merged.nodes.len()), merged.nodes.first().cloned()));
-        all
+        let mut incidents: Vec<_> = self.0.into_values().collect();
+        incidents
+            .sort_by_key(|merged| (Reverse(merged.nodes.len()), merged.nodes.first().cloned()));
+        incidents
     }
 }
 
@@ -210,55 +223,56 @@ impl Incidents {
 pub(crate) struct IncidentsReport {
     /// Open incidents, most widespread first.
     open: Vec<MergedIncident>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    over: Option<Vec<MergedIncident>>,
+    #[serde(rename = "over", skip_serializing_if = "Option::is_none")]
+    resolved: Option<Vec<MergedIncident>>,
     /// Per-node count of incidents that aren't tracked because too many are open.
-    left_out: BTreeMap<Text, u64>,
+    #[serde(rename = "left_out")]
+    untracked: BTreeMap<Text, u64>,
     #[serde(skip)]
     now_ms: i64,
 }
 
 impl Report for IncidentsReport {
     fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String> {
-        let all = count(coverage.answered, "node");
-        let (shared, single): (Vec<_>, Vec<_>) = self
+        let total_nodes = count(coverage.answered, "node");
+        let (on_several_nodes, on_one_node): (Vec<_>, Vec<_>) = self
             .open
             .iter()
             .partition(|incident| incident.nodes.len() > 1);
         let mut lines = Vec::new();
-        for incident in shared {
-            let scope = format!("on {} of {all}", incident.nodes.len());
+        for incident in on_several_nodes {
+            let scope = format!("on {} of {total_nodes}", incident.nodes.len());
             lines.extend(incident.lines(&scope, self.now_ms, is_wide));
         }
         // With one node there is nothing to compare.
         let has_others = coverage.answered > 1;
-        if has_others && !single.is_empty() {
+        if has_others && !on_one_node.is_empty() {
             if !lines.is_empty() {
                 lines.push(String::new());
             }
-            lines.push(format!("reported by only 1 of {all}:"));
+            lines.push(format!("reported by only 1 of {total_nodes}:"));
         }
-        for incident in single {
+        for incident in on_one_node {
             let scope = format!("on {}", incident.reported_by);
             lines.extend(incident.lines(&scope, self.now_ms, is_wide));
         }
 
         if self.open.is_empty() {
-            lines.push(format!("no incident is open on {all}"));
+            lines.push(format!("no incident is open on {total_nodes}"));
         }
 
-        for (position, over) in self.over.iter().flatten().enumerate() {
+        for (position, resolved) in self.resolved.iter().flatten().enumerate() {
             if position == 0 {
                 lines.push("\nover:".to_owned());
             }
-            let scope = match over.nodes.len() {
-                1 => format!("on {}", over.reported_by),
-                nodes => format!("on {nodes} of {all}"),
+            let scope = match resolved.nodes.len() {
+                1 => format!("on {}", resolved.reported_by),
+                nodes => format!("on {nodes} of {total_nodes}"),
             };
-            lines.extend(over.lines(&scope, self.now_ms, is_wide));
+            lines.extend(resolved.lines(&scope, self.now_ms, is_wide));
         }
-        if !self.left_out.is_empty() {
-            let nodes = names(self.left_out.keys(), is_wide);
+        if !self.untracked.is_empty() {
+            let nodes = names(self.untracked.keys(), is_wide);
             lines.push(format!("\ntoo many incidents to track on {nodes}"));
         }
         lines

@@ -79,11 +79,12 @@ impl Coverage {
             .iter()
             .flat_map(|(node, messages)| messages.iter().map(move |text| (node, text)));
         let mut lines = short_section("caveats:", group_by_message(caveats, is_wide), is_wide);
-        let all = count(self.answered + self.unanswered.len(), "node");
-        let heading = format!("{} of {all} did not answer:", self.unanswered.len());
+        let total_nodes = count(self.answered + self.unanswered.len(), "node");
+        let heading = format!("{} of {total_nodes} did not answer:", self.unanswered.len());
+        let list_every_node = true;
         lines.extend(section(
             &heading,
-            group_by_message(self.unanswered.iter(), true),
+            group_by_message(self.unanswered.iter(), list_every_node),
         ));
         lines
     }
@@ -93,7 +94,8 @@ impl Coverage {
         if self.answered > 0 {
             return None;
         }
-        match group_by_message(self.unanswered.iter(), false).next() {
+        let list_every_node = false;
+        match group_by_message(self.unanswered.iter(), list_every_node).next() {
             Some(reason) => Some(format!("no node answered; {reason}")),
             None => Some("the selected nodes are DPU hosts: select their DPUs".to_owned()),
         }

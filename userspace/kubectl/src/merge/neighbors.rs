@@ -1,5 +1,9 @@
 //! Builds the `neighbors` report, which determines the current MAC for an address and lists the
 //! nodes that disagree.
+//!
+//! A node's view of an address has up to three kinds of MAC: `claims` are those seen in ARP or NDP
+//! frames, newest first, `source` is the source router's binding, and `host` is the kernel's entry.
+//! `routers` counts the gateway routers that match the last frame, and `others` those that don't.
 
 use std::{
     cmp::Reverse,
@@ -9,7 +13,7 @@ use std::{
 
 use neighsteer_contract::{
     Mac,
-    neighbors::{Neighbor, Role, Wanted},
+    neighbors::{AddressOrMac, Neighbor, Role},
 };
 use serde::Serialize;
 
@@ -23,20 +27,30 @@ use crate::text::{Text, age, count, names};
 /// the latest one.
 const MAX_SKEW_MS: i64 = 60_000;
 
-/// Identifies a neighbour across nodes: `(address, bridge, VLAN)`.
-type NeighborKey = (IpAddr, Text, u16);
+/// Identifies a neighbour across nodes.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct NeighbourKey {
+    address: IpAddr,
+    bridge: Text,
+    vlan: u16,
+}
 
 /// Accumulates each node's view of its neighbours as responses arrive.
 #[derive(Debug, Default)]
-pub(crate) struct Merger(BTreeMap<NeighborKey, BTreeMap<Text, Neighbor>>);
+pub(crate) struct Merger(BTreeMap<NeighbourKey, BTreeMap<Text, Neighbor>>);
 
 impl Merger {
     pub(crate) fn add(&mut self, node: &Text, neighbors: Vec<Neighbor>) {
-        for neighbor in neighbors {
+        for neighbour in neighbors {
+            let key = NeighbourKey {
+                address: neighbour.address,
+                bridge: neighbour.bridge.clone(),
+                vlan: neighbour.vlan,
+            };
             self.0
-                .entry((neighbor.address, neighbor.bridge.clone(), neighbor.vlan))
+                .entry(key)
                 .or_default()
-                .insert(node.clone(), neighbor);
+                .insert(node.clone(), neighbour);
         }
     }
 
@@ -48,11 +62,16 @@ impl Merger {
             .flat_map(|view| view.claims.iter().map(|claim| claim.mac).chain(view.source))
     }
 
-    pub(crate) fn finish(self, wanted: Wanted, owners: &Owners, now_ms: i64) -> NeighborsReport {
+    pub(crate) fn finish(
+        self,
+        wanted: AddressOrMac,
+        owners: &Owners,
+        now_ms: i64,
+    ) -> NeighborsReport {
         let neighbors = self
             .0
             .into_iter()
-            .map(|(place, views)| MergedNeighbor::new(place, &views, owners, now_ms));
+            .map(|(key, views)| MergedNeighbour::new(key, &views, owners, now_ms));
         NeighborsReport {
             wanted,
             belongs_to: owners.get(wanted),
@@ -66,7 +85,7 @@ impl Merger {
 
 /// The cluster-wide view of one address on one bridge and VLAN.
 #[derive(Debug, Serialize)]
-struct MergedNeighbor {
+struct MergedNeighbour {
     address: IpAddr,
     bridge: Text,
     vlan: u16,
@@ -97,7 +116,8 @@ struct Claimant {
 
 #[derive(Debug, Serialize)]
 struct Difference {
-    what: Text,
+    #[serde(rename = "what")]
+    description: Text,
     /// Whether gateway routers use a different MAC, as opposed to just the last frame or the host
     /// kernel.
     affects_routers: bool,
@@ -110,10 +130,10 @@ impl Difference {
         let if_different =
             |found: Option<Mac>| found.filter(|found| *found != mac && !shared_by.contains(found));
         let frame_mac = view.claims.first().map(|claim| claim.mac);
-        let routers = |mac| format!("gateway routers have {mac}");
+        let describe_routers = |mac| format!("gateway routers have {mac}");
         let router_difference = match (if_different(view.source), if_different(frame_mac)) {
-            (Some(source), _) => Some(routers(source)),
-            (None, Some(frame_mac)) if view.routers > 0 => Some(routers(frame_mac)),
+            (Some(source), _) => Some(describe_routers(source)),
+            (None, Some(frame_mac)) if view.routers > 0 => Some(describe_routers(frame_mac)),
             // `others` is relative to the last frame, so it only indicates a problem if that frame
             // matched. Otherwise those routers may well have the correct MAC.
             (None, None) if view.others > 0 && shared_by.is_empty() => {
@@ -127,28 +147,35 @@ impl Difference {
             if_different(view.host).map(|mac| format!("the host's kernel has {mac}")),
             if_different(frame_mac).map(|mac| format!("the last frame came from {mac}")),
         ];
-        let what = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
-        (!what.is_empty()).then(|| Self {
-            what: Text::new(what),
+        let description = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
+        (!description.is_empty()).then(|| Self {
+            description: Text::new(description),
             affects_routers,
         })
     }
 }
 
-impl MergedNeighbor {
+impl MergedNeighbour {
     fn new(
-        place: NeighborKey,
+        key: NeighbourKey,
         views: &BTreeMap<Text, Neighbor>,
         owners: &Owners,
         now_ms: i64,
     ) -> Self {
-        let (address, bridge, vlan) = place;
+        let NeighbourKey {
+            address,
+            bridge,
+            vlan,
+        } = key;
+
+        // Decide which MAC is current.
         let claims = views
             .iter()
             .filter_map(|(node, view)| Some((node, view.claims.first()?)));
         let latest = claims
             .clone()
             .filter(|(_, claim)| claim.last_ms <= now_ms.saturating_add(MAX_SKEW_MS))
+            // Unlike `max_by_key`, this picks the first node on a tie.
             .min_by_key(|(_, claim)| Reverse(claim.last_ms));
         let most_common = || {
             let mut votes = BTreeMap::<Mac, usize>::new();
@@ -169,6 +196,7 @@ impl MergedNeighbor {
             .flat_map(|macs| macs.iter().copied())
             .collect();
 
+        // Compare each node's view with that MAC.
         let mut agreeing = Vec::new();
         let mut differing = BTreeMap::new();
         for (node, view) in views {
@@ -186,7 +214,7 @@ impl MergedNeighbor {
             .filter(|view| view.is_disputed)
             .flat_map(|view| view.claims.iter().map(|claim| claim.mac))
             .collect();
-        let owners_of = |mac| owners.get(Wanted::Mac(mac));
+        let owners_of = |mac| owners.get(AddressOrMac::Mac(mac));
         Self {
             address,
             bridge,
@@ -195,7 +223,7 @@ impl MergedNeighbor {
             last_seen_ms: latest.map(|(_, claim)| claim.last_ms),
             last_seen_by: latest.map(|(node, _)| node.clone()),
             is_next_hop: views.values().any(|view| view.role == Some(Role::NextHop)),
-            belongs_to: owners.get(Wanted::Address(address)),
+            belongs_to: owners.get(AddressOrMac::Address(address)),
             mac_belongs_to: mac.map(owners_of).unwrap_or_default(),
             claimed_by: claimants
                 .into_iter()
@@ -215,7 +243,7 @@ impl MergedNeighbor {
             [] => mac.to_string(),
             owners => format!("{mac} ({})", names(owners, is_wide)),
         };
-        let place = match self.vlan {
+        let subject = match self.vlan {
             0 => format!("{} on {}", self.address, self.bridge),
             vlan => format!("{} on {}, VLAN {vlan},", self.address, self.bridge),
         };
@@ -224,12 +252,12 @@ impl MergedNeighbor {
             match (mac, self.last_seen_ms.zip(self.last_seen_by.as_ref())) {
                 (Some(mac), Some((ms, node))) => {
                     format!(
-                        "{place} is at {mac}, last seen {} by {node}",
+                        "{subject} is at {mac}, last seen {} by {node}",
                         age(now_ms, ms)
                     )
                 }
-                (Some(mac), None) => format!("{place} is at {mac} according to most nodes"),
-                (None, _) => format!("{place} has no known MAC"),
+                (Some(mac), None) => format!("{subject} is at {mac} according to most nodes"),
+                (None, _) => format!("{subject} has no known MAC"),
             },
         ];
 
@@ -254,15 +282,18 @@ impl MergedNeighbor {
             add("shared by:", names(&self.shared_by, is_wide));
         }
         if !self.agreeing.is_empty() {
-            let number = self.agreeing.len();
+            let agreeing_count = self.agreeing.len();
             let nodes = names(&self.agreeing, is_wide);
-            let all = count(answered, "node");
-            add("same MAC:", format!("{number} of {all}: {nodes}"));
+            let total_nodes = count(answered, "node");
+            add(
+                "same MAC:",
+                format!("{agreeing_count} of {total_nodes}: {nodes}"),
+            );
         }
         let differences = self
             .differing
             .iter()
-            .map(|(node, difference)| (node, &difference.what));
+            .map(|(node, difference)| (node, &difference.description));
         for line in group_by_message(differences, is_wide) {
             add("other MAC:", line);
         }
@@ -272,9 +303,10 @@ impl MergedNeighbor {
 
 #[derive(Debug, Serialize)]
 pub(crate) struct NeighborsReport {
-    wanted: Wanted,
+    /// The address or MAC that the user queried.
+    wanted: AddressOrMac,
     belongs_to: Vec<Owner>,
-    neighbors: Vec<MergedNeighbor>,
+    neighbors: Vec<MergedNeighbour>,
     /// Addresses for the queried MAC that exceed `MAX_ADDRESSES`. These are listed but not compared
     /// across nodes.
     pub(crate) more_addresses: Vec<IpAddr>,
@@ -289,11 +321,11 @@ impl Report for NeighborsReport {
         let mut lines: Vec<_> = self
             .neighbors
             .iter()
-            .flat_map(|neighbor| neighbor.lines(coverage.answered, self.now_ms, is_wide))
+            .flat_map(|neighbour| neighbour.lines(coverage.answered, self.now_ms, is_wide))
             .collect();
         if lines.is_empty() {
-            let all = count(coverage.answered, "node");
-            lines.push(format!("{} is unknown on {all}", self.wanted));
+            let total_nodes = count(coverage.answered, "node");
+            lines.push(format!("{} is unknown on {total_nodes}", self.wanted));
             if !self.belongs_to.is_empty() {
                 lines.push(format!(
                     "  belongs to: {}",
@@ -313,9 +345,9 @@ impl Report for NeighborsReport {
     }
 
     fn has_findings(&self) -> bool {
-        self.neighbors.iter().any(|neighbor| {
-            !neighbor.claimed_by.is_empty()
-                || neighbor
+        self.neighbors.iter().any(|neighbour| {
+            !neighbour.claimed_by.is_empty()
+                || neighbour
                     .differing
                     .values()
                     .any(|difference| difference.affects_routers)

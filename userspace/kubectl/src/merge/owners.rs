@@ -6,7 +6,7 @@ use std::{
     net::IpAddr,
 };
 
-use neighsteer_contract::{Mac, neighbors::Wanted};
+use neighsteer_contract::{Mac, neighbors::AddressOrMac};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -41,8 +41,9 @@ impl fmt::Display for Owner {
 /// An owner index for the addresses and MACs passed to `new`. The `add_*` methods ignore anything
 /// else.
 #[derive(Debug, Default)]
-pub(crate) struct Owners(BTreeMap<Wanted, BTreeSet<Owner>>);
+pub(crate) struct Owners(BTreeMap<AddressOrMac, BTreeSet<Owner>>);
 
+/// An entry in a Node's gateway configuration annotation.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 struct Gateway {
@@ -51,17 +52,12 @@ struct Gateway {
 }
 
 impl Owners {
-    pub(crate) fn new(wanted: impl IntoIterator<Item = Wanted>) -> Self {
-        Self(
-            wanted
-                .into_iter()
-                .map(|key| (key, BTreeSet::new()))
-                .collect(),
-        )
+    pub(crate) fn new(keys: impl IntoIterator<Item = AddressOrMac>) -> Self {
+        Self(keys.into_iter().map(|key| (key, BTreeSet::new())).collect())
     }
 
-    pub(super) fn get(&self, wanted: Wanted) -> Vec<Owner> {
-        self.0.get(&wanted).into_iter().flatten().cloned().collect()
+    pub(super) fn get(&self, key: AddressOrMac) -> Vec<Owner> {
+        self.0.get(&key).into_iter().flatten().cloned().collect()
     }
 
     pub(crate) fn add_node(&mut self, node: &Node) {
@@ -76,14 +72,14 @@ impl Owners {
         let macs = gateways
             .values()
             .filter_map(|gateway| gateway.mac_address)
-            .map(Wanted::Mac);
-        for wanted in addresses.filter_map(|text| parse_address(text)).chain(macs) {
-            self.add(wanted, "Node", name, None);
+            .map(AddressOrMac::Mac);
+        for key in addresses.filter_map(|text| parse_address(text)).chain(macs) {
+            self.add(key, "Node", name, None);
         }
     }
 
     pub(crate) fn add_egress_ip(&mut self, egress: &EgressIp) {
-        for wanted in egress
+        for key in egress
             .spec
             .egress_ips
             .iter()
@@ -91,12 +87,12 @@ impl Owners {
         {
             let mut assignments = egress.status.items.iter().flatten();
             let detail = match assignments
-                .find(|assignment| parse_address(&assignment.egress_ip) == Some(wanted))
+                .find(|assignment| parse_address(&assignment.egress_ip) == Some(key))
             {
                 Some(assignment) => format!("assigned to {}", assignment.node),
                 None => "not assigned".to_owned(),
             };
-            self.add(wanted, "EgressIP", &egress.metadata.name, Some(&detail));
+            self.add(key, "EgressIP", &egress.metadata.name, Some(&detail));
         }
     }
 
@@ -110,15 +106,14 @@ impl Owners {
             .map(|ip| (ip, "cluster IP"))
             .chain(spec.external_ips.iter().map(|ip| (ip, "external IP")))
             .chain(ingress.iter().map(|ingress| (&ingress.ip, "load balancer")));
-        for (wanted, detail) in
-            addresses.filter_map(|(ip, detail)| Some((parse_address(ip)?, detail)))
+        for (key, detail) in addresses.filter_map(|(ip, detail)| Some((parse_address(ip)?, detail)))
         {
-            self.add(wanted, "Service", &name, Some(detail));
+            self.add(key, "Service", &name, Some(detail));
         }
     }
 
-    fn add(&mut self, wanted: Wanted, kind: &'static str, name: &str, detail: Option<&str>) {
-        if let Some(owners) = self.0.get_mut(&wanted)
+    fn add(&mut self, key: AddressOrMac, kind: &'static str, name: &str, detail: Option<&str>) {
+        if let Some(owners) = self.0.get_mut(&key)
             && owners.iter().filter(|owner| owner.kind == kind).count() < MAX_OWNERS
         {
             let name = Text::new(name);
@@ -129,7 +124,7 @@ impl Owners {
 }
 
 /// Parses an IP address, with or without a prefix length.
-fn parse_address(text: &str) -> Option<Wanted> {
+fn parse_address(text: &str) -> Option<AddressOrMac> {
     let address = text.split('/').next()?.parse::<IpAddr>();
-    address.ok().map(Wanted::Address)
+    address.ok().map(AddressOrMac::Address)
 }

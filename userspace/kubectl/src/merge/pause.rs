@@ -17,7 +17,7 @@ pub(crate) struct PauseReport {
 fn describe(response: &Pause) -> String {
     let state = match (response.paused, response.changed) {
         (true, true) => "paused",
-        (true, false) => "was paused already",
+        (true, false) => "was already paused",
         (false, true) => "resumed",
         (false, false) => "was not paused",
     };

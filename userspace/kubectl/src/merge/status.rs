@@ -6,7 +6,7 @@ use neighsteer_contract::status::Status;
 use serde::Serialize;
 
 use super::{Coverage, Report, cell, group_by_message, section, table, without_agent};
-use crate::text::{Text, names};
+use crate::text::{Text, short_list};
 
 /// Number of columns shown without `-o wide`.
 const DEFAULT_COLUMNS: usize = 7;
@@ -66,6 +66,7 @@ impl NodeStatus {
     }
 }
 
+/// Returns the value of the STATE column.
 fn state(status: &Status) -> &'static str {
     let bridges = &status.steering;
     if status.paused {
@@ -73,6 +74,7 @@ fn state(status: &Status) -> &'static str {
     } else if !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down) {
         "steered-by-other"
     } else if !status.steering_gate {
+        // Steering is switched off, but the agent may still correct stale MAC bindings ("healing").
         let is_healing = status
             .healing
             .values()
@@ -81,6 +83,7 @@ fn state(status: &Status) -> &'static str {
     } else if status.groups.is_empty() {
         "idle"
     } else if bridges.iter().any(|bridge| bridge.waits_for_manager) {
+        // The bridge's manager, ovnkube-node, has not installed its own flows yet.
         "waiting"
     } else if status.settled {
         "steering"
@@ -110,6 +113,7 @@ impl Report for StatusReport {
             } else {
                 None
             };
+            let bridges = short_list(&status.bridges).replace(", ", ",");
             vec![
                 node.to_string(),
                 status.version.to_string(),
@@ -119,10 +123,11 @@ impl Report for StatusReport {
                 status.incidents.to_string(),
                 cell(problems),
                 status.mode.to_string(),
-                cell(
-                    Some(names(&status.bridges, false).replace(", ", ","))
-                        .filter(|names| !names.is_empty()),
-                ),
+                if bridges.is_empty() {
+                    "-".to_owned()
+                } else {
+                    bridges
+                },
                 status.pod.to_string(),
                 status.image.to_string(),
             ]

@@ -1,6 +1,6 @@
 //! Tests for merging incidents and neighbours across multiple nodes.
 
-use neighsteer_contract::neighbors::Wanted;
+use neighsteer_contract::neighbors::AddressOrMac;
 use serde_json::{Value, from_value, json, to_value};
 
 use super::{Report as _, incidents, neighbors, owners::Owners};
@@ -8,6 +8,7 @@ use crate::text::Text;
 
 const NOW_MS: i64 = 2;
 
+/// Builds an incident. The subject's length serves as an arbitrary start time that varies.
 fn incident(cause: &str, bridge: &str, subject: &str) -> Value {
     json!({
         "cause": cause, "bridge": bridge, "subject": subject, "what": cause, "effect": "", "advice": "",
@@ -56,33 +57,35 @@ fn incidents_merge_regardless_of_response_order() {
 
 #[test]
 fn mac_mismatch_is_a_finding_only_on_gateway_routers() {
-    let new = "52:00:00:00:00:01";
-    let old = "52:00:00:00:00:02";
+    let new_mac = "52:00:00:00:00:01";
+    let old_mac = "52:00:00:00:00:02";
     let view = |frame_mac: &str, last_ms: i64| {
         json!({
             "bridge": "br-ex", "vlan": 0, "address": "10.0.0.9", "claims": [{"mac": frame_mac, "last_ms": last_ms}],
             "is_disputed": false, "routers": 0, "others": 0,
         })
     };
+    // Node b has seen the new MAC last. Each case sets the last frame and one field on node a:
+    // `routers` counts routers that match that frame, and `others` counts those that don't.
     for (frame_mac, field, value, is_finding) in [
-        (old, "routers", json!(0), false),
-        (new, "host", json!(old), false),
-        (old, "others", json!(3), false),
-        (old, "routers", json!(3), true),
-        (new, "others", json!(3), true),
-        (new, "source", json!(old), true),
+        (old_mac, "routers", json!(0), false),
+        (new_mac, "host", json!(old_mac), false),
+        (old_mac, "others", json!(3), false),
+        (old_mac, "routers", json!(3), true),
+        (new_mac, "others", json!(3), true),
+        (new_mac, "source", json!(old_mac), true),
     ] {
-        let mut other = view(frame_mac, NOW_MS - 1);
-        other[field] = value;
+        let mut view_of_a = view(frame_mac, NOW_MS - 1);
+        view_of_a[field] = value;
         let mut merger = neighbors::Merger::default();
-        for (node, view) in [("a", other), ("b", view(new, NOW_MS))] {
+        for (node, view) in [("a", view_of_a), ("b", view(new_mac, NOW_MS))] {
             merger.add(&Text::new(node), vec![from_value(view).unwrap()]);
         }
-        let wanted = Wanted::Address([10, 0, 0, 9].into());
+        let wanted = AddressOrMac::Address([10, 0, 0, 9].into());
         let report = merger.finish(wanted, &Owners::default(), NOW_MS);
         assert_eq!(report.has_findings(), is_finding, "{frame_mac}, {field}");
         let report = to_value(report).unwrap();
-        assert_eq!(report["neighbors"][0]["mac"], new);
+        assert_eq!(report["neighbors"][0]["mac"], new_mac);
         assert_eq!(report["neighbors"][0]["agreeing"], json!(["b"]));
     }
 }
@@ -100,7 +103,7 @@ fn load_sharing_macs_may_differ_between_nodes() {
             });
             merger.add(&Text::new(node), vec![from_value(view).unwrap()]);
         }
-        let wanted = Wanted::Address([10, 0, 0, 9].into());
+        let wanted = AddressOrMac::Address([10, 0, 0, 9].into());
         let report = merger.finish(wanted, &Owners::default(), NOW_MS);
         assert_eq!(report.has_findings(), is_finding);
     }

@@ -1,5 +1,9 @@
 //! Formats verdicts for both `check` and `check --from`. Per-node numbers go in the table so that
 //! the messages can be shared between nodes.
+//!
+//! A verdict says whether a bridge needs steering. In the table, `STEP` is the recommended action,
+//! `AT-ONCE` is how many addresses can move at the same time before OVN's meter drops
+//! announcements, and `ROOM` is how many more networks fit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,11 +41,18 @@ pub(super) fn step_cell<T>(need: &Need<T>) -> &'static str {
 }
 
 /// Formats the `RESUBMITS` column.
-pub(super) fn resubmits_cell(used: Option<usize>, is_estimate: bool) -> String {
+pub(super) fn resubmits_cell(used: Option<usize>) -> String {
     match used {
         Some(used) if used >= RESUBMIT_LIMIT.into() => format!(">{RESUBMIT_LIMIT}"),
-        Some(used) if is_estimate => format!("~{used}"),
         _ => cell(used),
+    }
+}
+
+/// Like [`resubmits_cell`], but marks a count below the limit as an estimate.
+pub(super) fn estimated_resubmits_cell(used: Option<usize>) -> String {
+    match used {
+        Some(used) if used < usize::from(RESUBMIT_LIMIT) => format!("~{used}"),
+        _ => resubmits_cell(used),
     }
 }
 
@@ -62,7 +73,7 @@ fn messages<T>(need: &Need<T>) -> Vec<&'static str> {
              than AT-ONCE addresses move"
         }
         Answer::NoCure => {
-            "localnet ports exceed the resubmit limit, which steering does not cure: spread \
+            "localnet ports exceed the resubmit limit, which steering does not fix: spread \
              them over nodes or VLANs"
         }
         Answer::Unknown => "cannot be judged; `-o wide` says why",

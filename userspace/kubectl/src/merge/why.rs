@@ -12,11 +12,16 @@ use crate::{
     text::{Text, count},
 };
 
+/// Name of the step that probes the neighbour on the physical network.
+const PROBE_STEP: &str = "wire";
+
 /// A check, normalised for display. The outcome is inferred if the agent is too old to report one.
 #[derive(Debug, Serialize)]
 struct Step {
+    /// The part of the path that was checked, such as `route`, `binding` or `wire`.
     part: Text,
     outcome: Outcome,
+    /// A sentence that describes the result.
     found: Text,
     advice: Option<Text>,
 }
@@ -25,6 +30,7 @@ impl From<contract::Step> for Step {
     fn from(step: contract::Step) -> Self {
         let outcome = match (step.outcome, step.is_right) {
             (Some(outcome), _) => outcome,
+            // An older agent may report a pass without having probed, which proves nothing.
             _ if is_passed_without_probe(&step) => Outcome::Unknown,
             (_, Some(true)) => Outcome::Ok,
             (_, Some(false)) => Outcome::Wrong,
@@ -41,7 +47,7 @@ impl From<contract::Step> for Step {
 
 /// The result of `neighsteer why` on one node. The verdict is the worst outcome among its checks.
 #[derive(Debug, Serialize)]
-pub(crate) struct Path {
+pub(crate) struct PathDiagnosis {
     /// The network that was checked. Not reported by older agents.
     pub(crate) network: Option<Text>,
     router: Text,
@@ -49,7 +55,7 @@ pub(crate) struct Path {
     steps: Vec<Step>,
 }
 
-impl From<Why> for Path {
+impl From<Why> for PathDiagnosis {
     fn from(why: Why) -> Self {
         let steps: Vec<_> = why.steps.0.into_iter().map(Step::from).collect();
         // Outcomes are ordered by severity. A note is treated as a pass.
@@ -63,7 +69,7 @@ impl From<Why> for Path {
     }
 }
 
-impl Path {
+impl PathDiagnosis {
     /// Returns the first step that determines the verdict. If everything passed, the `wire` (probe)
     /// step is preferred.
     fn deciding_step(&self) -> Option<&Step> {
@@ -72,7 +78,7 @@ impl Path {
             .iter()
             .filter(|step| step.outcome == self.verdict);
         if self.verdict == Outcome::Ok
-            && let Some(probe) = candidates.clone().find(|step| *step.part == *"wire")
+            && let Some(probe) = candidates.clone().find(|step| *step.part == *PROBE_STEP)
         {
             return Some(probe);
         }
@@ -85,15 +91,13 @@ impl Path {
             .map(|step| &*step.part)
     }
 
-    /// Returns whether the `wire` steps (ARP or NS probes) all passed, or `None` if that is
-    /// unknown.
-    fn probes_passed(&self) -> Option<bool> {
-        let wires = self.steps.iter().filter(|step| *step.part == *"wire");
-        match wires.map(|step| step.outcome).max()? {
-            Outcome::Ok => Some(true),
-            Outcome::Wrong => Some(false),
-            Outcome::Note | Outcome::Unknown => None,
-        }
+    /// Returns the worst outcome among the ARP or NS probes.
+    fn probe_outcome(&self) -> Outcome {
+        let probes = self.steps.iter().filter(|step| *step.part == *PROBE_STEP);
+        probes
+            .map(|step| step.outcome)
+            .max()
+            .unwrap_or(Outcome::Unknown)
     }
 }
 
@@ -103,8 +107,9 @@ pub(crate) struct WhyReport {
     node: Text,
     address: IpAddr,
     #[serde(flatten)]
-    path: Path,
-    others: BTreeMap<Text, Path>,
+    path: PathDiagnosis,
+    /// The results on the nodes that were checked for comparison.
+    others: BTreeMap<Text, PathDiagnosis>,
     /// Summarises whether the failing check also fails on other nodes. `None` if nothing failed,
     /// the failure is in `route` or `incident`, or no other node has a comparable result.
     conclusion: Option<String>,
@@ -117,8 +122,8 @@ impl WhyReport {
         args: &crate::args::Why,
         pod: Text,
         node: Text,
-        path: Path,
-        others: BTreeMap<Text, Path>,
+        path: PathDiagnosis,
+        others: BTreeMap<Text, PathDiagnosis>,
     ) -> Self {
         Self {
             conclusion: conclusion(&node, &path, &others),
@@ -132,7 +137,12 @@ impl WhyReport {
     }
 }
 
-fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option<String> {
+/// Summarises whether the check that failed on `node` also fails on the other nodes.
+fn conclusion(
+    node: &Text,
+    path: &PathDiagnosis,
+    others: &BTreeMap<Text, PathDiagnosis>,
+) -> Option<String> {
     // These two can't be compared across nodes. Routes are per network, and other nodes may have
     // checked a different one. Incidents are per node, so they may be unrelated, or absent simply
     // because no pod there is sending traffic.
@@ -142,34 +152,36 @@ fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option
     let mut passed = 0;
     let mut failed = 0;
     for other in others.values() {
-        let is_passed = match part {
-            "wire" => other.probes_passed(),
+        let outcome = match part {
+            PROBE_STEP => other.probe_outcome(),
             // The remaining checks are specific to one network's router.
-            _ if other.network.is_none() || other.network != path.network => None,
-            _ if other.failed_part() == Some(part) => Some(false),
-            _ if other.verdict == Outcome::Ok => Some(true),
-            _ => None,
+            _ if other.network.is_none() || other.network != path.network => Outcome::Unknown,
+            _ if other.failed_part() == Some(part) => Outcome::Wrong,
+            _ if other.verdict == Outcome::Ok => Outcome::Ok,
+            _ => Outcome::Unknown,
         };
-        match is_passed {
-            Some(true) => passed += 1,
-            Some(false) => failed += 1,
-            None => {}
+        match outcome {
+            Outcome::Ok => passed += 1,
+            Outcome::Wrong => failed += 1,
+            Outcome::Note | Outcome::Unknown => {}
         }
     }
-    let all = count(passed + failed, "other node");
+    let compared_nodes = count(passed + failed, "other node");
     Some(match (passed, failed) {
         (0, 0) => return None,
-        (_, 0) if part == "wire" => format!(
-            "the check passes on {passed} of {all}: look at {node}, its cable and its switch port"
+        (_, 0) if part == PROBE_STEP => format!(
+            "the check passes on {passed} of {compared_nodes}: look at {node}, its cable and its switch port"
         ),
         (_, 0) => format!(
-            "the check passes on {passed} of {all}: of the checked nodes, only {node} is affected"
+            "the check passes on {passed} of {compared_nodes}: of the checked nodes, only {node} is affected"
         ),
         (0, _) => {
-            format!("the check also fails on {failed} of {all}: the fault is not on {node} alone")
+            format!(
+                "the check also fails on {failed} of {compared_nodes}: the fault is not on {node} alone"
+            )
         }
         _ => format!(
-            "the check also fails on {failed} of {all}: look at what these have in common with {node}"
+            "the check also fails on {failed} of {compared_nodes}: look at what these have in common with {node}"
         ),
     })
 }
@@ -204,15 +216,16 @@ impl Report for WhyReport {
                 step.part,
                 step.found
             ));
-            let advice = step.advice.iter();
-            lines.extend(advice.map(|advice| format!("{:<21}to do: {advice}", "")));
+            if let Some(advice) = &step.advice {
+                lines.push(format!("{:<21}to do: {advice}", ""));
+            }
         }
         match self.path.verdict {
             Outcome::Ok => {
                 lines.push("no check failed; the path beyond a next hop is not checked".to_owned())
             }
             Outcome::Unknown => lines.push(format!(
-                "no check failed, but whether {address} is reached is unknown"
+                "no check failed, but it is unknown whether {address} is reachable"
             )),
             Outcome::Note | Outcome::Wrong => {}
         }
@@ -244,7 +257,7 @@ impl Report for WhyReport {
 
     /// Matches the exit code of `neighsteer why` on the pod's node. Other nodes don't affect it.
     fn exit_code(&self, _: &Coverage) -> u8 {
-        let is_skipped_probe = |step: &Step| self.is_passive && *step.part == *"wire";
+        let is_skipped_probe = |step: &Step| self.is_passive && *step.part == *PROBE_STEP;
         let mut unknown = self
             .path
             .steps
@@ -253,6 +266,7 @@ impl Report for WhyReport {
         if self.has_findings() {
             1
         } else if self.path.steps.is_empty() || unknown.any(|step| !is_skipped_probe(step)) {
+            // The result is inconclusive.
             2
         } else {
             0
@@ -266,7 +280,7 @@ mod tests {
 
     #[test]
     fn incident_failures_are_not_compared_across_nodes() {
-        let failed_at = |part: &str| Path {
+        let failed_at = |part: &str| PathDiagnosis {
             network: Some(Text::new("blue")),
             router: Text::new("GR_blue"),
             verdict: Outcome::Wrong,

@@ -12,7 +12,7 @@ use neighsteer_common::Validate;
 use super::mode::HostConfig;
 pub use crate::mirror::MirrorTo;
 #[cfg(not(without_released))]
-pub use crate::released::config::AgentConfig;
+pub use crate::released::{config::AgentConfig, sockets::*};
 use crate::{
     datapath::Hook,
     mirror::Settings,
@@ -88,13 +88,15 @@ impl Config {
         }
     }
 
-    /// Builds the OpenFlow client. Lasting flows are only needed in overlay mode, where a manager
-    /// also writes to the bridge.
+    /// Builds the OpenFlow client. Lasting flows survive ovnkube-node's `replace-flows`, so they
+    /// are only needed in overlay mode, where it also writes to the bridge.
     pub(crate) fn switch(&self) -> Switch {
         let switch = Switch::new(&self.connection.ovs_run_directory);
         if self.lasting_flows && self.install == Install::Overlay {
+            // The flows get no hard timeout. `idle_timeout` picks those that expire when unused.
+            const NO_TIMEOUT: u16 = 0;
             switch
-                .with_lasting_flows(|_| 0)
+                .with_lasting_flows(|_| NO_TIMEOUT)
                 .with_idle_timeout(idle_timeout)
         } else {
             switch
@@ -130,6 +132,7 @@ impl NodeConfig {
     /// # Errors
     /// If the configuration is invalid.
     pub fn check(&self) -> Result<(), SourceError> {
+        // Starting the source validates it, and dropping it stops it again.
         self.source
             .clone()
             .map(sources::start)
@@ -169,7 +172,7 @@ pub struct Connection {
 /// those nodes, only pods see the sockets in the default directory. The agent uses whichever socket
 /// answers.
 #[must_use]
-pub fn in_both_folders(remotes: Vec<Remote>, ovs_run_directory: &Path) -> Vec<Remote> {
+pub fn with_alternative_sockets(remotes: Vec<Remote>, ovs_run_directory: &Path) -> Vec<Remote> {
     let is_default = |directory: &Path| {
         OVN_RUN_DIRECTORIES
             .iter()
@@ -200,15 +203,16 @@ mod tests {
     fn default_socket_path_expands_to_ovs_and_openshift_paths() {
         let expand = |text| {
             let remotes = Remote::parse_list(text).unwrap();
-            let paths = in_both_folders(remotes, Path::new("/var/run/openvswitch"));
+            let paths = with_alternative_sockets(remotes, Path::new("/var/run/openvswitch"));
             paths.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
-        let nb = [
+        let default_socket = "unix:/var/run/ovn/ovnnb_db.sock";
+        let expected = [
             "unix:/var/run/openvswitch/ovnnb_db.sock",
             "unix:/var/run/ovn-ic/ovnnb_db.sock",
-            "unix:/var/run/ovn/ovnnb_db.sock",
+            default_socket,
         ];
-        assert_eq!(expand(nb[2]), nb);
+        assert_eq!(expand(default_socket), expected);
         assert_eq!(expand("unix:/elsewhere/nb.sock,tcp:a:1").len(), 2);
     }
 }

@@ -19,6 +19,7 @@ pub(crate) static SETTINGS: OnceLock<Settings> = OnceLock::new();
 pub(crate) enum Message {
     /// Requests [`SETTINGS`].
     Settings,
+    /// Reports a probe sent by `neighsteer why`.
     Probed(Probe),
 }
 

@@ -5,7 +5,7 @@ use std::{fmt, path::PathBuf, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{plan::Gates, representor::Configured};
+use crate::{plan::Gates, representor::ConfiguredRepresentors};
 
 /// What kind of node this is, as in ovnkube-node (`ovnkube-node-mode`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -72,7 +72,7 @@ pub struct HostConfig {
     /// What kind of node this is.
     pub mode: NodeMode,
     /// The configured host representors. Only used on a DPU.
-    pub representors: Configured,
+    pub representors: ConfiguredRepresentors,
     /// The interfaces connected to the DPU. Only used on a DPU host; if empty, the default route's
     /// interface is used.
     pub interfaces: Vec<Arc<str>>,
@@ -84,7 +84,7 @@ impl Default for HostConfig {
     fn default() -> Self {
         Self {
             mode: NodeMode::Full,
-            representors: Configured::default(),
+            representors: ConfiguredRepresentors::default(),
             interfaces: Vec::new(),
             sysfs: PathBuf::from("/sys"),
         }
@@ -99,14 +99,20 @@ mod tests {
 
     #[test]
     fn steering_gate_is_rejected_only_on_dpu_host() {
-        let on = Gates::new(true, true).unwrap();
+        let network_segmentation = true;
+        let disable_flood = true;
+        let ignore_case = false;
+        let on = Gates::new(network_segmentation, disable_flood).unwrap();
         let off = Gates::default();
         for mode in NodeMode::value_variants() {
             assert_eq!(mode.check(off), Ok(()), "{mode}");
             let should_fail = *mode == NodeMode::DpuHost;
             assert_eq!(mode.check(on).is_err(), should_fail, "{mode}");
-            assert_eq!(NodeMode::from_str(mode.word(), false).as_ref(), Ok(mode));
+            assert_eq!(
+                NodeMode::from_str(mode.word(), ignore_case).as_ref(),
+                Ok(mode)
+            );
         }
-        assert!(NodeMode::from_str("DPU", false).is_err());
+        assert!(NodeMode::from_str("DPU", ignore_case).is_err());
     }
 }

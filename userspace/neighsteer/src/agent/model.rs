@@ -1,5 +1,8 @@
 //! The agent's in-memory model. It caches rows from the three databases and derives the router
 //! groups and each bridge's desired state from them. This module does no I/O.
+//!
+//! A *group* is the set of gateway routers on one bridge. Its *source* is the router that receives
+//! the steered ARP and NDP, and its *incumbent* is the source that was chosen last time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,6 +38,7 @@ pub struct DesiredBridge {
 impl DesiredBridge {
     /// Whether the default network's router has its second external port on the bridge.
     pub(crate) const fn is_egress_gateway(&self) -> bool {
+        // `shares_no_flood` is set on the bridges that the default network's router uses.
         self.plan.shares_no_flood && !self.has_routers
     }
 
@@ -94,7 +98,7 @@ impl Model {
     /// Returns the bridges used by local gateway routers, whether or not they have a group.
     #[must_use]
     pub fn bridges_with_routers(&self) -> BTreeSet<&Arc<str>> {
-        let mapped: BTreeSet<_> = self
+        let router_bridges: BTreeSet<_> = self
             .local_routers()
             .iter()
             .flat_map(|router| &router.bridge)
@@ -103,7 +107,7 @@ impl Model {
             .bridges
             .values()
             .map(|bridge| &bridge.name)
-            .filter(|name| mapped.contains(name))
+            .filter(|name| router_bridges.contains(name))
             .collect()
     }
 
@@ -161,7 +165,7 @@ impl Model {
     /// The desired state of every bridge: its group's plan, or an empty plan if it has no group.
     #[must_use]
     pub fn desired(&self, gates: Gates, install: Install) -> Desired {
-        let plan = |bridge: &Arc<str>| match self.topology.group(bridge) {
+        let plan_for = |bridge: &Arc<str>| match self.topology.group(bridge) {
             Some(group) => plan(group, gates, install),
             None => BridgePlan::empty(bridge),
         };
@@ -171,7 +175,7 @@ impl Model {
             .values()
             .map(|bridge| {
                 let desired = DesiredBridge {
-                    plan: plan(&bridge.name),
+                    plan: plan_for(&bridge.name),
                     ports: self.ports(&bridge.ports),
                     alone: install == Install::Complete,
                     has_routers: with_routers.contains(&bridge.name),
@@ -206,13 +210,12 @@ impl Model {
     /// error, since it may appear later.
     pub fn check_bridges(&self) -> anyhow::Result<()> {
         let lacks_uplink = |reason: &SkipReason| matches!(reason, SkipReason::NoUplink(_));
-        let is_fatal = self.topology.groups.is_empty();
+        let has_no_groups = self.topology.groups.is_empty();
         for skipped in &self.topology.skipped {
             let Skipped { object, reason } = skipped;
-            anyhow::ensure!(
-                !lacks_uplink(reason) || !is_fatal,
-                "bridge {object}: {reason}"
-            );
+            if lacks_uplink(reason) && has_no_groups {
+                anyhow::bail!("bridge {object}: {reason}");
+            }
             if matches!(reason, SkipReason::NoRepresentor(_)) || lacks_uplink(reason) {
                 tracing::warn!(bridge = %object, %reason, "bridge is left out");
             }
@@ -239,12 +242,12 @@ mod tests {
 
     fn model(networks: &[Network]) -> Model {
         let mut node = Node::default();
-        node.map("physnet", "breth0");
-        node.bridge("breth0", "eth0", &[]);
-        node.map("net-br-up", "br-up");
-        node.bridge("br-up", "eth1", &[("bridge-uplink", "gone")]);
+        node.add_bridge_mapping("physnet", "breth0");
+        node.add_bridge("breth0", "eth0", &[]);
+        node.add_bridge_mapping("net-br-up", "br-up");
+        node.add_bridge("br-up", "eth1", &[("bridge-uplink", "gone")]);
         for network in networks {
-            node.network(network);
+            node.add_network(network);
         }
         let mut model = Model {
             rows: node.rows(),
@@ -256,11 +259,11 @@ mod tests {
 
     #[test]
     fn missing_uplink_fails_only_without_another_usable_bridge() {
-        let coral = Network::user_defined("coral", 6).on_uplink("br-up");
-        let result = model(std::slice::from_ref(&coral)).check_bridges();
+        let without_uplink = Network::user_defined("coral", 6).on_uplink("br-up");
+        let result = model(std::slice::from_ref(&without_uplink)).check_bridges();
         let message = result.unwrap_err().to_string();
         assert!(message.starts_with("bridge br-up: "), "{message}");
-        model(&[Network::default_network(), coral])
+        model(&[Network::default_network(), without_uplink])
             .check_bridges()
             .unwrap();
     }

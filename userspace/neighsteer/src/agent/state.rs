@@ -36,7 +36,7 @@ pub struct State {
     pub bridges: BTreeMap<String, BridgeState>,
     /// Whether a user has paused steering and mirroring.
     pub paused: bool,
-    /// The source of each bridge's group, by bridge name.
+    /// The source router (the one that resolves neighbours for the others), by bridge name.
     pub sources: Incumbents,
     /// External ports for which an earlier release may have written `Static_MAC_Binding` rows
     /// without an ownership mark. This release never adds to the list; it clears it once those rows
@@ -73,7 +73,7 @@ pub struct FdbEntry {
 impl FdbEntry {
     /// Whether both entries have the same MAC and VLAN, so that only one of them can be installed.
     #[must_use]
-    pub fn is_about(&self, other: &Self) -> bool {
+    pub fn has_same_key(&self, other: &Self) -> bool {
         (self.mac, self.vlan) == (other.mac, other.vlan)
     }
 }
@@ -99,6 +99,7 @@ struct Shared {
     written: State,
     /// The raw JSON, including unknown fields written by later releases.
     document: Value,
+    /// The warning to report if the file was corrupt when it was opened.
     damage: Option<String>,
 }
 
@@ -110,10 +111,10 @@ impl StateFile {
     /// If permission to read the file is denied.
     pub fn open(directory: &Path) -> Result<Self, StateError> {
         let path = directory.join("state.json");
-        let (state, damage) = match plain_file::read(&path, MAX_FILE_BYTES)
+        let (parsed, damage) = match plain_file::read(&path, MAX_FILE_BYTES)
             .and_then(|text| parse(&text))
         {
-            Ok(state) => (Some(state), None),
+            Ok(parsed) => (Some(parsed), None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => (None, None),
             Err(source) if source.kind() == io::ErrorKind::PermissionDenied => {
                 return Err(StateError {
@@ -136,7 +137,7 @@ impl StateFile {
             format: FORMAT,
             ..State::default()
         };
-        let (state, document) = state.unwrap_or((empty, Value::Null));
+        let (state, document) = parsed.unwrap_or((empty, Value::Null));
         Ok(Self(Arc::new(Mutex::new(Shared {
             path,
             written: state.clone(),
@@ -154,7 +155,7 @@ impl StateFile {
 
     /// Renames a damaged file to `state.json.damaged`, and returns and clears
     /// [`StateFile::damage`]. The caller must hold the node's lock.
-    pub fn put_aside(&self) -> Option<String> {
+    pub fn back_up_if_damaged(&self) -> Option<String> {
         let mut shared = self.shared();
         let damage = shared.damage.take()?;
         let backup = shared.path.with_extension("json.damaged");
@@ -197,7 +198,7 @@ impl StateFile {
 
     /// Replaces a bridge's record after the bridge has been changed. Write failures are only
     /// logged, since it is harmless for the file to list changes that were already undone.
-    pub fn settle(&self, name: &str, bridge: BridgeState) {
+    pub fn record_applied(&self, name: &str, bridge: BridgeState) {
         let written = self.shared().change(|state| state.set_bridge(name, bridge));
         if let Err(error) = written {
             tracing::debug!(%error, "cannot update the state file; it still lists changes that are undone");
@@ -259,6 +260,7 @@ impl State {
     }
 }
 
+/// Returns the state, and the raw JSON from which unknown fields are later carried over.
 fn parse(text: &[u8]) -> io::Result<(State, Value)> {
     let document: Value = serde_json::from_slice(text)?;
     let format = document
@@ -292,6 +294,7 @@ fn with_unknown_fields(state: &State, previous: &Value) -> serde_json::Result<Va
                     ours.entry(key).or_insert_with(|| value.clone());
                 }
             }
+            // The only objects in arrays are FDB entries. Pair them up by their known fields.
             (Value::Array(ours), Value::Array(previous)) => {
                 let entry = |value: &Value| FdbEntry::deserialize(value).ok();
                 for ours in ours.iter_mut().filter(|value| value.is_object()) {
@@ -310,10 +313,11 @@ fn with_unknown_fields(state: &State, previous: &Value) -> serde_json::Result<Va
     let empty = serde_json::to_value(BridgeState::default())?;
     let mut document = serde_json::to_value(state)?;
     copy_unknown(&mut document, previous);
-    let previous = previous.get("bridges").and_then(Value::as_object);
+
+    let previous_bridges = previous.get("bridges").and_then(Value::as_object);
     let bridges = document.get_mut("bridges").and_then(Value::as_object_mut);
-    if let (Some(bridges), Some(previous)) = (bridges, previous) {
-        for (name, previous) in previous {
+    if let (Some(bridges), Some(previous_bridges)) = (bridges, previous_bridges) {
+        for (name, previous) in previous_bridges {
             let bridge = bridges.entry(name).or_insert_with(|| empty.clone());
             for (key, ours) in bridge.as_object_mut().into_iter().flatten() {
                 copy_unknown(ours, previous.get(key).unwrap_or(&Value::Null));
@@ -345,6 +349,7 @@ impl Shared {
                 self.state = before;
                 Err(error)
             }
+            // If `change` altered nothing, a failed write was only the retry of an earlier one.
             _ => Ok(()),
         }
     }
@@ -434,15 +439,19 @@ mod tests {
     }
 
     /// Opens a damaged file, renames it and checks that a new one works. Returns the warning.
-    fn put_aside(directory: &Path) -> String {
+    fn assert_recovers(directory: &Path) -> String {
         let path = directory.join("state.json");
         let kind = fs::symlink_metadata(&path).unwrap().file_type();
         // Opening the file does not rename it.
         let file = StateFile::open(directory).unwrap();
         let damage = file.damage().unwrap();
         assert!(path.exists());
-        assert_eq!(file.put_aside().as_ref(), Some(&damage));
-        assert_eq!(file.put_aside(), None, "damage is only reported once");
+        assert_eq!(file.back_up_if_damaged().as_ref(), Some(&damage));
+        assert_eq!(
+            file.back_up_if_damaged(),
+            None,
+            "damage is only reported once"
+        );
         let backup = fs::symlink_metadata(path.with_extension("json.damaged"));
         assert_eq!(backup.unwrap().file_type(), kind);
         assert!(damage.contains("count as another program's"), "{damage}");
@@ -470,16 +479,16 @@ mod tests {
             &[0, 255, 7],
         ] {
             fs::write(&path, damaged).unwrap();
-            put_aside(directory.path());
+            assert_recovers(directory.path());
             let backup = fs::read(path.with_extension("json.damaged")).unwrap();
             assert_eq!(backup, damaged);
         }
         fs::remove_file(&path).unwrap();
         fs::create_dir(&path).unwrap();
-        put_aside(directory.path());
+        assert_recovers(directory.path());
         fs::remove_file(&path).unwrap();
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        let damage = put_aside(directory.path());
+        let damage = assert_recovers(directory.path());
         assert!(damage.contains("not a regular file"), "{damage}");
     }
 
@@ -490,20 +499,24 @@ mod tests {
             let path = directory.path().join("state.json");
             let entry = json!({"mac": "02:00:00:00:00:01", "vlan": 0, "port": "br-ex", "since": 7});
             let bridge = json!({"no_flood_set": ["patch-a"], "static_fdb": [entry], "queues": [1]});
-            let later = json!({"format": format, "paused": true, "new": {"a": 1}, "bridges": {"br-ex": bridge}});
-            fs::write(&path, later.to_string()).unwrap();
+            let newer_document = json!({"format": format, "paused": true, "new": {"a": 1}, "bridges": {"br-ex": bridge}});
+            fs::write(&path, newer_document.to_string()).unwrap();
             let written = || serde_json::from_slice::<Value>(&fs::read(&path).unwrap()).unwrap();
 
             let file = StateFile::open(directory.path()).unwrap();
-            assert_eq!((file.put_aside(), file.paused()), (None, true));
+            assert_eq!((file.back_up_if_damaged(), file.paused()), (None, true));
             assert_eq!(file.bridge("br-ex"), sample_record());
             file.set_paused(false).unwrap();
             assert_eq!(written()["paused"], false);
             assert_eq!(written()["bridges"]["br-ex"]["static_fdb"], json!([entry]));
 
-            file.settle("br-ex", BridgeState::default());
+            file.record_applied("br-ex", BridgeState::default());
             for field in ["/format", "/new", "/bridges/br-ex/queues"] {
-                assert_eq!(written().pointer(field), later.pointer(field), "{field}");
+                assert_eq!(
+                    written().pointer(field),
+                    newer_document.pointer(field),
+                    "{field}"
+                );
             }
             let next = StateFile::open(directory.path()).unwrap();
             assert!(next.state().bridges.is_empty());
@@ -513,9 +526,9 @@ mod tests {
     #[test]
     fn incompatible_newer_format_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
-        let later = json!({"format": 9, "bridges": ["br-ex"]}).to_string();
-        fs::write(directory.path().join("state.json"), later).unwrap();
-        let damage = put_aside(directory.path());
+        let newer_document = json!({"format": 9, "bridges": ["br-ex"]}).to_string();
+        fs::write(directory.path().join("state.json"), newer_document).unwrap();
+        let damage = assert_recovers(directory.path());
         assert!(damage.contains("format 9"), "{damage}");
     }
 
@@ -533,7 +546,7 @@ mod tests {
         assert!(file.paused());
         // Undoing a recorded change works without a write.
         file.record("br-a", sample_record()).unwrap();
-        file.settle("br-a", BridgeState::default());
+        file.record_applied("br-a", BridgeState::default());
         assert_eq!(file.bridge("br-a"), BridgeState::default());
 
         fs::create_dir(&state).unwrap();

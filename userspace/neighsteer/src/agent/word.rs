@@ -21,18 +21,22 @@ fn intern(text: String) -> Word {
     word
 }
 
+/// Deserialises a single [`Word`].
 pub(crate) fn one<'de, D: Deserializer<'de>>(input: D) -> Result<Word, D::Error> {
     String::deserialize(input).map(intern)
 }
 
+/// Deserialises an optional [`Word`].
 pub(crate) fn option<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Word>, D::Error> {
     Ok(Option::deserialize(input)?.map(intern))
 }
 
+/// Deserialises a list of [`Word`]s.
 pub(crate) fn list<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Word>, D::Error> {
     Ok(Vec::deserialize(input)?.into_iter().map(intern).collect())
 }
 
+/// Deserialises a map whose keys are [`Word`]s.
 pub(crate) fn keys<'de, D: Deserializer<'de>, V: Deserialize<'de>>(
     input: D,
 ) -> Result<BTreeMap<Word, V>, D::Error> {

@@ -18,7 +18,7 @@ pub(crate) const DATABASES: [Database; 3] = [
 ];
 
 /// Looks up `external_ids:<key>` in the Open_vSwitch row.
-pub(crate) fn id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
+pub(crate) fn external_id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
     let root = model
         .rows()
         .open_vswitch

@@ -20,7 +20,7 @@ use self::{
     output::{
         Finding, Format,
         print::Output,
-        terminal::{Terminal, say},
+        terminal::{Terminal, print_to_stderr},
     },
 };
 #[cfg(not(without_released))]
@@ -181,22 +181,23 @@ enum Command {
 /// Runs the command line and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
-    main_of(None)
+    main_with_commit(None)
 }
 
 /// Like [`main`], but includes the build's commit in the version output.
 #[doc(hidden)]
 #[must_use]
-pub fn main_of(commit: Option<&str>) -> ExitCode {
+pub fn main_with_commit(commit: Option<&str>) -> ExitCode {
     let parsed = args::parse::parse(Cli::command().version(commands::version::short(commit)))
         .and_then(|parsed| Ok((Cli::from_arg_matches(&parsed.matches)?, parsed)));
     let (cli, parsed) = match parsed {
-        Ok(parsed) => parsed,
+        Ok(cli_and_parsed) => cli_and_parsed,
         Err(error) => match error.downcast_ref::<clap::Error>() {
             Some(usage) => usage.exit(),
             None => return report_error(&error),
         },
     };
+    // If this process is the agent, remember the settings that it was started with.
     if let Some(settings) =
         args::running_agent::supplied_settings(&parsed.command, &parsed.matches, &parsed.file)
     {
@@ -225,7 +226,7 @@ pub fn main_of(commit: Option<&str>) -> ExitCode {
 }
 
 fn report_error(error: &anyhow::Error) -> ExitCode {
-    say(&format!("error: {}", crate::agent::chain(error.as_ref())));
+    print_to_stderr(&format!("error: {}", crate::agent::chain(error.as_ref())));
     ExitCode::from(2)
 }
 
@@ -238,8 +239,8 @@ fn run(
     match &cli.command {
         Command::Agent(args) => block_on(commands::agent::run(args, &Cli::command(), output)),
         Command::Status(args) => block_on(commands::status::run(args, output)),
-        Command::Pause(args) => block_on(commands::pause::run(args, true, output)),
-        Command::Resume(args) => block_on(commands::pause::run(args, false, output)),
+        Command::Pause(args) => block_on(commands::pause::pause(args, output)),
+        Command::Resume(args) => block_on(commands::pause::resume(args, output)),
         Command::Attach(args) => commands::datapath::attach(args, output),
         Command::Detach(args) => commands::datapath::detach(args, output),
         Command::Stats(args) => commands::datapath::run_stats(args, output),

@@ -16,7 +16,7 @@ use crate::{
         config::{Config, Connection, DEFAULT_MIRROR_GRACE, MirrorTo, NodeConfig},
         ebpf::{attach::Attachments, drop_support},
         model::Model,
-        monitor::Neighbours,
+        monitor::NeighbourMonitor,
         steering::reconcile::{self, Managed},
     },
     datapath::Hook,
@@ -107,7 +107,7 @@ impl Attachments {
     }
 }
 
-impl Neighbours {
+impl NeighbourMonitor {
     /// Creates a monitor with no bridges, neighbours or incidents.
     #[must_use]
     pub fn new(config: &AgentConfig, clock: Clock) -> Self {

@@ -1,8 +1,14 @@
 //! Backwards compatibility for the public API. Re-exports moved items under their old paths, and
 //! retains released items that the agent no longer uses.
+//!
+//! Each inline module here is re-exported by the module that used to define its items. The names in
+//! this file are frozen, and most have clearer replacements.
 
+mod agent_methods;
+mod bindings_command_methods;
 pub(crate) mod config;
 mod packet_ins;
+mod state_methods;
 pub mod status;
 
 pub(crate) mod root {
@@ -104,11 +110,13 @@ pub(crate) mod agent {
         shutdown: impl Future<Output = ()>,
     ) -> anyhow::Result<()> {
         let config = config.to_config();
+        // An agent that expects a successor leaves its flows and flags in place.
+        let has_successor = || true;
         crate::agent::run_with(
             config,
             crate::cli::commands::why::run_passive,
             shutdown,
-            || true,
+            has_successor,
         )
         .await
     }
@@ -125,6 +133,8 @@ pub(crate) mod agent {
 }
 
 pub(crate) mod cli {
+    #[doc(hidden)]
+    pub use crate::cli::main_with_commit as main_of;
     pub use crate::cli::{
         args::policy,
         commands::{bindings, datapath},
@@ -233,10 +243,14 @@ pub(crate) mod metrics {
 }
 
 pub(crate) mod monitor {
-    pub use crate::agent::monitor::PollResult as Brought;
+    pub use crate::agent::monitor::{
+        AgentView as Known, NeighbourMonitor as Neighbours, PollResult as Brought,
+    };
     use crate::{
-        agent::monitor::{Known, Neighbours, Reading, SwitchStats, resubmits::Missed},
-        incidents::{AgentMode, Incident, Listed},
+        agent::monitor::{
+            AgentView, NeighbourMonitor, Reading, SwitchStats, resubmits::MissedRouters,
+        },
+        incidents::{AgentMode, Incident, ListedNeighbour},
         rows::Rows,
         topology::Topology,
     };
@@ -247,7 +261,7 @@ pub(crate) mod monitor {
         crate::agent::monitor::node_event(&incident.clone().into(), node)
     }
 
-    impl Neighbours {
+    impl NeighbourMonitor {
         /// Waits until a background read (eBPF maps, FDBs and meters, or fan-out traces) completes
         /// or the next reads are due. This method is cancel safe.
         #[deprecated = "the agent drives the monitor itself"]
@@ -278,8 +292,8 @@ pub(crate) mod monitor {
         /// The neighbours that were seen in ARP or NDP frames, or that routers have bindings for.
         #[deprecated = "the agent drives the monitor itself"]
         #[must_use]
-        pub fn list(&self, known: Known<'_>) -> Vec<Listed> {
-            self.entries(known)
+        pub fn list(&self, view: AgentView<'_>) -> Vec<ListedNeighbour> {
+            self.entries(view)
                 .into_iter()
                 .map(|entry| entry.listed)
                 .collect()
@@ -293,15 +307,15 @@ pub(crate) mod monitor {
 
         /// Records the gateway routers that a traced fan-out missed, replacing the previous result.
         #[deprecated = "the agent drives the monitor itself"]
-        pub fn measured(&mut self, missed: Missed) {
-            self.apply_trace(missed);
+        pub fn measured(&mut self, missed: MissedRouters) {
+            self.set_missed_routers(missed);
         }
 
         /// Updates incidents from a reading of the eBPF maps. Returns the incidents that started or
         /// ended, subject to the log's rate limit.
         #[deprecated = "the agent drives the monitor itself"]
-        pub fn take(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
-            self.apply_counters(reading, known)
+        pub fn take(&mut self, reading: Reading, view: AgentView<'_>) -> Vec<Incident> {
+            self.apply_counters(reading, view)
                 .into_iter()
                 .map(Into::into)
                 .collect()
@@ -313,7 +327,24 @@ pub(crate) mod steering {
     pub use crate::agent::model::{Desired, DesiredBridge};
 }
 
+pub(crate) mod attach {
+    pub use crate::agent::ebpf::attach::InterfacePeer as Behind;
+}
+
+pub(crate) mod connect {
+    pub use crate::agent::db::connect::MonitoredDatabase as Followed;
+}
+
+pub(crate) mod mirrors {
+    pub use crate::agent::bindings::mirrors::WriteEvent as Done;
+}
+
+pub(crate) mod sockets {
+    pub use crate::agent::config::with_alternative_sockets as in_both_folders;
+}
+
 pub(crate) mod static_rows {
+    pub use crate::agent::bindings::static_rows::WriteEvent as Done;
     pub use crate::agent::bindings::static_rows::missing_ports as orphans;
 }
 
@@ -329,15 +360,15 @@ impl crate::agent::bindings::mirrors::Mirrors {
         request: crate::relay::NeighborRequest,
     ) -> Option<crate::ids::Mac> {
         let now = self.now();
-        self.of_bridge_mut(bridge)?
+        self.for_bridge_mut(bridge)?
             .request(port, request.ip, request.is_probe, now)
     }
 
-    /// See [`Self::source_knows`].
-    #[deprecated(note = "renamed to `source_knows`")]
+    /// See [`Self::source_has_binding`].
+    #[deprecated(note = "renamed to `source_has_binding`")]
     #[must_use]
     pub fn know(&self, ip: std::net::IpAddr) -> bool {
-        self.source_knows(ip)
+        self.source_has_binding(ip)
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use crate::{
-    agent::{clock::Clock, errors::chain, tasks::pass_on_panic},
+    agent::{clock::Clock, errors::chain, tasks::propagate_panic},
     openflow::{FrameWatch, Switch, SwitchError},
     plan::{CONTROLLER_ID, INGRESS_CONTROLLER_ID},
     relay::{Inbox, Offer, RequestsByPort},
@@ -43,11 +43,18 @@ pub(crate) enum PacketInEvent {
     Connected(Arc<str>, bool),
 }
 
+/// A running [`Listener`], and its queue of frames to pass to followers.
+#[derive(Debug)]
+struct ListenerHandle {
+    task: AbortHandle,
+    offers: mpsc::Sender<Offer>,
+}
+
 /// The packet-in connections of all bridges.
 #[derive(Debug)]
 pub(crate) struct PacketIns {
     switch: Switch,
-    listeners: BTreeMap<Arc<str>, (AbortHandle, mpsc::Sender<Offer>)>,
+    listeners: BTreeMap<Arc<str>, ListenerHandle>,
     tasks: JoinSet<()>,
     sender: mpsc::Sender<PacketInEvent>,
     events: mpsc::Receiver<PacketInEvent>,
@@ -71,11 +78,11 @@ impl PacketIns {
 
     /// Connects to `bridges` in the background and disconnects from all other bridges.
     pub(crate) fn listen(&mut self, bridges: &BTreeSet<Arc<str>>) {
-        for (_, (listener, _)) in self
+        for (_, listener) in self
             .listeners
             .extract_if(.., |bridge, _| !bridges.contains(bridge))
         {
-            listener.abort();
+            listener.task.abort();
         }
         self.down.retain(|bridge| bridges.contains(bridge));
         for bridge in bridges {
@@ -87,7 +94,10 @@ impl PacketIns {
                     events: self.sender.clone(),
                     offers,
                 };
-                (self.tasks.spawn(listener.run()), sender)
+                ListenerHandle {
+                    task: self.tasks.spawn(listener.run()),
+                    offers: sender,
+                }
             });
         }
     }
@@ -95,9 +105,9 @@ impl PacketIns {
     /// Queues ARP or NDP frames for the followers that need them. Frames are dropped if the bridge
     /// is unknown or its queue is full, which is fine because routers and neighbours retry.
     pub(crate) fn offer(&self, bridge: &str, offers: impl IntoIterator<Item = Offer>) {
-        if let Some((_, queue)) = self.listeners.get(bridge) {
+        if let Some(listener) = self.listeners.get(bridge) {
             for offer in offers {
-                drop(queue.try_send(offer));
+                let _ = listener.offers.try_send(offer);
             }
         }
     }
@@ -124,7 +134,7 @@ impl PacketIns {
                     }
                     return event;
                 }
-                Some(Err(error)) = self.tasks.join_next() => pass_on_panic(error),
+                Some(Err(error)) = self.tasks.join_next() => propagate_panic(error),
             }
         }
     }
@@ -152,7 +162,7 @@ impl Listener {
                     if is_down {
                         is_down = false;
                         tracing::info!(%bridge, "the OpenFlow connection for packet-ins is up again");
-                        self.report(true).await;
+                        self.report_connected(true).await;
                     }
                     failures = 0;
                     let Err(error) = self.listen(requests, ingress).await;
@@ -162,7 +172,7 @@ impl Listener {
                 Err(error) if last_connected.elapsed() >= OUTAGE_THRESHOLD && !is_down => {
                     is_down = true;
                     tracing::warn!(%bridge, error = %chain(&error), "no OpenFlow connection for packet-ins: replies are not relayed to followers");
-                    self.report(false).await;
+                    self.report_connected(false).await;
                 }
                 Err(_) => {}
             }
@@ -180,7 +190,7 @@ impl Listener {
         ))
     }
 
-    async fn report(&self, is_connected: bool) {
+    async fn report_connected(&self, is_connected: bool) {
         let event = PacketInEvent::Connected(Arc::clone(&self.bridge), is_connected);
         // If the receiver is gone, the task is about to exit anyway.
         let _ = self.events.send(event).await;
@@ -196,14 +206,16 @@ impl Listener {
         let clock = Clock::start();
         let mut inbox = Inbox::default();
         loop {
-            let outputs = tokio::select! {
+            let to_relay = tokio::select! {
                 frame = requests.next() => inbox.request(&frame?, clock.now().at),
                 frame = ingress.next() => inbox.ingress(frame?, clock.now().at),
                 Some(offer) = self.offers.recv() => inbox.offer(offer, clock.now().at),
                 permit = self.events.reserve(), if !inbox.is_empty() => {
                     let Ok(permit) = permit else {
+                        // `PacketIns` was dropped, so this task is about to be aborted.
                         return std::future::pending().await;
                     };
+                    // The legacy API only reports requests, so discard the rest of the inbox.
                     drop((inbox.take_announcements(), inbox.take_claims()));
                     if let Some(requests) = inbox.take_requests() {
                         permit.send(PacketInEvent::Requests(Arc::clone(&self.bridge), requests));
@@ -211,7 +223,7 @@ impl Listener {
                     None
                 }
             };
-            if let Some((ports, frame)) = outputs {
+            if let Some((ports, frame)) = to_relay {
                 for to in ports {
                     requests.output(to, &frame)?;
                     tracing::trace!(bridge = %self.bridge, %to, "frame relayed");

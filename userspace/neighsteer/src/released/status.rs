@@ -74,7 +74,7 @@ impl Samples {
     #[must_use]
     pub fn of_agent(status: &AgentStatus) -> Self {
         let status = status.clone();
-        Self::of(&live::AgentStatus {
+        Self::from_status(&live::AgentStatus {
             version: status.version,
             steering_gate: status.steering_gate,
             paused: status.paused,

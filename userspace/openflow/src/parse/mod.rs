@@ -53,12 +53,12 @@ fn is_heading(line: &str) -> bool {
 }
 
 fn parse_line(line: &str) -> Result<InstalledFlow, ParseFlowError> {
-    let fail = |problem| ParseFlowError {
+    let to_error = |problem| ParseFlowError {
         line: line.to_owned(),
         problem,
     };
-    let (front, actions) =
-        split_actions(line).ok_or_else(|| fail("it has no actions=".to_owned()))?;
+    let (before_actions, actions) =
+        split_actions(line).ok_or_else(|| to_error("it has no actions=".to_owned()))?;
     let mut installed = InstalledFlow {
         flow: Flow {
             cookie: Cookie::default(),
@@ -72,15 +72,18 @@ fn parse_line(line: &str) -> Result<InstalledFlow, ParseFlowError> {
     };
 
     let mut fields = Vec::new();
-    for token in split_outside_parentheses(front, |c| c == ',' || c.is_whitespace()) {
+    for token in split_outside_parentheses(before_actions, |c| c == ',' || c.is_whitespace()) {
         let (name, value) = token.split_once('=').unwrap_or((token, ""));
         let flow = &mut installed.flow;
         match name {
-            "cookie" => flow.cookie = Cookie(parse_numeric_field(name, value).map_err(fail)?),
-            "table" => flow.table = parse_numeric_field(name, value).map_err(fail)?,
-            "priority" => flow.priority = parse_numeric_field(name, value).map_err(fail)?,
-            "n_packets" => installed.packets = parse_numeric_field(name, value).map_err(fail)?,
-            "n_bytes" => installed.bytes = parse_numeric_field(name, value).map_err(fail)?,
+            "cookie" => flow.cookie = Cookie(parse_numeric_field(name, value).map_err(to_error)?),
+            "table" => flow.table = parse_numeric_field(name, value).map_err(to_error)?,
+            "priority" => flow.priority = parse_numeric_field(name, value).map_err(to_error)?,
+            "n_packets" => {
+                installed.packets = parse_numeric_field(name, value).map_err(to_error)?
+            }
+            "n_bytes" => installed.bytes = parse_numeric_field(name, value).map_err(to_error)?,
+            // Ignore ages, timeouts and flags, which `Flow` doesn't store.
             "duration" | "idle_timeout" | "hard_timeout" | "idle_age" | "hard_age"
             | "importance" | "send_flow_rem" | "check_overlap" | "reset_counts"
             | "no_packet_counts" | "no_byte_counts" | "out_port" | "out_group" => {}
@@ -94,12 +97,12 @@ fn parse_line(line: &str) -> Result<InstalledFlow, ParseFlowError> {
 /// Splits a line at the first `actions=` that starts a word.
 fn split_actions(line: &str) -> Option<(&str, &str)> {
     line.match_indices("actions=").find_map(|(at, word)| {
-        let front = line.get(..at)?;
-        let is_word = front.is_empty() || front.ends_with([' ', ',', '\t']);
+        let before_actions = line.get(..at)?;
+        let is_word = before_actions.is_empty() || before_actions.ends_with([' ', ',', '\t']);
         if !is_word {
             return None;
         }
-        Some((front, line.get(at + word.len()..)?))
+        Some((before_actions, line.get(at + word.len()..)?))
     })
 }
 
@@ -122,10 +125,10 @@ fn split_outside_parentheses(
 
 /// Parses a decimal or `0x`-prefixed hexadecimal number. `field` is used in the error message.
 fn parse_numeric_field<N: TryFrom<u64>>(field: &str, value: &str) -> Result<N, String> {
-    read_number(value).ok_or_else(|| format!("{field} has the value {value:?}"))
+    parse_number(value).ok_or_else(|| format!("{field} has the value {value:?}"))
 }
 
-fn read_number<N: TryFrom<u64>>(value: &str) -> Option<N> {
+fn parse_number<N: TryFrom<u64>>(value: &str) -> Option<N> {
     let number = match value.strip_prefix("0x").or(value.strip_prefix("0X")) {
         Some(hex) => u64::from_str_radix(hex, 16),
         None => value.parse(),
@@ -144,7 +147,8 @@ fn parse_port(text: &str) -> Option<Port> {
 /// field, such as masked addresses, are kept verbatim.
 fn parse_match(fields: &[(&str, &str, &str)]) -> Match {
     let mut matches = Match::default();
-    let is_type = |value, protocol: Protocol| read_number(value) == Some(protocol.ethertype());
+    let is_ethertype =
+        |value, protocol: Protocol| parse_number(value) == Some(protocol.ethertype());
     let protocol = fields.iter().find_map(|&(name, value, _)| match name {
         "arp" => Some(Protocol::Arp),
         "ip" => Some(Protocol::Ip),
@@ -152,26 +156,27 @@ fn parse_match(fields: &[(&str, &str, &str)]) -> Match {
         "icmp6" => Some(Protocol::Icmp6),
         "dl_type" | "eth_type" => [Protocol::Arp, Protocol::Ip, Protocol::Ipv6]
             .into_iter()
-            .find(|candidate| is_type(value, *candidate)),
+            .find(|candidate| is_ethertype(value, *candidate)),
         _ => None,
     });
     matches.protocol = protocol;
 
     for &(name, value, token) in fields {
+        // Store the value in its typed field, if there is one and it is still unset.
         let is_typed = match name {
             "arp" | "ip" | "ipv6" | "icmp6" if value.is_empty() => true,
-            "dl_type" | "eth_type" => protocol.is_some_and(|found| is_type(value, found)),
+            "dl_type" | "eth_type" => protocol.is_some_and(|found| is_ethertype(value, found)),
             "in_port" => set_once(&mut matches.in_port, parse_port(value)),
-            "pkt_mark" => set_once(&mut matches.pkt_mark, read_number(value)),
-            "dl_vlan" => set_once(&mut matches.dl_vlan, read_number(value)),
+            "pkt_mark" => set_once(&mut matches.pkt_mark, parse_number(value)),
+            "dl_vlan" => set_once(&mut matches.dl_vlan, parse_number(value)),
             "dl_src" | "eth_src" => set_once(&mut matches.dl_src, value.parse().ok()),
             "dl_dst" | "eth_dst" => set_once(&mut matches.dl_dst, value.parse().ok()),
-            "arp_op" => set_once(&mut matches.arp_op, read_number(value)),
+            "arp_op" => set_once(&mut matches.arp_op, parse_number(value)),
             "arp_spa" => set_once(&mut matches.arp_spa, value.parse().ok()),
             "arp_tpa" => set_once(&mut matches.arp_tpa, value.parse().ok()),
-            "icmpv6_type" => set_once(&mut matches.icmpv6_type, read_number(value)),
+            "icmpv6_type" => set_once(&mut matches.icmpv6_type, parse_number(value)),
             "icmp_type" if protocol == Some(Protocol::Icmp6) => {
-                set_once(&mut matches.icmpv6_type, read_number(value))
+                set_once(&mut matches.icmpv6_type, parse_number(value))
             }
             "nd_target" => set_once(&mut matches.nd_target, value.parse().ok()),
             _ => false,
@@ -196,16 +201,16 @@ fn parse_actions(text: &str) -> Vec<Action> {
 fn parse_controller(text: &str) -> Option<Action> {
     let arguments = text.strip_prefix("controller(")?.strip_suffix(')')?;
     let (max_len, rest) = arguments.split_once(',')?;
-    let max_len = read_number(max_len.strip_prefix("max_len=")?)?;
+    let max_len = parse_number(max_len.strip_prefix("max_len=")?)?;
     let rest = rest.strip_prefix("id=")?;
     Some(match rest.split_once(",meter_id=") {
         Some((id, meter)) => Action::MeteredController {
-            id: read_number(id)?,
+            id: parse_number(id)?,
             max_len,
-            meter: read_number(meter)?,
+            meter: parse_number(meter)?,
         },
         None => Action::Controller {
-            id: read_number(rest)?,
+            id: parse_number(rest)?,
             max_len,
         },
     })

@@ -138,13 +138,13 @@ prop_compose! {
 }
 
 fn any_match() -> impl Strategy<Value = Match> {
-    let link = (
+    let layer2_fields = (
         proptest::option::of(any_port().boxed()),
         proptest::option::of(1u16..4096),
         any::<Option<[u8; 6]>>(),
         any::<Option<[u8; 6]>>(),
     );
-    let kind = prop_oneof![
+    let protocol_match = prop_oneof![
         Just(Match::default()),
         Just(Match {
             protocol: Some(Protocol::Ip),
@@ -167,13 +167,15 @@ fn any_match() -> impl Strategy<Value = Match> {
             ..Match::default()
         }),
     ];
-    (link, kind).prop_map(|((in_port, dl_vlan, dl_src, dl_dst), kind)| Match {
-        in_port,
-        dl_vlan,
-        dl_src: dl_src.map(Mac),
-        dl_dst: dl_dst.map(Mac),
-        ..kind
-    })
+    (layer2_fields, protocol_match).prop_map(
+        |((in_port, dl_vlan, dl_src, dl_dst), protocol_match)| Match {
+            in_port,
+            dl_vlan,
+            dl_src: dl_src.map(Mac),
+            dl_dst: dl_dst.map(Mac),
+            ..protocol_match
+        },
+    )
 }
 
 prop_compose! {

@@ -38,16 +38,17 @@ pub(crate) struct Session {
     operation: &'static str,
     stream: crate::socket::Stream,
     version: Version,
-    received: BytesMut,
+    incoming: BytesMut,
     /// If set, flow dumps and flow monitor updates are collected here instead of being returned as
     /// messages.
     pub(crate) pipeline_events: Option<Vec<PipelineEvent>>,
     outgoing: BytesMut,
+    /// The next transaction ID (xid), which pairs a request with its reply.
     next_xid: u32,
     timeout: Duration,
     deadline: Instant,
     last_received: Instant,
-    probe_sent: Option<Instant>,
+    probe_sent_at: Option<Instant>,
 }
 
 impl Session {
@@ -91,18 +92,19 @@ impl Session {
             operation,
             stream,
             version,
-            received: BytesMut::new(),
+            incoming: BytesMut::new(),
             pipeline_events: None,
             outgoing: BytesMut::new(),
             next_xid: 1,
             timeout,
             deadline,
             last_received: now,
-            probe_sent: None,
+            probe_sent_at: None,
         };
         session.send(Request::Hello)?;
+        let version_bit = 1 << version as u32;
         match session.next_before_deadline().await?.message {
-            Message::Hello(versions) if versions & 1 << version as u32 != 0 => Ok(session),
+            Message::Hello(versions) if versions & version_bit != 0 => Ok(session),
             _ => Err(SwitchError::Version {
                 bridge: session.bridge,
                 version,
@@ -142,7 +144,8 @@ impl Session {
     /// answered internally.
     pub(crate) async fn next(&mut self) -> Result<Received, SwitchError> {
         loop {
-            let received = Received::take_with(&mut self.received, self.pipeline_events.as_mut())
+            // Decode the next buffered message, if it is complete.
+            let received = Received::take_with(&mut self.incoming, self.pipeline_events.as_mut())
                 .map_err(|source| SwitchError::Malformed {
                 bridge: self.bridge.clone(),
                 operation: self.operation,
@@ -165,9 +168,9 @@ impl Session {
     async fn next_before_deadline(&mut self) -> Result<Received, SwitchError> {
         // Check the deadline explicitly, since `timeout_at` never fires while messages keep
         // arriving.
-        let in_time = Instant::now() < self.deadline;
+        let is_before_deadline = Instant::now() < self.deadline;
         match timeout_at(self.deadline, self.next()).await {
-            Ok(next) if in_time => next,
+            Ok(next) if is_before_deadline => next,
             _ => Err(self.timeout_error()),
         }
     }
@@ -177,17 +180,17 @@ impl Session {
     pub(crate) async fn next_event(&mut self) -> Result<Received, SwitchError> {
         let mut has_polled_again = false;
         loop {
-            let until = match self.probe_sent {
+            let wake_at = match self.probe_sent_at {
                 Some(sent) => sent + self.timeout,
                 None => self.last_received + PROBE_INTERVAL,
             };
-            if let Ok(next) = timeout_at(until, self.next()).await {
+            if let Ok(next) = timeout_at(wake_at, self.next()).await {
                 return next;
             }
-            if self
-                .probe_sent
-                .is_some_and(|sent| sent >= self.last_received)
-            {
+            let is_probe_unanswered = self
+                .probe_sent_at
+                .is_some_and(|sent| sent >= self.last_received);
+            if is_probe_unanswered {
                 if has_polled_again {
                     return Err(self.timeout_error());
                 }
@@ -197,17 +200,20 @@ impl Session {
                 tokio::task::yield_now().await;
             } else if self.last_received.elapsed() < PROBE_INTERVAL {
                 // A message other than an event arrived meanwhile.
-                self.probe_sent = None;
+                self.probe_sent_at = None;
             } else {
-                self.send(Request::Probe)?;
-                self.probe_sent = Some(Instant::now());
+                self.send(Request::Echo)?;
+                self.probe_sent_at = Some(Instant::now());
             }
         }
     }
 
     /// Sends a request and returns every message up to the end of its reply, including events. Any
     /// OpenFlow error fails the call, even one for an earlier request.
-    pub(crate) async fn list(&mut self, request: Request<'_>) -> Result<Vec<Message>, SwitchError> {
+    pub(crate) async fn send_and_collect(
+        &mut self,
+        request: Request<'_>,
+    ) -> Result<Vec<Message>, SwitchError> {
         let xid = self.send(request)?;
         let mut messages = Vec::new();
         let mut entries = 0;
@@ -263,10 +269,10 @@ impl Session {
     /// Reads or writes, whichever is ready first. Writing without reading could deadlock, because a
     /// switch with a backlog of errors stops reading until we drain them.
     async fn read_or_write(&mut self) -> Result<(), SwitchError> {
-        self.received.reserve(READ_SIZE);
+        self.incoming.reserve(READ_SIZE);
         let (mut reader, mut writer) = self.stream.split();
         let result = tokio::select! {
-            read = reader.read_buf(&mut self.received) => match read {
+            read = reader.read_buf(&mut self.incoming) => match read {
                 Ok(0) => Err(io::ErrorKind::BrokenPipe.into()),
                 Ok(_) => {
                     self.last_received = Instant::now();

@@ -6,13 +6,16 @@ use super::*;
 use crate::wire::Message::{Flows, Other};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const HELLO: [u8; 8] = [4, 0, 0, 8, 0, 0, 0, 1];
+const VERSION_1_3: u8 = 4;
+const HEADER_LEN: usize = 8;
 
 // Offsets in the OpenFlow header.
 const TYPE_OFFSET: usize = 1;
+const LENGTH_LOW_BYTE: usize = 3;
 const XID_LOW_BYTE: usize = 7;
 
 // OpenFlow 1.3 message types.
+const HELLO: u8 = 0;
 const ERROR: u8 = 1;
 const ECHO_REQUEST: u8 = 2;
 const ECHO_REPLY: u8 = 3;
@@ -27,25 +30,31 @@ async fn connect_pair() -> (tempfile::TempDir, Session, UnixStream) {
     let listener = UnixListener::bind(directory.path().join("br0.mgmt")).unwrap();
     let bridge = async {
         let (mut stream, _) = listener.accept().await.unwrap();
-        stream.write_all(&HELLO).await.unwrap();
-        assert_eq!(receive(&mut stream).await[TYPE_OFFSET], 0);
+        stream.write_all(&message(HELLO, 1, &[])).await.unwrap();
+        assert_eq!(receive(&mut stream).await[TYPE_OFFSET], HELLO);
         stream
     };
-    let session = Session::connect(directory.path(), TIMEOUT, "br0", "look", Version::V1_3);
+    let session = Session::connect(
+        directory.path(),
+        TIMEOUT,
+        "br0",
+        "run a test",
+        Version::V1_3,
+    );
     let (session, stream) = tokio::join!(session, bridge);
     (directory, session.unwrap(), stream)
 }
 
 fn message(kind: u8, xid: u8, body: &[u8]) -> Vec<u8> {
-    let length = u8::try_from(8 + body.len()).unwrap();
-    [&[4, kind, 0, length, 0, 0, 0, xid], body].concat()
+    let length = u8::try_from(HEADER_LEN + body.len()).unwrap();
+    [&[VERSION_1_3, kind, 0, length, 0, 0, 0, xid], body].concat()
 }
 
 async fn receive(stream: &mut UnixStream) -> Vec<u8> {
-    let mut bytes = vec![0; 8];
+    let mut bytes = vec![0; HEADER_LEN];
     stream.read_exact(&mut bytes).await.unwrap();
-    bytes.resize(bytes[3].into(), 0);
-    stream.read_exact(&mut bytes[8..]).await.unwrap();
+    bytes.resize(bytes[LENGTH_LOW_BYTE].into(), 0);
+    stream.read_exact(&mut bytes[HEADER_LEN..]).await.unwrap();
     bytes
 }
 
@@ -72,36 +81,36 @@ async fn next_is_cancel_safe_mid_message() {
     let bytes = [5, 6, 7]
         .map(|xid| message(PACKET_IN, xid, &[xid; 20]))
         .concat();
-    let mut seen = Vec::new();
+    let mut received_xids = Vec::new();
     for piece in bytes.chunks(5) {
         bridge.write_all(piece).await.unwrap();
         // Cancel `next()` whenever it isn't immediately ready.
         for _ in 0..3 {
             tokio::select! {
                 biased;
-                next = session.next() => seen.push(next.unwrap().xid),
+                next = session.next() => received_xids.push(next.unwrap().xid),
                 () = tokio::task::yield_now() => {}
             }
         }
     }
-    assert_eq!(seen, [5, 6, 7]);
+    assert_eq!(received_xids, [5, 6, 7]);
 }
 
 #[tokio::test]
-async fn list_waits_for_last_part_of_matching_reply() {
+async fn send_and_collect_waits_for_last_part_of_matching_reply() {
     let (_directory, mut session, mut bridge) = connect_pair().await;
-    let earlier = session.send(Request::Barrier).unwrap();
-    let earlier = message(BARRIER_REPLY, earlier.try_into().unwrap(), &[]);
+    let barrier_xid = session.send(Request::Barrier).unwrap();
+    let barrier_reply = message(BARRIER_REPLY, barrier_xid.try_into().unwrap(), &[]);
     let bridge_side = async {
         assert_eq!(receive(&mut bridge).await[TYPE_OFFSET], BARRIER_REQUEST);
         let xid = receive(&mut bridge).await[XID_LOW_BYTE];
         // An empty flow dump in two parts. Only the first has the "more" flag set.
         let first = message(MULTIPART_REPLY, xid, &[0, 1, 0, 1, 0, 0, 0, 0]);
         let last = message(MULTIPART_REPLY, xid, &[0, 1, 0, 0, 0, 0, 0, 0]);
-        let replies = [earlier, first, last].concat();
+        let replies = [barrier_reply, first, last].concat();
         bridge.write_all(&replies).await.unwrap();
     };
-    let (reply, ()) = tokio::join!(session.list(Request::Flows(None)), bridge_side);
+    let (reply, ()) = tokio::join!(session.send_and_collect(Request::Flows(None)), bridge_side);
     assert_eq!(reply.unwrap(), [Other, Flows(vec![]), Flows(vec![])]);
 }
 
@@ -119,6 +128,7 @@ async fn silent_bridge_is_probed_then_times_out() {
 #[tokio::test]
 async fn error_sent_before_hang_up_is_still_read() {
     let (_directory, mut session, mut bridge) = connect_pair().await;
+    // Error type 1 (bad request), code 5 (permission denied).
     let error = message(ERROR, 0, &[0, 1, 0, 5]);
     bridge.write_all(&error).await.unwrap();
     drop(bridge);

@@ -23,6 +23,8 @@ use crate::{Mac, OfPort, Port};
 /// The maximum reply size in bytes. The largest reply we measured, a trace of about 4,000 lookups,
 /// was under 1 MiB.
 const MAX_REPLY_BYTES: usize = 64 << 20;
+/// Buffer space reserved for each read, in bytes.
+const READ_SIZE: usize = 64 << 10;
 /// The maximum pid file size in bytes.
 const MAX_PIDFILE_BYTES: u64 = 64;
 
@@ -148,9 +150,9 @@ impl UnixCtl {
     /// Creates a client for the ovs-vswitchd control socket in `rundir`.
     ///
     /// # Errors
-    /// See [`UnixCtl::of_daemon`].
-    pub fn of_vswitchd(rundir: &Path) -> Result<Self, UnixCtlError> {
-        Self::of_daemon(rundir, "ovs-vswitchd")
+    /// See [`UnixCtl::for_daemon`].
+    pub fn for_vswitchd(rundir: &Path) -> Result<Self, UnixCtlError> {
+        Self::for_daemon(rundir, "ovs-vswitchd")
     }
 
     /// Creates a client for a daemon's control socket in `rundir`, without connecting. Uses
@@ -159,7 +161,7 @@ impl UnixCtl {
     ///
     /// # Errors
     /// Fails if the pid file is unreadable or doesn't contain a number.
-    pub fn of_daemon(rundir: &Path, name: &str) -> Result<Self, UnixCtlError> {
+    pub fn for_daemon(rundir: &Path, name: &str) -> Result<Self, UnixCtlError> {
         let path = rundir.join(format!("{name}.pid"));
         let pid = plain_file::read_text(&path, MAX_PIDFILE_BYTES)
             .and_then(|content| {
@@ -210,7 +212,7 @@ impl UnixCtl {
         self.connect().await?.call(command, arguments).await
     }
 
-    fn malformed(&self, command: &str, reply: impl ToString) -> UnixCtlError {
+    fn malformed_error(&self, command: &str, reply: impl ToString) -> UnixCtlError {
         UnixCtlError::Malformed {
             socket: self.socket.clone(),
             command: command.to_owned(),
@@ -261,8 +263,8 @@ impl UnixCtlSession {
             params: arguments,
             id,
         };
-        let request =
-            serde_json::to_vec(&request).map_err(|error| self.control.malformed(command, error))?;
+        let request = serde_json::to_vec(&request)
+            .map_err(|error| self.control.malformed_error(command, error))?;
         self.stream
             .write_all(&request)
             .await
@@ -272,7 +274,7 @@ impl UnixCtlSession {
         if reply.id != Some(id) {
             return Err(self
                 .control
-                .malformed(command, "the reply to another command"));
+                .malformed_error(command, "the reply to another command"));
         }
         match reply.error {
             // A command without output replies with an empty string, or with null.
@@ -288,9 +290,10 @@ impl UnixCtlSession {
     async fn read_reply(&mut self, command: &str) -> Result<Reply, UnixCtlError> {
         let mut received = Vec::new();
         loop {
-            received.reserve(64 << 10);
+            received.reserve(READ_SIZE);
             let read = self.stream.read_buf(&mut received).await;
-            if read.map_err(|source| self.control.connection_error(source))? == 0 {
+            let bytes_read = read.map_err(|source| self.control.connection_error(source))?;
+            if bytes_read == 0 {
                 return Err(UnixCtlError::Closed {
                     socket: self.control.socket.clone(),
                     command: command.to_owned(),
@@ -300,11 +303,13 @@ impl UnixCtlSession {
             if received.trim_ascii_end().ends_with(b"}") {
                 match serde_json::from_slice(&received) {
                     Err(error) if error.is_eof() => {}
-                    reply => return reply.map_err(|error| self.control.malformed(command, error)),
+                    reply => {
+                        return reply.map_err(|error| self.control.malformed_error(command, error));
+                    }
                 }
             }
             if received.len() > MAX_REPLY_BYTES {
-                return Err(self.control.malformed(command, "more than 64 MiB"));
+                return Err(self.control.malformed_error(command, "more than 64 MiB"));
             }
         }
     }
@@ -345,7 +350,7 @@ impl UnixCtlSession {
     pub async fn fdb_show(&mut self, bridge: &str) -> Result<Vec<FdbEntry>, UnixCtlError> {
         const COMMAND: &str = "fdb/show";
         let text = self.call(COMMAND, &[bridge]).await?;
-        parse_fdb(&text).map_err(|line| self.control.malformed(COMMAND, format!("{line:?}")))
+        parse_fdb(&text).map_err(|line| self.control.malformed_error(COMMAND, format!("{line:?}")))
     }
 
     /// `ofproto/trace`: shows which flows match a frame with these fields, for example

@@ -82,6 +82,7 @@ async fn missing_and_stale_sockets_return_different_errors() {
         matches!(error, UnixCtlError::SocketMissing { .. }),
         "{error:?}"
     );
+    // Leave a stale socket file that nothing listens on.
     drop(UnixListener::bind(&path).unwrap());
     let error = UnixCtl::new(&path).connect().await.unwrap_err();
     assert!(
@@ -93,16 +94,16 @@ async fn missing_and_stale_sockets_return_different_errors() {
 #[test]
 fn vswitchd_socket_is_located_via_pid_file() {
     let directory = tempfile::tempdir().unwrap();
-    let error = UnixCtl::of_vswitchd(directory.path()).unwrap_err();
+    let error = UnixCtl::for_vswitchd(directory.path()).unwrap_err();
     assert!(matches!(error, UnixCtlError::PidFile { .. }), "{error:?}");
 
     let pid_file = directory.path().join("ovs-vswitchd.pid");
     std::fs::write(&pid_file, "4711\n").unwrap();
-    let ctl = UnixCtl::of_vswitchd(directory.path()).unwrap();
+    let ctl = UnixCtl::for_vswitchd(directory.path()).unwrap();
     assert_eq!(ctl.socket, directory.path().join("ovs-vswitchd.4711.ctl"));
 
     std::fs::write(&pid_file, "").unwrap();
-    let error = UnixCtl::of_vswitchd(directory.path()).unwrap_err();
+    let error = UnixCtl::for_vswitchd(directory.path()).unwrap_err();
     assert!(
         matches!(&error, UnixCtlError::PidFile { source, .. }
             if source.to_string() == "\"\" is not a process ID"),

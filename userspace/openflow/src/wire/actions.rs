@@ -1,11 +1,14 @@
 //! Encodes and decodes a flow's instructions and actions (OpenFlow 1.3 sections 7.2.4 and 7.2.5).
+//!
+//! A lease is a `learn` action for an expiring flow ([`Lease`]). A lasting flow is installed as two
+//! halves, one for each value of a VLAN priority bit ([`crate::lasting`]).
 
 use bytes::{BufMut, BytesMut};
 
 use super::{
     NICIRA,
     fields::{Field, VLAN_VID, hex, port_from_number, port_number, reserved_port_name},
-    learn::{is_second_half, put_arguments, put_learn, put_lease, read_learn},
+    learn::{is_second_half, put_learn, put_learn_header, put_lease, read_learn},
     meter::{put_controller, read_controller},
     padding,
     reader::{Reader, WireError},
@@ -13,9 +16,11 @@ use super::{
 };
 use crate::{Action, ExtraAction, Lease};
 
+// Instruction types (`OFPIT_*`).
 const GOTO_TABLE: u16 = 1;
 pub(super) const APPLY_ACTIONS: u16 = 4;
 
+// Action types (`OFPAT_*`).
 const OUTPUT: u16 = 0;
 const PUSH_VLAN: u16 = 17;
 const POP_VLAN: u16 = 18;
@@ -36,6 +41,7 @@ const IN_PORT: u16 = 0xfff8;
 /// `OFPR_ACTION`: the reason code for packet-ins sent by a flow action.
 const BY_ACTION: u8 = 1;
 
+// Reserved ports (`OFPP_*`).
 const NORMAL: u32 = 0xffff_fffa;
 const FLOOD: u32 = 0xffff_fffb;
 const ALL: u32 = 0xffff_fffc;
@@ -52,36 +58,32 @@ pub(super) fn put_actions(
     }
     with_length(to, |to| {
         to.put_u16(APPLY_ACTIONS);
-        to.put_bytes(0, 6);
+        to.put_bytes(0, 2 + 4); // length, filled in by `with_length`, and padding
         for action in actions {
-            let port = match action {
-                Action::Output(port) => port_number(*port),
-                Action::Normal => NORMAL,
-                Action::Flood => FLOOD,
+            match action {
+                Action::Output(port) => put_output(port_number(*port), to),
+                Action::Normal => put_output(NORMAL, to),
+                Action::Flood => put_output(FLOOD, to),
                 Action::PopVlan => {
                     to.put_u16(POP_VLAN);
-                    to.put_u16(8);
-                    to.put_bytes(0, 4);
-                    continue;
+                    to.put_u16(8); // length
+                    to.put_bytes(0, 4); // padding
                 }
                 Action::Controller { id, max_len } => {
                     to.put_u16(EXPERIMENTER);
-                    to.put_u16(16);
+                    to.put_u16(16); // length
                     to.put_u32(NICIRA);
                     to.put_u16(CONTROLLER);
                     to.put_u16(*max_len);
                     to.put_u16(*id);
                     to.put_u8(BY_ACTION);
-                    to.put_u8(0);
-                    continue;
+                    to.put_u8(0); // padding
                 }
                 Action::MeteredController { id, max_len, meter } => {
                     put_metered_controller(*id, *max_len, *meter, to)?;
-                    continue;
                 }
                 Action::Resubmit(table) => {
                     put_resubmit(*table, to);
-                    continue;
                 }
                 Action::Learn(learn) => {
                     with_length(to, |to| {
@@ -90,14 +92,11 @@ pub(super) fn put_actions(
                         put_learn(learn, to);
                         Ok(())
                     })?;
-                    continue;
                 }
                 Action::Other(text) => {
                     put_other(text, is_lasting, to)?;
-                    continue;
                 }
-            };
-            put_output(port, to);
+            }
         }
         Ok(())
     })
@@ -119,21 +118,23 @@ pub(super) fn put_metered_controller(
     .map(drop)
 }
 
+/// Appends an [`Action::Other`], whose text must be an [`ExtraAction`] or a [`Lease`].
 fn put_other(text: &str, is_lasting: bool, to: &mut BytesMut) -> Result<(), Unwritable> {
     if let Some(action) = ExtraAction::parse(text) {
         return put_extra(action, to);
     }
     let lease = Lease::parse(text).ok_or_else(|| Unwritable(text.to_owned()))?;
-    let halves: &[_] = if is_lasting {
+    // A lasting lease needs one `learn` for each value of the VLAN priority (PCP) bit.
+    let pcp_bits: &[_] = if is_lasting {
         &[Some(0), Some(1)]
     } else {
         &[None]
     };
-    for half in halves {
+    for pcp_bit in pcp_bits {
         with_length(to, |to| {
             to.put_u16(EXPERIMENTER);
             to.put_u16(0); // length, filled in by `with_length`
-            put_lease(&lease, *half, to);
+            put_lease(&lease, *pcp_bit, to);
             Ok(())
         })?;
     }
@@ -145,32 +146,33 @@ pub(super) fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Un
         ExtraAction::All => put_output(ALL, to),
         ExtraAction::Exit => {
             to.put_u16(EXPERIMENTER);
-            to.put_u16(16);
+            to.put_u16(16); // length
             to.put_u32(NICIRA);
             to.put_u16(EXIT);
-            to.put_bytes(0, 6);
+            to.put_bytes(0, 6); // padding
         }
         ExtraAction::PushVlan => {
             to.put_u16(PUSH_VLAN);
-            to.put_u16(8);
-            to.put_u16(0x8100);
-            to.put_u16(0);
+            to.put_u16(8); // length
+            to.put_u16(0x8100); // 802.1Q
+            to.put_u16(0); // padding
         }
         ExtraAction::SetVlanVid(vid) => put_set_field(VLAN_VID, &vid.to_be_bytes(), to)?,
         ExtraAction::CloneResubmits(tables) => {
             to.put_u16(EXPERIMENTER);
-            to.put_u16(48);
+            to.put_u16(48); // length
             to.put_u32(NICIRA);
             to.put_u16(CLONE);
-            to.put_bytes(0, 6);
+            to.put_bytes(0, 6); // padding
             for table in tables {
                 put_resubmit(table, to);
             }
         }
         ExtraAction::Owns(table, cookie) => {
             to.put_u16(EXPERIMENTER);
-            to.put_u16(32);
-            put_arguments(table, cookie, 0, to);
+            to.put_u16(32); // length
+            let hard_timeout = 0;
+            put_learn_header(table, cookie, hard_timeout, to);
         }
     }
     Ok(())
@@ -178,15 +180,15 @@ pub(super) fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Un
 
 fn put_output(port: u32, to: &mut BytesMut) {
     to.put_u16(OUTPUT);
-    to.put_u16(16);
+    to.put_u16(16); // length
     to.put_u32(port);
-    to.put_bytes(0, 8);
+    to.put_bytes(0, 8); // max_len and padding
 }
 
 pub(super) fn put_set_field(field: u32, value: &[u8], to: &mut BytesMut) -> Result<(), Unwritable> {
     with_length(to, |to| {
         to.put_u16(SET_FIELD);
-        to.put_u16(0);
+        to.put_u16(0); // length, filled in by `with_length`
         to.put_u32(field);
         to.put_slice(value);
         to.put_bytes(0, padding(value.len()));
@@ -197,12 +199,12 @@ pub(super) fn put_set_field(field: u32, value: &[u8], to: &mut BytesMut) -> Resu
 
 pub(super) fn put_resubmit(table: u8, to: &mut BytesMut) {
     to.put_u16(EXPERIMENTER);
-    to.put_u16(16);
+    to.put_u16(16); // length
     to.put_u32(NICIRA);
     to.put_u16(RESUBMIT);
     to.put_u16(IN_PORT);
     to.put_u8(table);
-    to.put_bytes(0, 3);
+    to.put_bytes(0, 3); // padding
 }
 
 /// Decodes all remaining instructions into a flat list of actions. Actions without an [`Action`]
@@ -214,7 +216,7 @@ pub(super) fn read_actions(mut reader: Reader<'_>) -> Result<Vec<Action>, WireEr
         let (kind, mut body) = read_tlv("an instruction", &mut reader)?;
         match kind {
             APPLY_ACTIONS => {
-                body.skip(4)?;
+                body.skip(4)?; // padding
                 actions.extend(body.read_all(read_next_action)?.into_iter().flatten());
             }
             GOTO_TABLE => {
@@ -243,15 +245,15 @@ fn read_next_action(reader: &mut Reader<'_>) -> Result<Option<Action>, WireError
 pub(super) fn read_action(kind: u16, mut body: Reader<'_>) -> Result<Action, WireError> {
     let text = match kind {
         OUTPUT => {
-            let to = body.u32()?;
+            let number = body.u32()?;
             let max_len = body.u16()?;
-            match (to, port_from_number(to), reserved_port_name(to)) {
+            match (number, port_from_number(number), reserved_port_name(number)) {
                 (NORMAL, ..) => return Ok(Action::Normal),
                 (FLOOD, ..) => return Ok(Action::Flood),
                 (_, Some(port), _) => return Ok(Action::Output(port)),
                 (.., Some("CONTROLLER")) => format!("CONTROLLER:{max_len}"),
                 (.., Some(name)) => name.to_owned(),
-                _ => format!("output:{to}"),
+                _ => format!("output:{number}"),
             }
         }
         PUSH_VLAN => format!("push_vlan:{:#06x}", body.u16()?),
@@ -287,25 +289,33 @@ fn read_nicira_action(kind: u16, body: &Reader<'_>) -> Option<Action> {
         return Some(controller);
     }
     let mut fields = body.clone();
-    let head = (body.rest().len(), fields.u32().ok()?, fields.u16().ok()?);
-    let first = fields.u16().ok()?;
-    let second = fields.u16().ok()?;
-    let third = fields.u8().ok()?;
-    // `head` is the body's length, the experimenter ID and the subtype.
-    match head {
+    let body_length = body.rest().len();
+    let experimenter = fields.u32().ok()?;
+    let subtype = fields.u16().ok()?;
+    match (body_length, experimenter, subtype) {
         (12, NICIRA, EXIT) => Some(ExtraAction::Exit.into()),
-        (12, NICIRA, CONTROLLER) if third == BY_ACTION => Some(Action::Controller {
-            id: second,
-            max_len: first,
-        }),
-        (12, NICIRA, RESUBMIT) if first == IN_PORT => {
-            let [table, _padding] = second.to_be_bytes();
+        (12, NICIRA, CONTROLLER) => {
+            let max_len = fields.u16().ok()?;
+            let id = fields.u16().ok()?;
+            let reason = fields.u8().ok()?;
+            if reason != BY_ACTION {
+                return None;
+            }
+            Some(Action::Controller { id, max_len })
+        }
+        (12, NICIRA, RESUBMIT) => {
+            let in_port = fields.u16().ok()?;
+            let table = fields.u8().ok()?;
+            if in_port != IN_PORT {
+                return None;
+            }
             Some(Action::Resubmit(table))
         }
         (44, NICIRA, CLONE) => {
-            // Each table number is the 13th byte of its resubmit.
+            // The two resubmits start at bytes 12 and 28, and each has its table at offset 12.
             let tables = [*body.rest().get(12 + 12)?, *body.rest().get(28 + 12)?];
             let clone = ExtraAction::CloneResubmits(tables);
+            // Re-encode the action to check that the clone contains nothing else.
             let mut written = BytesMut::new();
             put_extra(clone, &mut written).ok()?;
             written.ends_with(body.rest()).then(|| clone.into())

@@ -20,13 +20,14 @@ pub(super) fn name(version: Version, mut body: Reader<'_>) -> Result<String, Wir
         let name = match experimenter {
             ONF => code
                 .checked_sub(FIRST_BUNDLE_CODE)
-                .and_then(|code| nth(BUNDLE, code)),
-            NICIRA => nth(NICIRA_REQUEST, code).filter(|name| *name != "-"),
+                .and_then(|code| name_for_code(BUNDLE, code)),
+            NICIRA => name_for_code(NICIRA_REQUEST, code).filter(|name| *name != "-"),
             _ => None,
         };
-        let numbers = || format!("error {code} of experimenter {experimenter:#x}");
-        return Ok(name.map_or_else(numbers, str::to_owned));
+        let numeric_fallback = || format!("error {code} of experimenter {experimenter:#x}");
+        return Ok(name.map_or_else(numeric_fallback, str::to_owned));
     }
+    // The error type (`OFPET_*`) selects a list. The numbering differs between versions.
     let names = match (version, kind) {
         (_, 1) => BAD_REQUEST,
         (_, 2) => BAD_ACTION,
@@ -36,14 +37,14 @@ pub(super) fn name(version: Version, mut body: Reader<'_>) -> Result<String, Wir
         (Version::V1_0, 4) => PORT_MOD,
         _ => "",
     };
-    Ok(nth(names, code).map_or_else(|| format!("error {kind}/{code}"), str::to_owned))
+    Ok(name_for_code(names, code).map_or_else(|| format!("error {kind}/{code}"), str::to_owned))
 }
 
-fn nth(names: &'static str, code: u16) -> Option<&'static str> {
+fn name_for_code(names: &'static str, code: u16) -> Option<&'static str> {
     names.split_whitespace().nth(code.into())
 }
 
-// In each list, a name's index is its error code.
+// In each list, a name's index is its error code. `-` marks a code without a name.
 
 const BAD_REQUEST: &str = "
     OFPBRC_BAD_VERSION OFPBRC_BAD_TYPE OFPBRC_BAD_STAT OFPBRC_BAD_VENDOR OFPBRC_BAD_SUBTYPE

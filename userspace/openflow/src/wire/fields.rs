@@ -1,4 +1,7 @@
 //! Encodes and decodes flow matches as lists of OXM fields (OpenFlow 1.3 section 7.2.3).
+//!
+//! Each field starts with a 32-bit header: class (16 bits), field number (7), has-mask flag (1) and
+//! payload length (8).
 
 use std::{
     fmt::Write as _,
@@ -41,6 +44,8 @@ pub(super) const HAS_MASK: u32 = 1 << 8;
 /// `NXM_OF_VLAN_TCI_W`, a Nicira extension.
 const VLAN_TCI_MASKED: u32 = 4 << 9 | HAS_MASK | 4;
 const ETH_DST_MASKED: u32 = basic_oxm_header(3, 12) | HAS_MASK;
+/// Matches only the multicast bit of a MAC.
+const MULTICAST_VALUE_AND_MASK: [u8; 12] = [1, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0];
 const IN_PORT: u32 = basic_oxm_header(0, 4);
 /// `NXM_NX_PKT_MARK`, a Nicira extension.
 const PKT_MARK: u32 = CLASS_NXM_1 << 16 | 33 << 9 | 4;
@@ -120,8 +125,12 @@ pub(super) fn put_match_with(
             to.put_slice(&value);
         }
     }
-    if let Some(part) = matches.other.iter().find(|part| &***part != MULTICAST) {
-        return Err(Unwritable(part.to_string()));
+    if let Some(unsupported) = matches
+        .other
+        .iter()
+        .find(|field| field.as_ref() != MULTICAST)
+    {
+        return Err(Unwritable(unsupported.to_string()));
     }
 
     let ethertype = matches.protocol.map(Protocol::ethertype);
@@ -129,17 +138,13 @@ pub(super) fn put_match_with(
     let is_icmpv6 = matches.protocol == Some(Protocol::Icmp6);
     let length = with_length(to, |to| {
         to.put_u16(MATCH_OXM);
-        to.put_u16(0);
+        to.put_u16(0); // length, filled in by `with_length`
         let in_port = matches.in_port.map(|port| port_number(port).to_be_bytes());
         put(to, IN_PORT, in_port);
         put(to, PKT_MARK, matches.pkt_mark.map(u32::to_be_bytes));
         put(to, ETH_DST, matches.dl_dst.map(|mac| mac.0));
         if matches.other.contains(MULTICAST) {
-            put(
-                to,
-                ETH_DST_MASKED,
-                Some([1, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0]),
-            );
+            put(to, ETH_DST_MASKED, Some(MULTICAST_VALUE_AND_MASK));
         }
         put(to, ETH_SRC, matches.dl_src.map(|mac| mac.0));
         put(to, ETH_TYPE, ethertype.map(u16::to_be_bytes));
@@ -188,12 +193,12 @@ pub(super) fn read_fields<'a>(reader: &mut Reader<'a>) -> Result<Vec<Field<'a>>,
 }
 
 fn match_from_fields(fields: &[Field<'_>]) -> Match {
-    let number = |header| {
+    let value_of = |header| {
         let field = fields.iter().find(|field| field.header == header)?;
-        unsigned(field.payload)
+        decode_unsigned(field.payload)
     };
     // A protocol without a `Protocol` variant is kept as the keyword that ovs-ofctl prints.
-    let (protocol, keyword) = match (number(ETH_TYPE), number(IP_PROTO)) {
+    let (protocol, keyword) = match (value_of(ETH_TYPE), value_of(IP_PROTO)) {
         (Some(ARP), None) => (Some(Protocol::Arp), None),
         (Some(IPV4), None) => (Some(Protocol::Ip), None),
         (Some(IPV6), None) => (Some(Protocol::Ipv6), None),
@@ -215,6 +220,7 @@ fn match_from_fields(fields: &[Field<'_>]) -> Match {
         ..Match::default()
     };
     for field in fields {
+        // Store the value in its own `Match` field if possible, and as text otherwise.
         let is_typed = match field.header {
             ETH_TYPE | IP_PROTO => protocol.is_some() || keyword.is_some(),
             IN_PORT => field.set_once(&mut matches.in_port, |bytes| {
@@ -265,14 +271,14 @@ impl<'a> Field<'a> {
         Ok(Self { header, payload })
     }
 
-    /// Decodes the value with `read` and stores it in `part`, unless that is already set. Returns
+    /// Decodes the value with `read` and stores it in `slot`, unless that is already set. Returns
     /// whether it did.
     fn set_once<T, const N: usize>(
         &self,
-        part: &mut Option<T>,
+        slot: &mut Option<T>,
         read: impl Fn([u8; N]) -> Option<T>,
     ) -> bool {
-        set_once(part, self.payload.try_into().ok().and_then(read))
+        set_once(slot, self.payload.try_into().ok().and_then(read))
     }
 
     /// Returns the field's value if it is an unmasked `vlan_vid`.
@@ -280,12 +286,13 @@ impl<'a> Field<'a> {
         if self.header != VLAN_VID {
             return None;
         }
-        unsigned(self.payload)
+        decode_unsigned(self.payload)
     }
 
     /// Formats the field's name and value (`value/mask` if masked) in ovs-fields(7) syntax. Unknown
     /// fields are shown as their class and number with a hexadecimal value.
     pub(super) fn text(&self) -> (String, String) {
+        // This is how ovs-ofctl prints a match on untagged frames.
         if self.vlan_vid() == Some(0) {
             return ("vlan_tci".to_owned(), "0x0000/0x1fff".to_owned());
         }
@@ -360,7 +367,7 @@ enum Format {
 
 impl Format {
     fn value(self, bytes: &[u8]) -> String {
-        let number = unsigned(bytes);
+        let number = decode_unsigned(bytes);
         let text = match self {
             Self::Decimal => number.map(|number| number.to_string()),
             Self::Ethertype => number.map(|number| format!("{number:#06x}")),
@@ -370,12 +377,13 @@ impl Format {
                     .and_then(reserved_port_name)
                     .map_or_else(|| number.to_string(), str::to_owned)
             }),
-            Self::Address => address(bytes),
+            Self::Address => format_address(bytes),
             Self::Hex => None,
         };
         text.unwrap_or_else(|| hex(bytes))
     }
 
+    /// Formats a mask. A contiguous IP mask is shown as its prefix length.
     fn mask(self, bytes: &[u8]) -> String {
         match (self, bytes.len()) {
             (Self::Address, 4 | 16) => {
@@ -396,7 +404,7 @@ impl Format {
     }
 }
 
-fn address(bytes: &[u8]) -> Option<String> {
+fn format_address(bytes: &[u8]) -> Option<String> {
     if let Ok(mac) = bytes.try_into() {
         return Some(Mac(mac).to_string());
     }
@@ -407,7 +415,7 @@ fn address(bytes: &[u8]) -> Option<String> {
     Some(Ipv6Addr::from(address).to_string())
 }
 
-pub(super) fn unsigned(bytes: &[u8]) -> Option<u64> {
+pub(super) fn decode_unsigned(bytes: &[u8]) -> Option<u64> {
     if bytes.len() > 8 {
         return None;
     }

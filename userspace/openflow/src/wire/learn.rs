@@ -1,4 +1,9 @@
 //! Encodes and decodes the `learn` action (`NXAST_LEARN` in Open vSwitch's ofp-actions.c).
+//!
+//! The action is a fixed header followed by "specs", each of which adds a match or an action to the
+//! learnt flow. We only use a few sets of specs, so they are stored already encoded.
+//!
+//! A [`Lease`] learns a flow that expires unless it is renewed.
 
 use bytes::BufMut;
 
@@ -31,18 +36,17 @@ const NDP_SPECS: [u8; 56] = [
     0x10, 0x10, 0, 0, 0, 0x02, 0, 0, // output
     0, 0, 0, 0,
 ];
-/// Learn spec: load `neig` into the packet mark.
+/// Learn spec: set the packet mark to the ASCII bytes `neig`, which shows that the lease is held.
 const LOAD_MARK: [u8; 12] = *b"\x28\x20neig\0\x01\x42\x04\0\0";
 
-/// Builds the learn specs for a lease. If `half` is set, the learnt flow also matches bit 13 of
-/// `vlan_tci` against it, which makes it a lasting flow.
-fn lease_specs(half: Option<u8>) -> Vec<u8> {
-    let mut specs: Vec<u8> = half
-        .map(|bit| [0x20, 0x01, 0, bit, 0, 0, 0x08, 0x02, 0, 13])
-        .into_iter()
-        .flatten()
-        .chain(LOAD_MARK)
-        .collect();
+/// Builds the learn specs for a lease. If `pcp_bit` is set, the learnt flow also matches bit 13 of
+/// `vlan_tci` against it, which makes it one half of a lasting flow (see [`crate::lasting`]).
+fn lease_specs(pcp_bit: Option<u8>) -> Vec<u8> {
+    let mut specs: Vec<u8> = Vec::new();
+    if let Some(bit) = pcp_bit {
+        specs.extend([0x20, 0x01, 0, bit, 0, 0, 0x08, 0x02, 0, 13]); // vlan_tci[13] = bit
+    }
+    specs.extend(LOAD_MARK);
     specs.put_bytes(0, padding(specs.len()));
     specs
 }
@@ -54,7 +58,7 @@ pub(super) fn is_second_half(body: &Reader<'_>) -> bool {
 
 /// Appends the body of a [`LearnReply`] action, after its type and length.
 pub(super) fn put_learn(learn: &LearnReply, to: &mut impl BufMut) {
-    put_arguments(learn.table, learn.cookie, learn.hard_timeout, to);
+    put_learn_header(learn.table, learn.cookie, learn.hard_timeout, to);
     to.put_slice(match learn.request {
         Request::Arp => &ARP_SPECS,
         Request::Ndp => &NDP_SPECS,
@@ -62,12 +66,12 @@ pub(super) fn put_learn(learn: &LearnReply, to: &mut impl BufMut) {
 }
 
 /// Appends the body of a [`Lease`] action, after its type and length.
-pub(super) fn put_lease(lease: &Lease, half: Option<u8>, to: &mut impl BufMut) {
-    put_arguments(lease.table, lease.cookie, lease.hard_timeout, to);
-    to.put_slice(&lease_specs(half));
+pub(super) fn put_lease(lease: &Lease, pcp_bit: Option<u8>, to: &mut impl BufMut) {
+    put_learn_header(lease.table, lease.cookie, lease.hard_timeout, to);
+    to.put_slice(&lease_specs(pcp_bit));
 }
 
-pub(super) fn put_arguments(table: u8, cookie: Cookie, hard_timeout: u16, to: &mut impl BufMut) {
+pub(super) fn put_learn_header(table: u8, cookie: Cookie, hard_timeout: u16, to: &mut impl BufMut) {
     to.put_u32(NICIRA);
     to.put_u16(LEARN);
     to.put_u16(0); // idle_timeout
@@ -76,7 +80,7 @@ pub(super) fn put_arguments(table: u8, cookie: Cookie, hard_timeout: u16, to: &m
     to.put_u64(cookie.0);
     to.put_u16(DELETE_LEARNED);
     to.put_u8(table);
-    to.put_bytes(0, 5);
+    to.put_bytes(0, 5); // padding and the two FIN timeouts
 }
 
 /// Decodes an action written by [`put_learn`] or [`put_lease`], or an [`ExtraAction::Owns`].
@@ -90,9 +94,10 @@ pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
     fields.skip(2).ok()?; // flags
     let table = fields.u8().ok()?;
 
-    let mut arguments = Vec::new();
-    put_arguments(table, cookie, hard_timeout, &mut arguments);
-    let request = match body.rest().strip_prefix(arguments.as_slice())? {
+    // Re-encode the header to check that the skipped fields have the values that we write.
+    let mut header = Vec::new();
+    put_learn_header(table, cookie, hard_timeout, &mut header);
+    let request = match body.rest().strip_prefix(header.as_slice())? {
         [] if hard_timeout == 0 => return Some(ExtraAction::Owns(table, cookie).into()),
         specs if specs == ARP_SPECS => Request::Arp,
         specs if specs == NDP_SPECS => Request::Ndp,
@@ -102,8 +107,9 @@ pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
                 cookie,
                 hard_timeout,
             };
-            let mut forms = [None, Some(0), Some(1)].into_iter();
-            if forms.any(|half| specs == lease_specs(half)) {
+            // An ordinary lease, or either half of a lasting one.
+            let mut pcp_bits = [None, Some(0), Some(1)].into_iter();
+            if pcp_bits.any(|pcp_bit| specs == lease_specs(pcp_bit)) {
                 return Some(lease.into());
             }
             return None;

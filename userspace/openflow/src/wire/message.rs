@@ -18,8 +18,9 @@ use crate::{
 };
 
 /// The message header length in bytes.
-const HEADER: u16 = 8;
+const HEADER_LEN: u16 = 8;
 
+// Message types (`OFPT_*`).
 const HELLO: u8 = 0;
 const ERROR: u8 = 1;
 const ECHO_REQUEST: u8 = 2;
@@ -29,14 +30,18 @@ const PORT_STATUS: u8 = 12;
 const MULTIPART_REPLY_1_0: u8 = 17;
 const MULTIPART_REPLY_1_3: u8 = 19;
 
-/// Flow monitor event types.
+// Flow monitor event types.
 const ADDED: u16 = 0;
 const DELETED: u16 = 1;
 const MODIFIED: u16 = 2;
 const ABBREVIATED: u16 = 3;
 
+// ONF experimenter message types.
 const FLOW_MONITOR_PAUSED: u32 = 1871;
 const FLOW_MONITOR_RESUMED: u32 = 1872;
+
+/// The flag that is set on every part of a multipart reply except the last.
+const REPLY_MORE: u16 = 1;
 
 /// A decoded message with its header fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,11 +95,11 @@ impl Received {
         Self::take_with(stream, None)
     }
 
-    /// Like [`take`](Self::take), but if `pipeline` is set, flows and packet-ins are appended to it
-    /// and the returned message is `Other`.
+    /// Like [`take`](Self::take), but if `pipeline_events` is set, flows and packet-ins are appended
+    /// to it and the returned message is `Other`.
     pub(crate) fn take_with(
         stream: &mut BytesMut,
-        pipeline: Option<&mut Vec<PipelineEvent>>,
+        pipeline_events: Option<&mut Vec<PipelineEvent>>,
     ) -> Result<Option<Self>, WireError> {
         let mut header = Reader::new("an OpenFlow message", stream);
         let malformed = header.error();
@@ -103,7 +108,7 @@ impl Received {
         else {
             return Ok(None);
         };
-        if length < HEADER {
+        if length < HEADER_LEN {
             return Err(malformed);
         }
         if stream.len() < length.into() {
@@ -112,7 +117,7 @@ impl Received {
 
         let bytes = stream.split_to(length.into());
         let mut body = Reader::new(malformed.what, &bytes);
-        body.skip(HEADER.into())?;
+        body.skip(HEADER_LEN.into())?;
         let mut more = false;
         if kind == HELLO {
             let message = Message::Hello(read_versions(version, body));
@@ -130,8 +135,8 @@ impl Received {
             (_, ECHO_REPLY) => Message::EchoReply,
             (Version::V1_0, MULTIPART_REPLY_1_0) | (Version::V1_3, MULTIPART_REPLY_1_3) => {
                 let multipart_type = body.u16()?;
-                more = body.u16()? & 1 == 1;
-                match pipeline {
+                more = body.u16()? & REPLY_MORE != 0;
+                match pipeline_events {
                     Some(events) => {
                         events.extend(read_pipeline_part(multipart_type, body)?);
                         Message::Other
@@ -140,9 +145,9 @@ impl Received {
                 }
             }
             (Version::V1_0, PORT_STATUS) => read_port_status(body)?,
-            (Version::V1_0, PACKET_IN) => read_frame(body)?,
+            (Version::V1_0, PACKET_IN) => read_packet_in_1_0(body)?,
             (Version::V1_3, PACKET_IN) => {
-                if let Some(events) = pipeline {
+                if let Some(events) = pipeline_events {
                     events.push(PipelineEvent::PacketIn(read_packet_in(body)?));
                 }
                 Message::Other
@@ -176,6 +181,7 @@ fn read_versions(highest: u8, mut body: Reader<'_>) -> u32 {
             break;
         }
     }
+    // Set bits 0 to `highest`.
     u32::MAX >> 31_u8.saturating_sub(highest)
 }
 
@@ -195,7 +201,7 @@ fn read_multipart(
             _ => Message::Other,
         });
     }
-    body.skip(4)?;
+    body.skip(4)?; // Padding.
     Ok(match multipart_type {
         FLOWS => Message::Flows(body.read_all(read_flow_stats)?),
         METERS => Message::Meters(body.read_all(read_meter)?),
@@ -228,52 +234,57 @@ fn read_pipeline_part(
     multipart_type: u16,
     mut body: Reader<'_>,
 ) -> Result<Vec<PipelineEvent>, WireError> {
-    body.skip(4)?;
+    body.skip(4)?; // Padding.
     if multipart_type == FLOWS {
         return body.read_all(|reader| {
-            let (head, mut rest) = read_stats_head(reader)?;
+            let (header, mut rest) = read_stats_header(reader)?;
             // Skip the packet and byte counts.
             rest.skip(8 + 8)?;
-            read_pipeline_flow(head, rest).map(PipelineEvent::Present)
+            read_pipeline_flow(header, rest).map(PipelineEvent::Present)
         });
     }
     // Skip the experimenter ID and type.
     body.skip(4 + 4)?;
-    body.read_all(read_update_head)?
+    body.read_all(read_update_header)?
         .into_iter()
         .flatten()
-        .map(|(event, head, rest)| match event {
-            DELETED => read_pipeline_flow(head, rest).map(PipelineEvent::Deleted),
-            _ => read_pipeline_flow(head, rest).map(PipelineEvent::Present),
+        .map(|(event, header, rest)| match event {
+            DELETED => read_pipeline_flow(header, rest).map(PipelineEvent::Deleted),
+            _ => read_pipeline_flow(header, rest).map(PipelineEvent::Present),
         })
         .collect()
 }
 
 /// A flow's table, priority and cookie.
-type Head = (u8, u16, Cookie);
+#[derive(Clone, Copy)]
+pub(super) struct FlowHeader {
+    pub(super) table: u8,
+    pub(super) priority: u16,
+    pub(super) cookie: Cookie,
+}
 
 /// Decodes the rest of a flow, starting at its match.
-fn read_flow((table, priority, cookie): Head, mut reader: Reader<'_>) -> Result<Flow, WireError> {
+fn read_flow(header: FlowHeader, mut reader: Reader<'_>) -> Result<Flow, WireError> {
     Ok(strip_pcp_match(Flow {
-        cookie,
-        table,
-        priority,
+        cookie: header.cookie,
+        table: header.table,
+        priority: header.priority,
         matches: read_match(&mut reader)?,
         actions: read_actions(reader)?,
     }))
 }
 
 fn read_flow_stats(reader: &mut Reader<'_>) -> Result<InstalledFlow, WireError> {
-    let (head, mut rest) = read_stats_head(reader)?;
+    let (header, mut rest) = read_stats_header(reader)?;
     Ok(InstalledFlow {
         packets: rest.u64()?,
         bytes: rest.u64()?,
-        flow: read_flow(head, rest)?,
+        flow: read_flow(header, rest)?,
     })
 }
 
 /// Decodes a flow stats entry, stopping before the counters.
-fn read_stats_head<'a>(reader: &mut Reader<'a>) -> Result<(Head, Reader<'a>), WireError> {
+fn read_stats_header<'a>(reader: &mut Reader<'a>) -> Result<(FlowHeader, Reader<'a>), WireError> {
     let length = reader.u16()?;
     let mut reader = reader.sub_reader("a flow stats entry", length, 2)?;
     let table = reader.u8()?;
@@ -282,24 +293,29 @@ fn read_stats_head<'a>(reader: &mut Reader<'a>) -> Result<(Head, Reader<'a>), Wi
     let priority = reader.u16()?;
     // Skip the timeouts, flags and padding.
     reader.skip(6 + 4)?;
-    Ok(((table, priority, Cookie(reader.u64()?)), reader))
+    let header = FlowHeader {
+        table,
+        priority,
+        cookie: Cookie(reader.u64()?),
+    };
+    Ok((header, reader))
 }
 
 fn read_flow_event(reader: &mut Reader<'_>) -> Result<Option<FlowEvent>, WireError> {
-    read_update_head(reader)?
-        .map(|(event, head, rest)| match event {
-            ADDED => read_flow(head, rest).map(FlowEvent::Added),
-            DELETED => read_flow(head, rest).map(FlowEvent::Deleted),
-            _ => read_flow(head, rest).map(FlowEvent::Modified),
+    read_update_header(reader)?
+        .map(|(event, header, rest)| match event {
+            ADDED => read_flow(header, rest).map(FlowEvent::Added),
+            DELETED => read_flow(header, rest).map(FlowEvent::Deleted),
+            _ => read_flow(header, rest).map(FlowEvent::Modified),
         })
         .transpose()
 }
 
 /// Decodes a flow monitor update (ONF extension 187), stopping before the match. Returns `None` for
 /// abbreviated updates, which don't include a flow.
-fn read_update_head<'a>(
+fn read_update_header<'a>(
     reader: &mut Reader<'a>,
-) -> Result<Option<(u16, Head, Reader<'a>)>, WireError> {
+) -> Result<Option<(u16, FlowHeader, Reader<'a>)>, WireError> {
     let length = reader.u16()?;
     let mut reader = reader.sub_reader("a flow update", length, 2)?;
     let event = match reader.u16()? {
@@ -314,12 +330,13 @@ fn read_update_head<'a>(
     // Skip the timeouts and the match length, which is repeated in the match itself.
     reader.skip(4 + 2)?;
     let table = reader.u8()?;
-    reader.skip(1)?;
-    Ok(Some((
-        event,
-        (table, priority, Cookie(reader.u64()?)),
-        reader,
-    )))
+    reader.skip(1)?; // Padding.
+    let header = FlowHeader {
+        table,
+        priority,
+        cookie: Cookie(reader.u64()?),
+    };
+    Ok(Some((event, header, reader)))
 }
 
 /// Decodes an OpenFlow 1.0 port description (section 5.2.1), with its MAC and its `OFPPC_*` flags.
@@ -344,7 +361,7 @@ fn read_port(reader: &mut Reader<'_>) -> Result<Option<(PortDescription, Mac, u3
 
 /// Decodes a packet-in (OpenFlow 1.0 section 5.4.1); `Message::Other` if it is from a reserved port
 /// other than LOCAL.
-fn read_frame(mut body: Reader<'_>) -> Result<Message, WireError> {
+fn read_packet_in_1_0(mut body: Reader<'_>) -> Result<Message, WireError> {
     const LOCAL: u16 = 0xfffe;
     // Skip the buffer ID and frame length.
     body.skip(4 + 2)?;
@@ -361,13 +378,14 @@ fn read_frame(mut body: Reader<'_>) -> Result<Message, WireError> {
 }
 
 fn read_port_status(mut body: Reader<'_>) -> Result<Message, WireError> {
-    let event = match body.u8()? {
+    let reason = body.u8()?;
+    let to_event = match reason {
         0 => PortEvent::Added,
         1 => PortEvent::Deleted,
         2 => PortEvent::Modified,
         _ => return Err(body.error()),
     };
-    body.skip(7)?;
-    let events = read_port(&mut body)?.map(|(port, ..)| event(port));
+    body.skip(7)?; // Padding.
+    let events = read_port(&mut body)?.map(|(port, ..)| to_event(port));
     Ok(Message::PortEvents(events.into_iter().collect()))
 }

@@ -10,30 +10,32 @@ use super::{
 use crate::{Action, PACKET_IN_RATE};
 
 const CONTROLLER2: u16 = 37;
+
+// Property types of the `CONTROLLER2` action.
 const MAX_LEN: u16 = 0;
 const CONTROLLER_ID: u16 = 1;
 const METER_ID: u16 = 5;
 
 /// Meter flags: the rate is in packets, there is a burst size, and statistics are kept.
 const FLAGS: u16 = 0b1110;
-const IN_PACKETS: u16 = 0b10;
-const DROP: u16 = 1;
+const RATE_IN_PACKETS: u16 = 0b10;
+const BAND_TYPE_DROP: u16 = 1;
 
 /// Appends the body of a metered controller action, after its type and length. `id` is the
 /// controller ID, and `meter` the meter's ID.
 pub(super) fn put_controller(id: u16, max_len: u16, meter: u32, to: &mut impl BufMut) {
     to.put_u32(NICIRA);
     to.put_u16(CONTROLLER2);
-    to.put_bytes(0, 6);
+    to.put_bytes(0, 6); // padding
     for (property, value) in [(MAX_LEN, max_len), (CONTROLLER_ID, id)] {
         to.put_u16(property);
         // Include the padding in the property length, as Open vSwitch does.
         to.put_u16(8);
         to.put_u16(value);
-        to.put_u16(0);
+        to.put_u16(0); // padding
     }
     to.put_u16(METER_ID);
-    to.put_u16(8);
+    to.put_u16(8); // length
     to.put_u32(meter);
 }
 
@@ -41,7 +43,7 @@ pub(super) fn put_controller(id: u16, max_len: u16, meter: u32, to: &mut impl Bu
 pub(super) fn read_controller(body: &Reader<'_>) -> Option<Action> {
     let mut fields = body.clone();
     // Each value follows a 4-byte property header, and 16-bit values have 2 bytes of padding.
-    fields.skip(12 + 4).ok()?;
+    fields.skip(12 + 4).ok()?; // 12 for the experimenter, subtype and padding
     let max_len = fields.u16().ok()?;
     fields.skip(2 + 4).ok()?;
     let id = fields.u16().ok()?;
@@ -49,9 +51,9 @@ pub(super) fn read_controller(body: &Reader<'_>) -> Option<Action> {
     let meter = fields.u32().ok()?;
 
     // Re-encode the action to check the bytes that were skipped.
-    let mut expected = Vec::new();
-    put_controller(id, max_len, meter, &mut expected);
-    if expected == body.rest() {
+    let mut reencoded = Vec::new();
+    put_controller(id, max_len, meter, &mut reencoded);
+    if reencoded == body.rest() {
         Some(Action::MeteredController { id, max_len, meter })
     } else {
         None
@@ -63,12 +65,12 @@ pub(super) fn read_controller(body: &Reader<'_>) -> Option<Action> {
 pub(super) fn put_config(meter: u32, rate: u32, to: &mut impl BufMut) {
     to.put_u16(FLAGS);
     to.put_u32(meter);
-    to.put_u16(DROP);
-    to.put_u16(16);
+    to.put_u16(BAND_TYPE_DROP);
+    to.put_u16(16); // Band length.
     // Rate, then burst size. Allow a burst of one second's worth of packets.
     to.put_u32(rate);
     to.put_u32(rate);
-    to.put_u32(0);
+    to.put_u32(0); // Padding.
 }
 
 /// The settings of a meter.
@@ -91,12 +93,17 @@ pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<MeterConfig, WireEr
     let mut fields = config.clone();
     let flags = fields.u16()?;
     let number = fields.u32()?;
+    // The rate follows the first band's type and length.
     let rate = fields.skip(4).and_then(|()| fields.u32()).ok();
-    let mut expected = Vec::new();
-    put_config(number, PACKET_IN_RATE, &mut expected);
+    let mut our_config = Vec::new();
+    put_config(number, PACKET_IN_RATE, &mut our_config);
     Ok(MeterConfig {
         number,
-        packet_rate: if flags & IN_PACKETS != 0 { rate } else { None },
-        is_for_packet_ins: expected == config.rest(),
+        packet_rate: if flags & RATE_IN_PACKETS != 0 {
+            rate
+        } else {
+            None
+        },
+        is_for_packet_ins: our_config == config.rest(),
     })
 }

@@ -30,8 +30,12 @@ const ONF: u32 = 0x4f4e_4600;
 /// The experimenter ID of Nicira, which Open vSwitch's extensions use.
 const NICIRA: u32 = 0x0000_2320;
 
+/// The ONF experimenter type of flow monitor requests and replies.
 const FLOW_MONITOR: u32 = 1870;
+/// The message type for vendor extensions (`OFPT_EXPERIMENTER`).
 const EXPERIMENTER: u8 = 4;
+
+// Multipart types (`OFPMP_*`).
 const MULTIPART_EXPERIMENTER: u16 = 0xffff;
 const FLOWS: u16 = 1;
 const METERS: u16 = 9;

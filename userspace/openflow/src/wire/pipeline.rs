@@ -1,4 +1,8 @@
 //! Encodes and decodes the match and the actions of a [`PipelineFlow`].
+//!
+//! Pipeline flows are the flows in OVN's integration bridge, which match on registers and metadata.
+//! Each field starts with a 32-bit OXM (or NXM) header: class (16 bits), field number (7), mask
+//! flag (1) and length (8).
 
 use bytes::{BufMut, BytesMut};
 
@@ -8,27 +12,28 @@ use super::{
         read_action, read_actions, read_tlv,
     },
     fields::{
-        self, ETH_DST, ETH_TYPE, basic_oxm_header, put_match_with, read_fields, read_match,
-        unsigned,
+        self, ETH_DST, ETH_TYPE, basic_oxm_header, decode_unsigned, put_match_with, read_fields,
+        read_match,
     },
+    message::FlowHeader,
     reader::{Reader, WireError},
     writer::{Unwritable, with_length},
 };
 use crate::{
-    Action, Cookie, ExtraAction, Flow, Match,
+    Action, ExtraAction, Flow, Match,
     pipeline_flow::{CONTROLLER_ID, Field, Fields, PipelineAction, PipelineFlow},
 };
 
 const METADATA: u32 = basic_oxm_header(2, 8);
-/// The NXM header for `reg0`. For other registers, the index is stored in the `REG_NUMBER` bits.
+/// The NXM header for `reg0`. For other registers, the index is stored in the `REG_INDEX_MASK` bits.
 const REG0: u32 = 1 << 16 | 4;
-const REG_NUMBER: u32 = 0xf << 9;
+const REG_INDEX_MASK: u32 = 0xf << 9;
 
-/// The `max_len` of a packet-in. Open vSwitch sends the whole packet anyway.
-const ETHERNET_HEADER: u16 = 14;
+/// The `max_len` of a packet-in: an Ethernet header. Open vSwitch sends the whole packet anyway.
+const PACKET_IN_MAX_LEN: u16 = 14;
 
 /// Returns a field's OXM header, and its length in bytes.
-fn header(field: Field) -> Result<(u32, u8), Unwritable> {
+fn oxm_header(field: Field) -> Result<(u32, u8), Unwritable> {
     let header = match field {
         Field::Metadata => METADATA,
         Field::EthDst => ETH_DST,
@@ -36,25 +41,28 @@ fn header(field: Field) -> Result<(u32, u8), Unwritable> {
         Field::Reg(number) => REG0 | u32::from(number) << 9,
         Field::Other => return Err(Unwritable("an unknown field".to_owned())),
     };
+    // The lowest byte of the header is the length.
     Ok((header, header as u8))
 }
 
-fn decode(field: &fields::Field<'_>) -> (Field, u64) {
+fn decode_field(field: &fields::Field<'_>) -> (Field, u64) {
     let name = match field.header {
         METADATA => Field::Metadata,
         ETH_DST => Field::EthDst,
         ETH_TYPE => Field::EthType,
-        header if header & !REG_NUMBER == REG0 => Field::Reg(((header & REG_NUMBER) >> 9) as u8),
+        header if header & !REG_INDEX_MASK == REG0 => {
+            Field::Reg(((header & REG_INDEX_MASK) >> 9) as u8)
+        }
         _ => Field::Other,
     };
-    (name, unsigned(field.payload).unwrap_or_default())
+    (name, decode_unsigned(field.payload).unwrap_or_default())
 }
 
 /// Appends a match and its padding, and returns the length without the padding.
 pub(super) fn put_fields(fields: &Fields, to: &mut BytesMut) -> Result<u16, Unwritable> {
     let mut encoded = BytesMut::new();
     for (field, value) in fields {
-        let (header, length) = header(*field)?;
+        let (header, length) = oxm_header(*field)?;
         encoded.put_u32(header);
         encoded.put_uint(*value, length.into());
     }
@@ -67,7 +75,7 @@ pub(super) fn put_pipeline_actions(
 ) -> Result<(), Unwritable> {
     with_length(to, |to| {
         to.put_u16(APPLY_ACTIONS);
-        to.put_bytes(0, 6);
+        to.put_bytes(0, 2 + 4); // length, filled in by `with_length`, and padding
         actions.iter().try_for_each(|action| put_action(action, to))
     })
     .map(drop)
@@ -77,13 +85,13 @@ fn put_action(action: &PipelineAction, to: &mut BytesMut) -> Result<(), Unwritab
     match action {
         PipelineAction::Resubmit(table) => put_resubmit(*table, to),
         PipelineAction::Set(field, value) => {
-            let (header, length) = header(*field)?;
+            let (header, length) = oxm_header(*field)?;
             let mut bytes = Vec::new();
             bytes.put_uint(*value, length.into());
             put_set_field(header, &bytes, to)?;
         }
         PipelineAction::PacketIn { meter } => {
-            put_metered_controller(CONTROLLER_ID, ETHERNET_HEADER, *meter, to)?;
+            put_metered_controller(CONTROLLER_ID, PACKET_IN_MAX_LEN, *meter, to)?;
         }
         PipelineAction::Exit => put_extra(ExtraAction::Exit, to)?,
         PipelineAction::Owns(table, cookie) => put_extra(ExtraAction::Owns(*table, *cookie), to)?,
@@ -114,28 +122,28 @@ impl PipelineFlow {
 pub(super) fn read_packet_in(mut body: Reader<'_>) -> Result<Fields, WireError> {
     // Skip the buffer ID, packet length, reason, table and cookie.
     body.skip(4 + 2 + 1 + 1 + 8)?;
-    let mut fields: Fields = read_fields(&mut body)?.iter().map(decode).collect();
+    let mut fields: Fields = read_fields(&mut body)?.iter().map(decode_field).collect();
     // Skip the padding and both MACs.
     body.skip(2 + 12)?;
     fields.insert(Field::EthType, body.u16()?.into());
     Ok(fields)
 }
 
-/// Decodes the rest of a flow, starting at its match.
+/// Decodes the rest of a flow, starting at its match. Only set-field and resubmit actions are kept.
 pub(super) fn read_pipeline_flow(
-    (table, priority, cookie): (u8, u16, Cookie),
+    header: FlowHeader,
     mut reader: Reader<'_>,
 ) -> Result<PipelineFlow, WireError> {
-    let fields = read_fields(&mut reader)?.iter().map(decode).collect();
+    let fields = read_fields(&mut reader)?.iter().map(decode_field).collect();
     let mut actions = Vec::new();
     for (kind, mut body) in reader.read_all(|reader| read_tlv("an instruction", reader))? {
         if kind != APPLY_ACTIONS {
             continue;
         }
-        body.skip(4)?;
+        body.skip(4)?; // padding
         for (kind, mut body) in body.read_all(|reader| read_tlv("an action", reader))? {
             if kind == SET_FIELD {
-                let (field, value) = decode(&fields::Field::read(&mut body)?);
+                let (field, value) = decode_field(&fields::Field::read(&mut body)?);
                 actions.push(PipelineAction::Set(field, value));
             } else if let Action::Resubmit(table) = read_action(kind, body)? {
                 actions.push(PipelineAction::Resubmit(table));
@@ -143,9 +151,9 @@ pub(super) fn read_pipeline_flow(
         }
     }
     Ok(PipelineFlow {
-        table,
-        priority,
-        cookie,
+        table: header.table,
+        priority: header.priority,
+        cookie: header.cookie,
         fields,
         actions,
     })

@@ -1,4 +1,7 @@
 //! Encodes requests to a bridge.
+//!
+//! A "lasting" flow survives `ovs-ofctl replace-flows`. It is sent as two flows ("halves") that
+//! differ only in their `vlan_tci` match; see the `lasting` module.
 
 use bytes::{BufMut, BytesMut};
 
@@ -36,27 +39,30 @@ const METER_MOD: u8 = 29;
 const METER_ADD: u16 = 0;
 const METER_DELETE: u16 = 2;
 
+// Nicira and ONF experimenter message types.
 const SET_ASYNC_CONFIG: u32 = 19;
 const SET_CONTROLLER_ID: u32 = 20;
 const BUNDLE_CONTROL: u32 = 2300;
 const BUNDLE_ADD: u32 = 2301;
+
+// Bundle control types.
 const BUNDLE_OPEN: u16 = 0;
 const BUNDLE_COMMIT: u16 = 4;
 /// Bundle flags: apply the messages atomically and in order.
 const ATOMIC_AND_ORDERED: u16 = 0b11;
 
-/// The flow-mod command `OFPFC_ADD`.
+// Flow-mod commands (`OFPFC_*`).
 const ADD: u8 = 0;
 const DELETE: u8 = 3;
 const DELETE_STRICT: u8 = 4;
 
 /// Flow monitor flags: list the flows, then report additions, deletions and modifications, with
 /// actions.
-const OTHERS_CHANGES: u16 = 0b1_1111;
-/// Like `OTHERS_CHANGES`, but also reports this connection's own changes in full.
-const ALL_CHANGES: u16 = 0b11_1111;
-/// Like `OTHERS_CHANGES`, without actions.
-const OTHERS_MATCHES: u16 = 0b1111;
+const MONITOR_OTHERS: u16 = 0b1_1111;
+/// Like `MONITOR_OTHERS`, but also reports this connection's own changes in full.
+const MONITOR_ALL: u16 = 0b11_1111;
+/// Like `MONITOR_OTHERS`, without actions.
+const MONITOR_NO_ACTIONS: u16 = 0b1111;
 
 const NO_TIMEOUT: Timeouts = Timeouts { idle: 0, hard: 0 };
 const ALL_TABLES: u8 = 0xff;
@@ -74,7 +80,7 @@ pub(crate) enum Request<'a> {
     /// Offer only the connection's version (1.0 and 1.3).
     Hello,
     /// An echo request (1.0 and 1.3).
-    Probe,
+    Echo,
     /// The reply to the bridge's echo request (1.0 and 1.3).
     EchoReply(&'a [u8]),
     /// Finish all earlier requests, then reply (1.0 and 1.3).
@@ -88,9 +94,9 @@ pub(crate) enum Request<'a> {
     /// Set this connection's controller ID, which selects its packet-ins (1.0 and 1.3).
     ControllerId(u16),
     /// Enable asynchronous messages on this connection (1.0 and 1.3).
-    SendEvents,
+    EnableEvents,
     /// A packet-out through `NORMAL`, as if the frame had arrived on this port (1.0).
-    Switch { from: OfPort, frame: &'a [u8] },
+    OutputNormal { from: OfPort, frame: &'a [u8] },
     /// A packet-out to this port (1.0).
     Output { to: OfPort, frame: &'a [u8] },
     /// A packet-out to the LOCAL port (1.0).
@@ -155,25 +161,25 @@ pub(crate) enum Events {
 fn put_header(to: &mut BytesMut, version: Version, kind: u8, xid: u32) {
     to.put_u8(version as u8);
     to.put_u8(kind);
-    to.put_u16(0);
+    to.put_u16(0); // length, filled in by `with_length`
     to.put_u32(xid);
 }
 
 /// Appends the fields of a flow dump that precede its match.
-fn put_flow_list(cookie: Option<Cookie>, to: &mut BytesMut) {
+fn put_flow_dump(cookie: Option<Cookie>, to: &mut BytesMut) {
     put_multipart(to, FLOWS);
     to.put_u8(ALL_TABLES);
-    to.put_bytes(0, 3);
-    to.put_u32(ANY);
-    to.put_u32(ANY);
-    to.put_u32(0);
+    to.put_bytes(0, 3); // padding
+    to.put_u32(ANY); // out_port
+    to.put_u32(ANY); // out_group
+    to.put_u32(0); // padding
     to.put_u64(cookie.unwrap_or_default().0);
-    to.put_u64(if cookie.is_some() { u64::MAX } else { 0 });
+    to.put_u64(if cookie.is_some() { u64::MAX } else { 0 }); // cookie_mask
 }
 
 fn put_multipart(to: &mut BytesMut, kind: u16) {
     to.put_u16(kind);
-    to.put_bytes(0, 2 + 4);
+    to.put_bytes(0, 2 + 4); // flags and padding
 }
 
 fn put_experimenter(to: &mut BytesMut, experimenter: u32, kind: u32) {
@@ -204,11 +210,11 @@ impl Request<'_> {
     const fn kind(self, version: Version) -> u8 {
         match (self, version) {
             (Self::Hello, _) => HELLO,
-            (Self::Probe, _) => ECHO_REQUEST,
+            (Self::Echo, _) => ECHO_REQUEST,
             (Self::EchoReply(_), _) => ECHO_REPLY,
-            (Self::SendEvents, _) => SET_CONFIG,
+            (Self::EnableEvents, _) => SET_CONFIG,
             (
-                Self::Switch { .. }
+                Self::OutputNormal { .. }
                 | Self::Output { .. }
                 | Self::OutputLocal(_)
                 | Self::Resubmit { .. },
@@ -253,30 +259,30 @@ impl Request<'_> {
         match self {
             Self::Hello => {
                 // The version bitmap element.
-                to.put_u16(1);
-                to.put_u16(8);
+                to.put_u16(1); // type
+                to.put_u16(8); // length
                 to.put_u32(1 << version as u32);
             }
-            Self::Probe | Self::Barrier => {}
+            Self::Echo | Self::Barrier => {}
             Self::EchoReply(body) => to.put_slice(body),
             Self::Ports => {
                 to.put_u16(PORTS);
-                to.put_u16(0);
+                to.put_u16(0); // flags
             }
             Self::NoFlood { ofport, mac, on } => {
                 to.put_u16(ofport.get());
                 to.put_slice(&mac.0);
-                to.put_u32(if on { NO_FLOOD } else { 0 });
-                to.put_u32(NO_FLOOD);
-                to.put_bytes(0, 8);
+                to.put_u32(if on { NO_FLOOD } else { 0 }); // config
+                to.put_u32(NO_FLOOD); // mask
+                to.put_bytes(0, 8); // advertised features and padding
             }
             Self::ChooseEvents(events) => {
                 put_experimenter(to, NICIRA, SET_ASYNC_CONFIG);
                 // The masks are for packet-in reasons, port status reasons and flow removals. Each
                 // is followed by a zero mask for connections in the slave role.
                 let masks = match events {
-                    Events::Ports => [0, 0b111, 0],
-                    Events::Frames => [0b10, 0, 0],
+                    Events::Ports => [0, 0b111, 0], // added, deleted or modified
+                    Events::Frames => [0b10, 0, 0], // sent by an action
                 };
                 for mask in masks {
                     to.put_u32(mask);
@@ -285,20 +291,21 @@ impl Request<'_> {
             }
             Self::ControllerId(id) => {
                 put_experimenter(to, NICIRA, SET_CONTROLLER_ID);
-                to.put_bytes(0, 6);
+                to.put_bytes(0, 6); // padding
                 to.put_u16(id);
             }
-            Self::SendEvents => {
-                to.put_u16(0);
+            Self::EnableEvents => {
+                to.put_u16(0); // flags
                 // `miss_send_len`. On a management connection, Open vSwitch treats any non-zero
                 // value as a subscription to asynchronous messages.
                 to.put_u16(1);
             }
-            Self::Switch { from, frame } => put_frame(from.get(), NORMAL, frame, to),
-            Self::Output { to: port, frame } => put_frame(CONTROLLER, port.get(), frame, to),
-            Self::OutputLocal(frame) => put_frame(CONTROLLER, LOCAL, frame, to),
+            Self::OutputNormal { from, frame } => put_packet_out(from.get(), NORMAL, frame, to),
+            Self::Output { to: port, frame } => put_packet_out(CONTROLLER, port.get(), frame, to),
+            Self::OutputLocal(frame) => put_packet_out(CONTROLLER, LOCAL, frame, to),
             Self::Resubmit { table, frame } => {
-                to.put_u32(ANY);
+                to.put_u32(ANY); // buffer_id
+                // The ingress port.
                 match version {
                     Version::V1_0 => to.put_u16(CONTROLLER),
                     Version::V1_3 => to.put_u32(CONTROLLER_1_3),
@@ -306,38 +313,44 @@ impl Request<'_> {
                 // The length of the action list, which is a single resubmit.
                 to.put_u16(16);
                 if version == Version::V1_3 {
-                    to.put_bytes(0, 6);
+                    to.put_bytes(0, 6); // padding
                 }
                 put_resubmit(table, to);
                 to.put_slice(frame);
             }
-            Self::Meters => put_meter_list(METERS, to),
-            Self::MeterConfigs => put_meter_list(METER_CONFIGS, to),
+            Self::Meters => put_meter_dump(METERS, to),
+            Self::MeterConfigs => put_meter_dump(METER_CONFIGS, to),
             Self::AddMeter(meter, rate) => {
                 to.put_u16(METER_ADD);
                 put_config(meter, rate, to);
             }
             Self::DeleteMeter(meter) => {
                 to.put_u16(METER_DELETE);
-                to.put_u16(0);
+                to.put_u16(0); // flags
                 to.put_u32(meter);
             }
             Self::Flows(cookie) => {
-                put_flow_list(cookie, to);
+                put_flow_dump(cookie, to);
                 put_match(&Match::default(), to)?;
             }
             Self::FlowsMatching(matches) => {
-                put_flow_list(None, to);
+                put_flow_dump(None, to);
                 put_match(matches, to)?;
             }
             Self::PipelineFlows(cookie, fields) => {
-                put_flow_list(cookie, to);
+                put_flow_dump(cookie, to);
                 put_fields(fields, to)?;
             }
             Self::PipelineEvents(table, fields) => {
                 put_multipart(to, MULTIPART_EXPERIMENTER);
                 put_experimenter(to, ONF, FLOW_MONITOR);
-                put_flow_monitor(xid, OTHERS_MATCHES, table, |to| put_fields(fields, to), to)?;
+                put_flow_monitor(
+                    xid,
+                    MONITOR_NO_ACTIONS,
+                    table,
+                    |to| put_fields(fields, to),
+                    to,
+                )?;
             }
             Self::FlowEvents(matches) => {
                 put_multipart(to, MULTIPART_EXPERIMENTER);
@@ -345,7 +358,7 @@ impl Request<'_> {
                 for (id, matches) in (0..).zip(matches) {
                     put_flow_monitor(
                         id,
-                        OTHERS_CHANGES,
+                        MONITOR_OTHERS,
                         ALL_TABLES,
                         |to| put_match(matches, to),
                         to,
@@ -355,16 +368,18 @@ impl Request<'_> {
             Self::TableEvents(table) => {
                 put_multipart(to, MULTIPART_EXPERIMENTER);
                 put_experimenter(to, ONF, FLOW_MONITOR);
+                let monitor_id = 0;
                 put_flow_monitor(
-                    0,
-                    ALL_CHANGES,
+                    monitor_id,
+                    MONITOR_ALL,
                     table,
                     |to| put_match(&Match::default(), to),
                     to,
                 )?;
             }
             Self::DeleteByCookie(cookie) => {
-                put_flow_mod(DELETE, cookie, ALL_TABLES, 0, NO_TIMEOUT, to);
+                let priority = 0; // ignored by a non-strict delete
+                put_flow_mod(DELETE, cookie, ALL_TABLES, priority, NO_TIMEOUT, to);
                 put_match(&Match::default(), to)?;
             }
             Self::OpenBundle => put_bundle_control(BUNDLE_OPEN, to),
@@ -372,33 +387,21 @@ impl Request<'_> {
             Self::Add(flow) => put_bundled(xid, to, |to| {
                 put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, NO_TIMEOUT, to);
                 put_match(&flow.matches, to)?;
-                put_actions(&flow.actions, false, to)
+                let is_lasting = false;
+                put_actions(&flow.actions, is_lasting, to)
             })?,
             Self::Delete(flow) => put_bundled(xid, to, |to| {
-                put_flow_mod(
-                    DELETE_STRICT,
-                    flow.cookie,
-                    flow.table,
-                    flow.priority,
-                    NO_TIMEOUT,
-                    to,
-                );
+                put_strict_delete(flow.cookie, flow.table, flow.priority, to);
                 put_match(&flow.matches, to).map(drop)
             })?,
             Self::AddLasting(flow, tci, timeouts) => put_bundled(xid, to, |to| {
                 put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, timeouts, to);
                 put_match_with(&flow.matches, Some(tci), &[], to)?;
-                put_actions(&flow.actions, true, to)
+                let is_lasting = true;
+                put_actions(&flow.actions, is_lasting, to)
             })?,
             Self::DeleteLasting(flow, tci) => put_bundled(xid, to, |to| {
-                put_flow_mod(
-                    DELETE_STRICT,
-                    flow.cookie,
-                    flow.table,
-                    flow.priority,
-                    NO_TIMEOUT,
-                    to,
-                );
+                put_strict_delete(flow.cookie, flow.table, flow.priority, to);
                 put_match_with(&flow.matches, Some(tci), &[], to).map(drop)
             })?,
             Self::AddRewrite(cookie, flow, tci) => put_bundled(xid, to, |to| {
@@ -417,25 +420,11 @@ impl Request<'_> {
                 put_pipeline_actions(&flow.actions, to)
             })?,
             Self::DeletePipeline(flow) => put_bundled(xid, to, |to| {
-                put_flow_mod(
-                    DELETE_STRICT,
-                    flow.cookie,
-                    flow.table,
-                    flow.priority,
-                    NO_TIMEOUT,
-                    to,
-                );
+                put_strict_delete(flow.cookie, flow.table, flow.priority, to);
                 put_fields(&flow.fields, to).map(drop)
             })?,
             Self::DeleteRewrite(cookie, flow, tci) => put_bundled(xid, to, |to| {
-                put_flow_mod(
-                    DELETE_STRICT,
-                    cookie,
-                    flow.table,
-                    flow.priority,
-                    NO_TIMEOUT,
-                    to,
-                );
+                put_strict_delete(cookie, flow.table, flow.priority, to);
                 put_rewrite_match(flow, tci, to)
             })?,
         }
@@ -443,15 +432,15 @@ impl Request<'_> {
     }
 }
 
-fn put_meter_list(kind: u16, to: &mut BytesMut) {
+fn put_meter_dump(kind: u16, to: &mut BytesMut) {
     put_multipart(to, kind);
-    to.put_u32(ANY);
-    to.put_bytes(0, 4);
+    to.put_u32(ANY); // meter_id: all meters
+    to.put_bytes(0, 4); // padding
 }
 
 fn put_bundle_control(step: u16, to: &mut BytesMut) {
     put_experimenter(to, ONF, BUNDLE_CONTROL);
-    to.put_u32(0);
+    to.put_u32(0); // bundle_id
     to.put_u16(step);
     to.put_u16(ATOMIC_AND_ORDERED);
 }
@@ -467,12 +456,13 @@ fn put_flow_monitor(
 ) -> Result<(), Unwritable> {
     to.put_u32(id);
     to.put_u16(flags);
-    let mut matching = BytesMut::new();
-    to.put_u16(put_match(&mut matching)?);
-    to.put_u32(ANY);
+    let mut encoded_match = BytesMut::new();
+    let match_length = put_match(&mut encoded_match)?;
+    to.put_u16(match_length);
+    to.put_u32(ANY); // out_port
     to.put_u8(table);
-    to.put_bytes(0, 3);
-    to.put_slice(&matching);
+    to.put_bytes(0, 3); // padding
+    to.put_slice(&encoded_match);
     Ok(())
 }
 
@@ -483,8 +473,8 @@ fn put_bundled(
     body: impl FnOnce(&mut BytesMut) -> Result<(), Unwritable>,
 ) -> Result<(), Unwritable> {
     put_experimenter(to, ONF, BUNDLE_ADD);
-    to.put_u32(0);
-    to.put_u16(0);
+    to.put_u32(0); // bundle_id
+    to.put_u16(0); // padding
     to.put_u16(ATOMIC_AND_ORDERED);
     with_length(to, |to| {
         // The bridge uses this xid when reporting errors for the flow-mod.
@@ -504,7 +494,7 @@ fn put_flow_mod(
     to: &mut BytesMut,
 ) {
     to.put_u64(cookie.0);
-    to.put_u64(if command == ADD { 0 } else { u64::MAX });
+    to.put_u64(if command == ADD { 0 } else { u64::MAX }); // cookie_mask
     to.put_u8(table);
     to.put_u8(command);
     to.put_u16(timeouts.idle);
@@ -513,18 +503,23 @@ fn put_flow_mod(
     to.put_u32(ANY); // buffer_id
     to.put_u32(ANY); // out_port
     to.put_u32(ANY); // out_group
-    to.put_u32(0);
+    to.put_u32(0); // flags and padding
+}
+
+/// Like [`put_flow_mod`], for deleting the one flow with exactly this priority and match.
+fn put_strict_delete(cookie: Cookie, table: u8, priority: u16, to: &mut BytesMut) {
+    put_flow_mod(DELETE_STRICT, cookie, table, priority, NO_TIMEOUT, to);
 }
 
 /// Appends a packet-out body that outputs `frame` to `out_port` as if it had arrived on `from`.
-fn put_frame(from: u16, out_port: u16, frame: &[u8], to: &mut BytesMut) {
-    to.put_u32(ANY);
+fn put_packet_out(from: u16, out_port: u16, frame: &[u8], to: &mut BytesMut) {
+    to.put_u32(ANY); // buffer_id
     to.put_u16(from);
     // The action list length, followed by a single output action.
     to.put_u16(8);
-    to.put_u16(0);
-    to.put_u16(8);
+    to.put_u16(0); // OFPAT_OUTPUT
+    to.put_u16(8); // action length
     to.put_u16(out_port);
-    to.put_u16(0);
+    to.put_u16(0); // max_len
     to.put_slice(frame);
 }

@@ -15,9 +15,12 @@ use crate::{Rewrite, RewriteFlow, lasting::Tci};
 /// The register is free to use: OVN-Kubernetes only uses `reg0`, and patch ports clear all
 /// registers.
 const REG15: u32 = 0x0001 << 16 | 15 << 9 | 4;
+/// The value of `reg15` in a marked packet.
+const MARKED: [u8; 4] = 1_u32.to_be_bytes();
 const IPV4_DST_MASKED: u32 = basic_oxm_header(12, 8) | HAS_MASK;
 const IPV6_DST_MASKED: u32 = basic_oxm_header(27, 32) | HAS_MASK;
 
+/// Appends the flow's match. `tci` is an additional match on the VLAN tag.
 pub(super) fn put_rewrite_match(
     flow: &RewriteFlow,
     tci: Option<Tci>,
@@ -25,14 +28,14 @@ pub(super) fn put_rewrite_match(
 ) -> Result<(), Unwritable> {
     let mut extra_fields = BytesMut::new();
     match flow.destination {
-        Some((IpAddr::V4(address), length)) => {
-            let mask = !u32::MAX.checked_shr(length.into()).unwrap_or(0);
+        Some((IpAddr::V4(address), prefix_len)) => {
+            let mask = !u32::MAX.checked_shr(prefix_len.into()).unwrap_or(0);
             extra_fields.put_u32(IPV4_DST_MASKED);
             extra_fields.put_u32(address.to_bits() & mask);
             extra_fields.put_u32(mask);
         }
-        Some((IpAddr::V6(address), length)) => {
-            let mask = !u128::MAX.checked_shr(length.into()).unwrap_or(0);
+        Some((IpAddr::V6(address), prefix_len)) => {
+            let mask = !u128::MAX.checked_shr(prefix_len.into()).unwrap_or(0);
             extra_fields.put_u32(IPV6_DST_MASKED);
             extra_fields.put_u128(address.to_bits() & mask);
             extra_fields.put_u128(mask);
@@ -40,9 +43,11 @@ pub(super) fn put_rewrite_match(
         None => {}
     }
     if let Rewrite::Once(_) = flow.action {
+        // Match only unmarked packets, so that the resubmit cannot loop.
         extra_fields.put_u32(REG15);
         extra_fields.put_u32(0);
         if flow.matches.dl_vlan.is_none() && tci.is_none() {
+            // A flow without a VLAN applies only to untagged frames.
             extra_fields.put_u32(VLAN_VID);
             extra_fields.put_u16(0);
         }
@@ -50,15 +55,18 @@ pub(super) fn put_rewrite_match(
     put_match_with(&flow.matches, tci, &extra_fields, to).map(drop)
 }
 
+/// Appends the flow's actions, which set one field and then resubmit to zero or more tables.
 pub(super) fn put_rewrite_actions(flow: &RewriteFlow, to: &mut BytesMut) -> Result<(), Unwritable> {
     let (field, value, tables): (_, &[u8], &[u8]) = match &flow.action {
         Rewrite::Keep => return Ok(()),
         Rewrite::Destination(mac) => (ETH_DST, &mac.0, &[]),
-        Rewrite::Once(table) if *table == flow.table => (REG15, &[0, 0, 0, 1], &[*table]),
-        Rewrite::Once(table) => (REG15, &[0, 0, 0, 1], &[*table, flow.table]),
+        // Mark the packet, run it through `table`, then look it up in the flow's own table again.
+        Rewrite::Once(table) if *table == flow.table => (REG15, &MARKED, &[*table]),
+        Rewrite::Once(table) => (REG15, &MARKED, &[*table, flow.table]),
     };
     with_length(to, |to| {
         to.put_u16(APPLY_ACTIONS);
+        // The length, which `with_length` fills in, and padding.
         to.put_bytes(0, 6);
         put_set_field(field, value, to)?;
         for table in tables {

@@ -151,7 +151,7 @@ fn port_list_includes_flags_and_skips_local_port() {
 fn decodes_port_status_reason() {
     let port = "aa55aa55000f 70310000000000000000000000000000 00000010 00000000
                 00000000 00000000 00000000 00000000";
-    for (head, expected) in [
+    for (reason_and_ofport, expected) in [
         (
             "00 00000000000000 0001",
             vec![PortEvent::Added(sample_port())],
@@ -166,7 +166,7 @@ fn decodes_port_status_reason() {
         ),
         ("02 00000000000000 fffe", vec![]),
     ] {
-        let received = decode(&format!("010c0040 00000000 {head} {port}"));
+        let received = decode(&format!("010c0040 00000000 {reason_and_ofport} {port}"));
         assert_eq!(received.message, Message::PortEvents(expected));
     }
 }
@@ -254,6 +254,7 @@ fn decode_dumped_flow(matches: &[u8], instructions: &[u8]) -> InstalledFlow {
     bytes.put_slice(instructions);
     let length = u16::try_from(bytes.len()).unwrap();
     bytes[2..4].copy_from_slice(&length.to_be_bytes());
+    // The flow entry follows the 16-byte reply header and starts with its own length.
     bytes[16..18].copy_from_slice(&(length - 16).to_be_bytes());
     let received = Received::take(&mut bytes).unwrap().unwrap();
     let Message::Flows(mut flows) = received.message else {
@@ -306,17 +307,17 @@ fn any_match() -> impl Strategy<Value = Match> {
         Just(Protocol::Ipv6),
         Just(Protocol::Icmp6)
     ];
-    let inside = (
+    let payload = (
         option::of(protocol),
         option::of(any::<u16>()),
         option::of(any::<u32>()),
         option::of(any::<u8>()),
         option::of(any::<u128>()),
     );
-    (frame, inside).prop_map(
+    (frame, payload).prop_map(
         |(
             (in_port, pkt_mark, dl_vlan, dl_src, dl_dst),
-            (protocol, arp_op, arp_tpa, kind, target),
+            (protocol, arp_op, arp_tpa, icmpv6_type, target),
         )| Match {
             in_port,
             pkt_mark,
@@ -326,7 +327,7 @@ fn any_match() -> impl Strategy<Value = Match> {
             protocol,
             arp_op,
             arp_tpa: arp_tpa.map(Into::into),
-            icmpv6_type: kind,
+            icmpv6_type,
             nd_target: target.map(Into::into),
             ..Match::default()
         },

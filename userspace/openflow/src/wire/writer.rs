@@ -13,7 +13,6 @@ pub(crate) struct Unwritable(pub(crate) String);
 /// the length.
 pub(super) fn with_length(
     to: &mut BytesMut,
-
     write: impl FnOnce(&mut BytesMut) -> Result<(), Unwritable>,
 ) -> Result<u16, Unwritable> {
     let start = to.len();

@@ -18,8 +18,8 @@ use super::{
     Node, Outcome, Output, Path, Repair, SilentEgressIp, Traffic,
     history::REACHABLE_TIME_MS,
     inputs::end_of_delay,
-    neighbours::{Neighbours, Urgency},
-    prober::{Class, Probe, Prober, Target, Turn},
+    neighbours::{Neighbours, ProbePolicy},
+    prober::{Class, Probe, Prober, Rank, Target},
 };
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
 
@@ -27,7 +27,7 @@ use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
 const PROBE_NUM: u8 = 3;
 const ANNOUNCE_NUM: u8 = 2;
 /// Wait after each request or announcement. A new owner therefore has 2.4 s to reply.
-const RETRANS_MS: u64 = 800;
+const RETRANSMIT_MS: u64 = 800;
 /// How long an address is considered taken after another host claims it.
 const OTHER_CLAIM_MS: u64 = 10_000;
 /// How long a packet from the next hop is accepted as proof that the uplink works.
@@ -35,11 +35,11 @@ const UPLINK_ANSWER_MS: u64 = 500;
 /// Polling interval for waiting entries.
 const POLL_MS: u64 = 100;
 /// An announcement is considered successful if the next packet is answered within this time.
-const EFFECT_MS: u64 = 500;
+const RECOVERY_WINDOW_MS: u64 = 500;
 /// Upper bound on the backoff between attempts.
 const MAX_BACKOFF_MS: u64 = 480_000;
 /// How long an address stays listed as silent after its last packet.
-const LISTED_MS: u64 = 60_000;
+const SILENT_LISTING_MS: u64 = 60_000;
 const MAX_ENTRIES: usize = 4_096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +79,7 @@ pub(super) struct EgressIps {
     table: BTreeMap<IpAddr, Entry>,
 }
 
+/// Returns the traffic sent from `ip`, which is tracked under the bridge MAC.
 fn egress_traffic(ip: IpAddr, node: &impl Node) -> Traffic {
     node.traffic((ip, node.group().bridge_mac))
 }
@@ -131,8 +132,9 @@ impl EgressIps {
         let entry = self.table.entry(ip).or_insert(new_entry(now));
         if entry.silent_since != silent_since && entry.state == State::Stale {
             // Traffic recovered in the meantime, so reset the backoff to its minimum.
-            let excess = backoff_ms(entry.attempts) - REACHABLE_TIME_MS;
-            *entry = new_entry(Millis(entry.backoff_until.0.saturating_sub(excess)));
+            let excess_ms = backoff_ms(entry.attempts) - REACHABLE_TIME_MS;
+            let backoff_until = Millis(entry.backoff_until.0.saturating_sub(excess_ms));
+            *entry = new_entry(backoff_until);
         }
 
         entry.next_hop = next_hop;
@@ -178,7 +180,7 @@ impl EgressIps {
         let Some(entry) = self
             .table
             .get_mut(&ip)
-            .filter(|entry| entry.destination(node) == Some(mac))
+            .filter(|entry| entry.target_mac(node) == Some(mac))
         else {
             return false;
         };
@@ -188,7 +190,8 @@ impl EgressIps {
         }
         if entry.state == State::Announce {
             if is_claimed(ip, node, now) {
-                // The other host never replied, so its claim may be what misled the next hop.
+                // The other host never replied, so its claim may be what drew the traffic away.
+                // Retry without a backoff once the claim has expired.
                 entry.state = State::Stale;
                 entry.backoff_until = now;
                 entry.is_postponed = true;
@@ -209,15 +212,17 @@ impl EgressIps {
         }
     }
 
+    /// Starts announcing once the requests have gone unanswered, or ends the attempt.
     pub(super) fn on_timeout(&mut self, (ip, mac): Target, prober: &mut Prober, node: &impl Node) {
         let Some(entry) = self
             .table
             .get_mut(&ip)
-            .filter(|entry| entry.destination(node) == Some(mac))
+            .filter(|entry| entry.target_mac(node) == Some(mac))
         else {
             return;
         };
-        // A host that replied in the last attempt may only be away for a moment.
+        // A host that replied in the last attempt may only be away for a moment, so it must
+        // miss two attempts before we announce.
         if entry.state == State::Announce || entry.other_mac.take().is_some() {
             entry.state = State::Stale;
             return;
@@ -226,9 +231,9 @@ impl EgressIps {
         entry.state = State::Announce;
         let announcements = Probe {
             class: Class::Interrupted,
-            turn: Turn::Started(entry.silent_since),
+            rank: Rank::Started(entry.silent_since),
             frames: ANNOUNCE_NUM,
-            retrans_ms: RETRANS_MS,
+            retransmit_ms: RETRANSMIT_MS,
         };
         prober.start((ip, node.group().bridge_mac), announcements);
     }
@@ -275,7 +280,7 @@ impl EgressIps {
         now: Millis,
     ) -> impl Iterator<Item = SilentEgressIp> {
         let silent = self.table.iter().filter(move |(ip, entry)| {
-            now.since(entry.reported_at) < LISTED_MS
+            now.since(entry.reported_at) < SILENT_LISTING_MS
                 && egress_traffic(**ip, node).silent_since == Some(entry.silent_since)
                 && node.is_egress_ip(**ip)
         });
@@ -300,7 +305,8 @@ fn backoff_ms(attempts: u32) -> u64 {
 }
 
 impl Entry {
-    fn destination(&self, node: &impl Node) -> Option<Mac> {
+    /// Returns the target MAC under which the prober schedules the frames of the current state.
+    fn target_mac(&self, node: &impl Node) -> Option<Mac> {
         match self.state {
             State::Probe => Some(Mac::BROADCAST),
             State::Announce => Some(node.group().bridge_mac),
@@ -308,10 +314,12 @@ impl Entry {
         }
     }
 
+    /// Returns whether the address is still silent and still assigned to this node.
     fn is_suspect(&self, ip: IpAddr, node: &impl Node, now: Millis) -> bool {
         egress_traffic(ip, node).is_still_silent(self.silent_since, now) && node.is_egress_ip(ip)
     }
 
+    /// Moves from DELAY to PROBE once the uplink is known to work. Until then, keeps polling.
     fn start_requests(
         &mut self,
         ip: IpAddr,
@@ -329,20 +337,23 @@ impl Entry {
             return;
         }
 
+        // Traffic that used to be answered takes priority, unless an attempt has already failed.
         let is_interrupted =
             (self.attempts == 0 || self.is_postponed) && egress_traffic(ip, node).answers > 0;
+
+        // Without recent traffic from the next hop, probe it to prove that the uplink works.
         let (_, mac) = self.next_hop;
-        let answered = node.traffic(self.next_hop).answered_at;
-        if answered.is_none_or(|at| now.since(at) > UPLINK_ANSWER_MS) {
-            let hops = neighbours.resolve_path(self.next_hop, node, now);
+        let answered_at = node.traffic(self.next_hop).answered_at;
+        if answered_at.is_none_or(|at| now.since(at) > UPLINK_ANSWER_MS) {
+            let hops = neighbours.neighbours_on_path(self.next_hop, node, now);
             if !hops.iter().any(|hop| neighbours.is_reachable((*hop, mac))) {
                 if let Some(hop) = hops.first().filter(|hop| hop.is_ipv4() == ip.is_ipv4()) {
-                    let urgency = if is_interrupted {
-                        Urgency::Forced
+                    let policy = if is_interrupted {
+                        ProbePolicy::Forced
                     } else {
-                        Urgency::Normal
+                        ProbePolicy::Normal
                     };
-                    neighbours.mark_suspect(*hop, self.next_hop, urgency, node, now);
+                    neighbours.mark_suspect(*hop, self.next_hop, policy, node, now);
                 }
                 return;
             }
@@ -360,28 +371,30 @@ impl Entry {
             } else {
                 Class::Routine
             },
-            turn: Turn::Steady(Reverse(now)),
+            rank: Rank::SteadyTraffic(Reverse(now)),
             frames: PROBE_NUM,
-            retrans_ms: RETRANS_MS,
+            retransmit_ms: RETRANSMIT_MS,
         };
+        // Replace any requests left over from an earlier attempt.
         prober.stop((ip, Mac::BROADCAST));
         prober.start((ip, Mac::BROADCAST), requests);
     }
 
+    /// Reports a repair if return traffic resumed right after an announcement.
     fn check_recovery(&mut self, ip: IpAddr, node: &impl Node, output: &mut Output, now: Millis) {
         let traffic = egress_traffic(ip, node);
+        // The recovery window starts at the first packet sent after the announcement.
         if self.announced_at.is_none_or(|at| traffic.sent_at > at) {
             self.next_packet_at.get_or_insert(traffic.sent_at);
         }
-        if self.announced_at.is_none()
-            || self
-                .next_packet_at
-                .is_some_and(|at| now.since(at) > EFFECT_MS)
-        {
+        let is_too_late = self
+            .next_packet_at
+            .is_some_and(|at| now.since(at) > RECOVERY_WINDOW_MS);
+        if self.announced_at.is_none() || is_too_late {
             return;
         }
 
-        let Some(answered) = traffic.answered_at.filter(|at| *at > self.silent_since) else {
+        let Some(answered_at) = traffic.answered_at.filter(|at| *at > self.silent_since) else {
             if traffic.is_still_silent(self.silent_since, now) {
                 self.poll_at = Some(now.after(POLL_MS));
             }
@@ -394,7 +407,7 @@ impl Entry {
             is_egress_ip: true,
             old_mac: node.other_claim(ip, own_mac).map(|claim| claim.mac),
             new_mac: own_mac,
-            duration_ms: answered.since(self.silent_since),
+            duration_ms: answered_at.since(self.silent_since),
         }));
     }
 }

@@ -10,8 +10,8 @@ use std::{
 use super::{
     Frame, Node, Outcome, Output, Path, ReplyKind, Requester, SendResult, SilentEgressIp,
     egress_ips::EgressIps,
-    neighbours::{Neighbours, Urgency},
-    prober::{Class, FRAME_GAP_MS, MAX_UNICAST_SOLICIT, Probe, Prober, Turn},
+    neighbours::{Neighbours, ProbePolicy},
+    prober::{Class, FRAME_GAP_MS, MAX_UNICAST_SOLICIT, Probe, Prober, Rank},
 };
 use crate::{base::time::Millis, ids::Mac, model::constants::METER_RATE};
 
@@ -22,7 +22,7 @@ const MAX_ROUTINE_GAP_MS: u64 = 2_000;
 const SETTLE_MS: u64 = 5_000;
 /// How long unanswered requests to an old MAC remain visible to the monitor, including requests
 /// that Linux sends later.
-const MOVED_MS: u64 = 20_000;
+const OLD_MAC_SILENCE_MS: u64 = 20_000;
 
 /// Heals one bridge's stale MACs, and probes for the mirror and the static bindings. Call
 /// [`poll`](Self::poll) after each input, and at the [deadline](Self::next_deadline).
@@ -49,7 +49,7 @@ struct Family {
 
 impl Healer {
     /// Borrows the state for the family of `ip` together with the pending output.
-    const fn family(&mut self, ip: IpAddr) -> (&mut Family, &mut Output) {
+    const fn family_and_output(&mut self, ip: IpAddr) -> (&mut Family, &mut Output) {
         let family = if ip.is_ipv4() {
             &mut self.ipv4
         } else {
@@ -59,9 +59,9 @@ impl Healer {
     }
 
     /// Enables or disables healing. Probes for a [`Requester`] are sent either way.
-    pub fn set_enabled(&mut self, is_on: bool) {
-        let was_on = mem::replace(&mut self.is_enabled, is_on);
-        if was_on && !is_on {
+    pub fn set_enabled(&mut self, is_enabled: bool) {
+        let was_enabled = mem::replace(&mut self.is_enabled, is_enabled);
+        if was_enabled && !is_enabled {
             for family in [&mut self.ipv4, &mut self.ipv6] {
                 family.neighbours.stop();
                 family.egress_ips.stop();
@@ -75,12 +75,13 @@ impl Healer {
             return;
         }
         let (destination, _) = path;
-        let (family, _) = self.family(destination);
-        for ip in family.neighbours.resolve_path(path, node, now) {
-            let (family, _) = self.family(ip);
+        let (family, _) = self.family_and_output(destination);
+        for ip in family.neighbours.neighbours_on_path(path, node, now) {
+            // An IPv4 path may have an IPv6 next hop, so look the family up again.
+            let (family, _) = self.family_and_output(ip);
             family
                 .neighbours
-                .mark_suspect(ip, path, Urgency::Normal, node, now);
+                .mark_suspect(ip, path, ProbePolicy::Normal, node, now);
         }
     }
 
@@ -94,7 +95,7 @@ impl Healer {
         now: Millis,
     ) {
         let may_send = self.is_enabled;
-        let (family, _) = self.family(source);
+        let (family, _) = self.family_and_output(source);
         family
             .egress_ips
             .mark_suspect(source, path, may_send, node, now);
@@ -102,18 +103,19 @@ impl Healer {
 
     /// Finds out whether `mac` still answers for `ip`. A repeated call joins the running probe.
     pub fn start_probe(&mut self, ip: IpAddr, mac: Mac, requester: Requester, now: Millis) {
-        let (family, output) = self.family(ip);
+        let (family, output) = self.family_and_output(ip);
         if family.neighbours.answer_from_broadcast((ip, mac), output) {
             return;
         }
         let probe = Probe {
+            // The class sets the priority, and is named after what triggered the probe.
             class: match requester {
                 Requester::Mirror => Class::StrayFrame,
                 Requester::StaticBindings => Class::NodeClaim,
             },
-            turn: Turn::Repeated(now),
+            rank: Rank::Retry(now),
             frames: MAX_UNICAST_SOLICIT,
-            retrans_ms: FRAME_GAP_MS,
+            retransmit_ms: FRAME_GAP_MS,
         };
         family.prober.start((ip, mac), probe);
     }
@@ -123,11 +125,11 @@ impl Healer {
         if mac == Mac::BROADCAST || mac.is_zero() {
             return;
         }
-        let (family, output) = self.family(ip);
+        let (family, output) = self.family_and_output(ip);
         if family.prober.has_sent((ip, mac)) {
             family.prober.stop((ip, mac));
             output.outcomes.push(Outcome::Reachable(ip, mac));
-            family.neighbours.share_probe((ip, mac));
+            family.neighbours.join_shared_probe((ip, mac));
         }
         family
             .neighbours
@@ -173,7 +175,7 @@ impl Healer {
     }
 
     /// Returns the addresses whose replies must be passed to [`Self::on_reply`], along with the
-    /// MAC of most interest for each.
+    /// MAC being probed for each. The broadcast MAC stands for any host.
     #[must_use]
     pub fn awaited_replies(&self) -> BTreeMap<IpAddr, Mac> {
         let mut probed = BTreeMap::new();
@@ -196,11 +198,13 @@ impl Healer {
         let mut addresses = BTreeSet::new();
         for family in [&mut self.ipv4, &mut self.ipv6] {
             addresses.extend(family.neighbours.addresses_under_repair(since));
-            family.moved_at.retain(|_, at| now.since(*at) < MOVED_MS);
+            family
+                .moved_at
+                .retain(|_, at| now.since(*at) < OLD_MAC_SILENCE_MS);
             addresses.extend(family.moved_at.keys());
             addresses.extend(family.egress_ips.probed_addresses());
             for path in family.egress_ips.paths_under_repair(since) {
-                addresses.extend(family.neighbours.resolve_path(path, node, now));
+                addresses.extend(family.neighbours.neighbours_on_path(path, node, now));
             }
         }
         addresses
@@ -224,12 +228,11 @@ impl Family {
             egress_ips,
             moved_at,
         } = self;
-        moved_at.retain(|_, at| now.since(*at) < MOVED_MS);
+        moved_at.retain(|_, at| now.since(*at) < OLD_MAC_SILENCE_MS);
         for (ip, mac) in prober.take_timeouts(now) {
             egress_ips.on_timeout((ip, mac), prober, node);
-            if !neighbours.on_timeout((ip, mac), prober, node, output, now)
-                && node.awaits_probe(ip, mac)
-            {
+            let is_deferred = neighbours.on_timeout((ip, mac), prober, node, output, now);
+            if !is_deferred && node.awaits_probe(ip, mac) {
                 output.outcomes.push(Outcome::Unreachable(ip, mac));
                 moved_at.insert(ip, now);
             }
@@ -247,11 +250,11 @@ impl Family {
                 || node.awaits_probe(ip, mac)
         };
         if let Some((ip, mac)) = prober.take_frame(routine_gap_ms(node), is_needed, now) {
-            let frame = match (is_for_egress_ip, mac == Mac::BROADCAST) {
-                (true, true) => Frame::OwnerRequest(ip),
-                (true, false) => Frame::Announcement(ip),
-                (false, true) => Frame::Request(ip),
-                (false, false) => Frame::Probe(ip, mac),
+            let frame = match mac {
+                Mac::BROADCAST if is_for_egress_ip => Frame::OwnerRequest(ip),
+                Mac::BROADCAST => Frame::Request(ip),
+                _ if is_for_egress_ip => Frame::Announcement(ip),
+                _ => Frame::Probe(ip, mac),
             };
             output.frames.push(frame);
         }
@@ -261,10 +264,11 @@ impl Family {
 /// Returns the interval between routine probes. It grows with the number of routers that receive
 /// each reply, to avoid exhausting OVN's meter or overloading ovs-vswitchd.
 fn routine_gap_ms(node: &impl Node) -> u64 {
-    let copies = if node.fans_out_replies() {
+    let copies_per_reply = if node.fans_out_replies() {
         node.group().followers.len() + 1
     } else {
         1
     };
-    ((copies * 1_000 / METER_RATE) as u64).clamp(MIN_ROUTINE_GAP_MS, MAX_ROUTINE_GAP_MS)
+    let gap_ms = (copies_per_reply * 1_000 / METER_RATE) as u64;
+    gap_ms.clamp(MIN_ROUTINE_GAP_MS, MAX_ROUTINE_GAP_MS)
 }

@@ -1,4 +1,7 @@
 //! Remembers the last probe result for each neighbour MAC and decides when it may be probed again.
+//!
+//! A MAC is *replaced* when it stops answering and another MAC, its *successor*, answers for the
+//! address. The successor may only be a proxy, so the replaced MAC is retried for a while.
 
 use super::{Node, Path, Traffic, prober::Target};
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
@@ -52,7 +55,7 @@ impl ResultKind {
         now: Millis,
     ) -> Self {
         let failed_for_ms = now.since(since);
-        let pause = if is_next_hop && successor.is_none() {
+        let pause_ms = if is_next_hop && successor.is_none() {
             (failed_for_ms / QUICK_RETRY_DIVISOR).min(MAX_NEXT_HOP_PAUSE_MS)
         } else if was_two_way {
             failed_for_ms / QUICK_RETRY_DIVISOR
@@ -63,7 +66,7 @@ impl ResultKind {
         };
         Self::Failed {
             since,
-            retry_at: now.after(pause.min(REACHABLE_TIME_MS)),
+            retry_at: now.after(pause_ms.min(REACHABLE_TIME_MS)),
             successor,
         }
     }
@@ -87,7 +90,8 @@ impl LastResult {
             // routed traffic.
             ResultKind::Healthy(silent_path) => {
                 let (destination, _) = path;
-                has_new_answers && silent_path != path && destination.is_unspecified()
+                let is_routed = destination.is_unspecified();
+                has_new_answers && silent_path != path && is_routed
             }
             ResultKind::Recovered { .. } => has_new_answers,
         };
@@ -111,7 +115,7 @@ impl LastResult {
     }
 
     /// Whether a replaced MAC is due for a probe.
-    pub(super) fn may_be_back(&self, now: Millis) -> bool {
+    pub(super) fn is_retry_due(&self, now: Millis) -> bool {
         let ResultKind::Failed {
             since, retry_at, ..
         } = self.kind

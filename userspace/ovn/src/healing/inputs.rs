@@ -17,7 +17,7 @@ use crate::{
 /// Delay between the first unanswered packet and the first probe.
 const DELAY_FIRST_PROBE_MS: u64 = 1_000;
 /// How long to wait for a response to the most recent packet.
-const ANSWER_MS: u64 = 200;
+const ANSWER_TIMEOUT_MS: u64 = 200;
 /// Packets sent more than this long after the first unanswered one are not treated as
 /// retransmissions.
 const RETRANSMISSION_MS: u64 = 2_500;
@@ -73,7 +73,9 @@ pub(super) fn end_of_delay(since: Millis, now: Millis) -> Millis {
     if now.since(since) > RETRANSMISSION_MS {
         now.after(DELAY_FIRST_PROBE_MS)
     } else {
-        since.after(DELAY_FIRST_PROBE_MS).max(now.after(ANSWER_MS))
+        since
+            .after(DELAY_FIRST_PROBE_MS)
+            .max(now.after(ANSWER_TIMEOUT_MS))
     }
 }
 
@@ -110,7 +112,7 @@ pub enum SendResult {
 /// A component that can request a reachability probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requester {
-    /// The mirror, after a stray frame.
+    /// The mirror, after a frame has advertised a different MAC for a known neighbour.
     Mirror,
     /// The static bindings, after another MAC has claimed a node's address.
     StaticBindings,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{Mac, OfPort},
     model::{
-        frames::{ALL_NODES, Message, Neighbour},
+        frames::{ALL_NODES, Message, NeighbourMessage},
         topology::{BridgeGroup, host_endpoint::host_port},
     },
     openflow::Port,
@@ -54,17 +54,20 @@ impl Frame {
     /// in that IP family.
     #[must_use]
     pub fn build(self, group: &BridgeGroup) -> Option<(Via, Vec<u8>)> {
-        let as_source = Via::Normal(group.source.ofport);
+        let from_source_router = Via::Normal(group.source.ofport);
         // This node's routers and host must not answer for the EgressIP, or learn it.
         let uplink = Via::Output(group.uplink.ofport.into());
         let (via, frame) = match self {
-            Self::Probe(ip, mac) => return Some((as_source, Neighbour::probe(group, ip, mac)?)),
-            Self::Request(ip) => (as_source, Neighbour::request(group, ip)?),
-            Self::OwnerRequest(ip) => (uplink, Neighbour::request(group, ip)?),
-            Self::Announcement(ip) => (uplink, announcement(group, ip, group.bridge_mac)),
-            Self::ReplyToRouter(ip, mac, port) => {
-                (Via::Output(port.into()), Neighbour::answer(group, ip, mac))
+            Self::Probe(ip, mac) => {
+                return Some((from_source_router, NeighbourMessage::probe(group, ip, mac)?));
             }
+            Self::Request(ip) => (from_source_router, NeighbourMessage::request(group, ip)?),
+            Self::OwnerRequest(ip) => (uplink, NeighbourMessage::request(group, ip)?),
+            Self::Announcement(ip) => (uplink, announcement(group, ip, group.bridge_mac)),
+            Self::ReplyToRouter(ip, mac, port) => (
+                Via::Output(port.into()),
+                NeighbourMessage::answer(group, ip, mac),
+            ),
             Self::ReplyToHost(ip, mac) => {
                 // Linux ignores further ARP replies for one second, but still accepts a gratuitous
                 // ARP.
@@ -77,15 +80,15 @@ impl Frame {
     }
 }
 
-fn announcement(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Neighbour {
+fn announcement(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> NeighbourMessage {
     let (message, to) = match ip {
         IpAddr::V4(_) => (Message::ArpRequest, ip),
         IpAddr::V6(_) => (Message::NeighborAdvertisement, ALL_NODES.into()),
     };
-    Neighbour {
+    NeighbourMessage {
         message,
         to,
-        ..Neighbour::answer(group, ip, mac)
+        ..NeighbourMessage::answer(group, ip, mac)
     }
 }
 

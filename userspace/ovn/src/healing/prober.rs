@@ -34,36 +34,36 @@ pub(super) enum Class {
     Interrupted,
     /// Another MAC has claimed the address of a node with static bindings.
     NodeClaim,
-    /// A stray frame advertised a different MAC.
+    /// A frame advertised a different MAC, and the mirror wants to verify the old one.
     StrayFrame,
     /// Traffic has had few answers or none, or an earlier probe has failed.
     Routine,
 }
 
-/// Orders probes within a class.
+/// Orders probes within a class. Earlier variants are served first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Turn {
+pub(super) enum Rank {
     /// Probing has been in progress since the given time.
     Started(Millis),
     /// The path had steady traffic. Served newest first, to avoid queueing behind a scan.
-    Steady(Reverse<Millis>),
+    SteadyTraffic(Reverse<Millis>),
     /// The path had only a few answers. Served newest first.
-    Answered(Reverse<Millis>),
+    FewAnswers(Reverse<Millis>),
     /// The first probe for a path that has had no answers. Served newest first.
-    First(Reverse<Millis>),
-    /// Served oldest first.
-    Repeated(Millis),
+    FirstAttempt(Reverse<Millis>),
+    /// A repeated probe, or one for the mirror or the static bindings. Served oldest first.
+    Retry(Millis),
 }
 
 /// Parameters for probing one [`Target`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
     pub(super) class: Class,
-    pub(super) turn: Turn,
+    pub(super) rank: Rank,
     /// How many frames to send before giving up.
     pub(super) frames: u8,
     /// How long to wait for a reply to each frame (RetransTimer in RFC 4861).
-    pub(super) retrans_ms: u64,
+    pub(super) retransmit_ms: u64,
 }
 
 #[derive(Debug)]
@@ -92,11 +92,12 @@ impl Prober {
     /// Adds a probe, merging it with any existing probe for the same target.
     pub(super) fn start(&mut self, target: Target, probe: Probe) {
         if let Some(entry) = self.table.get_mut(&target) {
+            // Keep the more demanding value of each. Lower classes and ranks are more urgent.
             entry.probe = Probe {
                 class: entry.probe.class.min(probe.class),
-                turn: entry.probe.turn.min(probe.turn),
+                rank: entry.probe.rank.min(probe.rank),
                 frames: entry.probe.frames.max(probe.frames),
-                retrans_ms: entry.probe.retrans_ms.min(probe.retrans_ms),
+                retransmit_ms: entry.probe.retransmit_ms.min(probe.retransmit_ms),
             };
         } else if probe.class != Class::StrayFrame || self.table.len() < MAX_PROBES {
             self.table.insert(
@@ -153,8 +154,8 @@ impl Prober {
             }
             let entry = self.table.get_mut(&target)?;
             entry.frames_sent += 1;
-            if !matches!(entry.probe.turn, Turn::Started(_)) {
-                entry.probe.turn = Turn::Started(now);
+            if !matches!(entry.probe.rank, Rank::Started(_)) {
+                entry.probe.rank = Rank::Started(now);
                 if entry.probe.class == Class::Routine {
                     self.next_routine_at = now.after(routine_gap_ms);
                     self.oldest_first = !self.oldest_first;
@@ -179,7 +180,7 @@ impl Prober {
         }
 
         ready.sort_by_cached_key(|((_, mac), entry)| {
-            let Probe { class, turn, .. } = entry.probe;
+            let Probe { class, rank, .. } = entry.probe;
             // The class with the earliest deadline is served first. `None` sorts before any time.
             let class_deadline = match class {
                 Class::NextHop => None,
@@ -193,15 +194,16 @@ impl Prober {
                     Some(last_frame.after(MAX_CLASS_WAIT_MS))
                 }
             };
-            let turn = match turn {
-                Turn::First(Reverse(at)) if self.oldest_first => Turn::Repeated(at),
-                turn => turn,
+            // On an oldest-first turn, sort first attempts like retries.
+            let rank = match rank {
+                Rank::FirstAttempt(Reverse(at)) if self.oldest_first => Rank::Retry(at),
+                rank => rank,
             };
-            let is_crowded = !matches!(turn, Turn::Started(_))
+            let has_many_addresses = !matches!(rank, Rank::Started(_))
                 && addresses_per_mac
                     .get(mac)
                     .is_some_and(|count| *count > MAX_ADDRESSES_PER_MAC);
-            (class_deadline, class, is_crowded, turn)
+            (class_deadline, class, has_many_addresses, rank)
         });
         ready.into_iter().map(|(target, _)| *target).collect()
     }
@@ -218,7 +220,7 @@ impl Prober {
             FAILURE_PAUSE_MS
         });
         if let Some(entry) = self.table.get_mut(&target) {
-            entry.timeout_at = now.after(entry.probe.retrans_ms);
+            entry.timeout_at = now.after(entry.probe.retransmit_ms);
             if result == SendResult::Failed {
                 entry.frames_sent = 0;
             }
@@ -227,9 +229,9 @@ impl Prober {
 
     /// When a probe can send its next frame, or times out.
     fn deadline(&self, entry: &Entry) -> Millis {
-        match (entry.probe.class, entry.probe.turn) {
+        match (entry.probe.class, entry.probe.rank) {
             _ if entry.frames_sent >= entry.probe.frames => entry.timeout_at,
-            (_, Turn::Started(_)) => self.next_frame_at.max(entry.timeout_at),
+            (_, Rank::Started(_)) => self.next_frame_at.max(entry.timeout_at),
             (Class::Routine, _) => self.next_frame_at.max(self.next_routine_at),
             _ => self.next_frame_at,
         }

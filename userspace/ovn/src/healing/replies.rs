@@ -26,7 +26,7 @@ pub(super) struct Replies {
     repliers: Vec<Mac>,
     last_replier: Option<Mac>,
     /// How many more times to send the owner's reply to the host.
-    host_corrections: u8,
+    host_corrections_left: u8,
     /// The last MAC to announce the address. All routers would learn it even without the agent.
     pub(super) announcer: Option<Mac>,
     /// When the silent MAC disappeared from the last row. If it reappears later, it was learnt from
@@ -42,10 +42,15 @@ impl Replies {
             rows_before: None,
             repliers: Vec::new(),
             last_replier: None,
-            host_corrections: 0,
+            host_corrections_left: 0,
             announcer: None,
             healed_at: None,
         }
+    }
+
+    /// Returns whether the first probe has been sent. Earlier replies are ignored.
+    pub(super) const fn has_probe_started(&self) -> bool {
+        self.rows_before.is_some()
     }
 
     pub(super) fn add(&mut self, mac: Mac) {
@@ -57,7 +62,7 @@ impl Replies {
         }
         if self.repliers.len() > 1 {
             // Twice, because the first correction may overtake the wrong reply in ovs-vswitchd.
-            self.host_corrections = 2;
+            self.host_corrections_left = 2;
         }
     }
 
@@ -76,8 +81,8 @@ impl Replies {
 
     /// Whether the host needs the owner's reply again, because several MACs have replied.
     pub(super) const fn take_host_correction(&mut self) -> bool {
-        let has_conflict = self.host_corrections > 0;
-        self.host_corrections = self.host_corrections.saturating_sub(1);
+        let has_conflict = self.host_corrections_left > 0;
+        self.host_corrections_left = self.host_corrections_left.saturating_sub(1);
         has_conflict
     }
 
@@ -93,6 +98,7 @@ impl Replies {
             .flat_map(BTreeMap::values)
             .filter(|mac| **mac != self.old_mac)
             .collect();
+        // `false` sorts first.
         let best_replier = self.repliers.iter().copied().min_by_key(|mac| {
             (
                 *mac != self.probed_mac,
@@ -115,14 +121,15 @@ impl Replies {
         restores_rows: bool,
     ) -> BTreeMap<OfPort, Mac> {
         let restores_rows = restores_rows && owner == self.old_mac && self.announcer.is_none();
-        let before = if restores_rows {
+        let rows_to_restore = if restores_rows {
             self.rows_before.as_ref()
         } else {
             None
         };
 
+        // Avoid reading the rows if no MAC other than the owner has been seen.
         let mut corrections = BTreeMap::new();
-        let mut seen_macs = before
+        let mut seen_macs = rows_to_restore
             .into_iter()
             .flat_map(BTreeMap::values)
             .chain(&self.repliers)
@@ -132,7 +139,9 @@ impl Replies {
         }
 
         for (port, mac) in &rows() {
-            let correct_mac = before.and_then(|rows| rows.get(port)).unwrap_or(&owner);
+            let correct_mac = rows_to_restore
+                .and_then(|rows| rows.get(port))
+                .unwrap_or(&owner);
             let has_silent_mac = *mac == self.old_mac && self.healed_at.is_none();
             if mac != correct_mac && (has_silent_mac || self.repliers.contains(mac)) {
                 corrections.insert(*port, *correct_mac);

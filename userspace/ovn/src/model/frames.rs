@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+#[cfg(not(without_released))]
+pub use crate::released::frames::*;
 use crate::{ids::Mac, model::topology::BridgeGroup};
 
 const TYPE_VLAN: u16 = 0x8100;
@@ -11,6 +13,7 @@ const PROTOCOL_ICMPV6: u8 = 58;
 const ARP_REQUEST: u8 = 1;
 const ARP_REPLY: u8 = 2;
 const NDP_HOP_LIMIT: u8 = 255;
+const NO_FLAGS: u8 = 0;
 const FLAG_OVERRIDE: u8 = 0x20;
 const FLAG_SOLICITED: u8 = 0x40;
 const ROUTER_ADVERTISEMENT: u8 = 134;
@@ -18,6 +21,8 @@ const NEIGHBOR_SOLICITATION: u8 = 135;
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 const OPTION_SOURCE_MAC: u8 = 1;
 const OPTION_TARGET_MAC: u8 = 2;
+/// The length of a link-layer address option, in units of 8 bytes.
+const MAC_OPTION_LEN: u8 = 1;
 pub(crate) const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// The kinds of ARP and NDP messages that can be built.
@@ -37,7 +42,7 @@ pub enum Message {
 
 /// Parameters for building an ARP or NDP frame with `to_frame`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Neighbour {
+pub struct NeighbourMessage {
     /// The kind of message.
     pub message: Message,
     /// The sender's MAC.
@@ -63,7 +68,7 @@ pub enum FrameError {
     NotIpv6(IpAddr),
 }
 
-impl Neighbour {
+impl NeighbourMessage {
     /// Creates the ARP reply or NA that the neighbour at `ip` and `mac` would send to a router in
     /// `group`.
     #[must_use]
@@ -87,6 +92,7 @@ impl Neighbour {
     #[must_use]
     pub fn probe(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Vec<u8>> {
         let mut frame = Self::request(group, ip)?.to_frame().ok()?;
+        // Overwrite the Ethernet destination.
         *frame.first_chunk_mut()? = mac.0;
         Some(frame)
     }
@@ -116,11 +122,12 @@ impl Neighbour {
     pub fn to_unicast_frame(self, mac: Mac) -> Result<Vec<u8>, FrameError> {
         let mut frame = match (self.message, self.ip, self.to) {
             (Message::NeighborSolicitation, IpAddr::V6(from), IpAddr::V6(to)) => {
-                let body = self.ndp_message(NEIGHBOR_SOLICITATION, 0, to, OPTION_SOURCE_MAC);
-                self.icmpv6(from, to, body)
+                let body = self.ndp_message(NEIGHBOR_SOLICITATION, NO_FLAGS, to, OPTION_SOURCE_MAC);
+                self.icmpv6_frame(from, to, body)
             }
             _ => self.to_frame()?,
         };
+        // Overwrite the Ethernet destination.
         frame.splice(..mac.0.len(), mac.0);
         Ok(frame)
     }
@@ -131,26 +138,23 @@ impl Neighbour {
     /// Fails if ARP is used with an IPv6 address, or NDP with an IPv4 address.
     pub fn to_frame(self) -> Result<Vec<u8>, FrameError> {
         let is_arp = matches!(self.message, Message::ArpReply | Message::ArpRequest);
-        match (is_arp, self.ip, self.to) {
-            (true, IpAddr::V4(from), IpAddr::V4(to)) => Ok(self.arp(from, to)),
-            (true, IpAddr::V4(_), address) | (true, address, _) => {
-                Err(FrameError::NotIpv4(address))
-            }
-            (false, IpAddr::V6(from), IpAddr::V6(to)) => Ok(self.ndp(from, to)),
-            (false, IpAddr::V6(_), address) | (false, address, _) => {
-                Err(FrameError::NotIpv6(address))
-            }
+        match (self.ip, self.to) {
+            (IpAddr::V4(from), IpAddr::V4(to)) if is_arp => Ok(self.arp_frame(from, to)),
+            (IpAddr::V6(from), IpAddr::V6(to)) if !is_arp => Ok(self.ndp_frame(from, to)),
+            // Report the first address that is in the wrong family.
+            (IpAddr::V4(_), address) | (address, _) if is_arp => Err(FrameError::NotIpv4(address)),
+            (IpAddr::V6(_), address) | (address, _) => Err(FrameError::NotIpv6(address)),
         }
     }
 
-    fn arp(self, from: Ipv4Addr, to: Ipv4Addr) -> Vec<u8> {
+    fn arp_frame(self, from: Ipv4Addr, to: Ipv4Addr) -> Vec<u8> {
         let is_request = self.message == Message::ArpRequest;
         let (operation, target, destination) = if is_request {
             (ARP_REQUEST, Mac([0; 6]), Mac::BROADCAST)
         } else {
             (ARP_REPLY, self.node_mac, self.node_mac)
         };
-        let mut frame = self.header(destination, TYPE_ARP);
+        let mut frame = self.ethernet_header(destination, TYPE_ARP);
         // Hardware type (Ethernet), protocol type (IPv4), address lengths and opcode.
         frame.extend([0, 1, 8, 0, 6, 4, 0, operation]);
         frame.extend(self.mac.0);
@@ -160,23 +164,24 @@ impl Neighbour {
         frame
     }
 
-    fn ndp(self, from: Ipv6Addr, to: Ipv6Addr) -> Vec<u8> {
+    fn ndp_frame(self, from: Ipv6Addr, to: Ipv6Addr) -> Vec<u8> {
         let (destination, body) = match self.message {
             Message::NeighborSolicitation => {
                 let [.., a, b, c] = to.octets();
                 // The solicited-node multicast address.
                 let group = [0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c];
-                let body = self.ndp_message(NEIGHBOR_SOLICITATION, 0, to, OPTION_SOURCE_MAC);
+                let body = self.ndp_message(NEIGHBOR_SOLICITATION, NO_FLAGS, to, OPTION_SOURCE_MAC);
                 (group.into(), body)
             }
             Message::RouterAdvertisement => {
                 let mut body = vec![ROUTER_ADVERTISEMENT, 0, 0, 0];
                 // Hop limit 64, no flags, a lifetime of 1,800 s, no timers.
                 body.extend([64, 0, 0x07, 0x08, 0, 0, 0, 0, 0, 0, 0, 0]);
-                body.extend([OPTION_SOURCE_MAC, 1]);
+                body.extend([OPTION_SOURCE_MAC, MAC_OPTION_LEN]);
                 body.extend(self.mac.0);
                 (to, body)
             }
+            // An NA, since ARP messages never get here.
             _ => {
                 let flags = if to == ALL_NODES {
                     FLAG_OVERRIDE
@@ -187,16 +192,16 @@ impl Neighbour {
                 (to, body)
             }
         };
-        self.icmpv6(from, destination, body)
+        self.icmpv6_frame(from, destination, body)
     }
 
-    fn icmpv6(self, from: Ipv6Addr, destination: Ipv6Addr, body: Vec<u8>) -> Vec<u8> {
+    fn icmpv6_frame(self, from: Ipv6Addr, destination: Ipv6Addr, body: Vec<u8>) -> Vec<u8> {
         // A multicast group maps to 33:33 followed by the last four bytes of its address.
         let mac = match destination.octets() {
             [0xff, .., a, b, c, d] => Mac([0x33, 0x33, a, b, c, d]),
             _ => self.node_mac,
         };
-        let mut frame = self.header(mac, TYPE_IPV6);
+        let mut frame = self.ethernet_header(mac, TYPE_IPV6);
         // IP version 6, with a zero traffic class and flow label.
         frame.extend([0x60, 0, 0, 0]);
         frame.extend(u16::try_from(body.len()).unwrap_or_default().to_be_bytes());
@@ -210,14 +215,15 @@ impl Neighbour {
     /// Builds the ICMPv6 body for an NS or NA, with the sender's MAC in a link-layer option of type
     /// `option`.
     fn ndp_message(self, kind: u8, flags: u8, target: Ipv6Addr, option: u8) -> Vec<u8> {
+        // Type, code, checksum (filled in later), flags and three reserved bytes.
         let mut body = vec![kind, 0, 0, 0, flags, 0, 0, 0];
         body.extend(target.octets());
-        body.extend([option, 1]);
+        body.extend([option, MAC_OPTION_LEN]);
         body.extend(self.mac.0);
         body
     }
 
-    fn header(self, destination: Mac, ethernet_type: u16) -> Vec<u8> {
+    fn ethernet_header(self, destination: Mac, ethernet_type: u16) -> Vec<u8> {
         let mut frame = Vec::with_capacity(96);
         frame.extend(destination.0);
         frame.extend(self.mac.0);
@@ -244,9 +250,9 @@ fn with_checksum(mut body: Vec<u8>, from: Ipv6Addr, to: Ipv6Addr) -> Vec<u8> {
         sum = (sum & 0xffff) + (sum >> 16);
     }
     let [_, _, high, low] = (!sum).to_be_bytes();
-    if let [_, _, first, second, ..] = body.as_mut_slice() {
-        *first = high;
-        *second = low;
+    if let [_, _, checksum_high, checksum_low, ..] = body.as_mut_slice() {
+        *checksum_high = high;
+        *checksum_low = low;
     }
     body
 }

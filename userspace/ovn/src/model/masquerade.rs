@@ -1,5 +1,8 @@
 //! Recognises OVN-Kubernetes masquerade addresses. The gateway owns the static bindings for these,
 //! so the agent must not touch them.
+//!
+//! Masquerade addresses are node-internal addresses that OVN-Kubernetes uses for NAT between the
+//! host and its gateway routers.
 
 use std::net::IpAddr;
 
@@ -8,6 +11,9 @@ use crate::model::prefix::Prefix;
 /// The default OVN-Kubernetes subnets, with and without user-defined networks. `fd69::/125` is
 /// omitted because `fd69::/112` covers it.
 const DEFAULTS: [&str; 3] = ["169.254.0.0/17", "169.254.169.0/29", "fd69::/112"];
+
+/// The dummy next hop's offset from a subnet's configured address.
+const DUMMY_HOP_OFFSET: u8 = 4;
 
 /// The set of masquerade addresses, covering both configured and default subnets.
 ///
@@ -48,12 +54,12 @@ impl Masquerade {
     /// Returns the prefix if this looks like the OVN-Kubernetes masquerade route: a non-default
     /// route with its next hop at offset 4 in the prefix.
     #[must_use]
-    pub fn of_route(prefix: &str, next_hop: &str) -> Option<Prefix> {
+    pub fn subnet_from_route(prefix: &str, next_hop: &str) -> Option<Prefix> {
         let subnet: Prefix = prefix.parse().ok()?;
         let next_hop: IpAddr = next_hop.parse().ok()?;
         let dummy_next_hop = match subnet.address {
-            IpAddr::V4(ip) => IpAddr::V4(ip.to_bits().checked_add(4)?.into()),
-            IpAddr::V6(ip) => IpAddr::V6(ip.to_bits().checked_add(4)?.into()),
+            IpAddr::V4(ip) => IpAddr::V4(ip.to_bits().checked_add(DUMMY_HOP_OFFSET.into())?.into()),
+            IpAddr::V6(ip) => IpAddr::V6(ip.to_bits().checked_add(DUMMY_HOP_OFFSET.into())?.into()),
         };
         if next_hop == dummy_next_hop && subnet.length > 0 {
             Some(subnet)
@@ -125,7 +131,7 @@ mod tests {
             ("172.18.0.0/16", "172.18.0.1", false),
             ("10.0.0.0/8", "discard", false),
         ] {
-            let subnet = Masquerade::of_route(prefix, next_hop);
+            let subnet = Masquerade::subnet_from_route(prefix, next_hop);
             assert_eq!(subnet.is_some(), is_masquerade, "{prefix}");
         }
     }

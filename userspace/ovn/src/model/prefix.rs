@@ -15,14 +15,14 @@ impl Prefix {
     /// Whether the network is a single address.
     #[must_use]
     pub fn is_host(self) -> bool {
-        let (_, width) = bits(self.address);
+        let (_, width) = bits_and_width(self.address);
         self.length == width
     }
 
     /// Returns this prefix with the host bits cleared.
     #[must_use]
     pub fn network(self) -> Self {
-        let (bits, width) = bits(self.address);
+        let (bits, width) = bits_and_width(self.address);
         let bits = bits & !self.host_mask(width);
         let address = match u32::try_from(bits) {
             Ok(bits) if self.address.is_ipv4() => IpAddr::V4(bits.into()),
@@ -34,8 +34,8 @@ impl Prefix {
     /// Whether an address is in the network.
     #[must_use]
     pub fn contains(self, address: IpAddr) -> bool {
-        let (prefix_bits, width) = bits(self.address);
-        let (address_bits, _) = bits(address);
+        let (prefix_bits, width) = bits_and_width(self.address);
+        let (address_bits, _) = bits_and_width(address);
         self.address.is_ipv4() == address.is_ipv4()
             && (prefix_bits ^ address_bits) & !self.host_mask(width) == 0
     }
@@ -45,7 +45,7 @@ impl Prefix {
     /// /128.
     #[must_use]
     pub fn is_reserved(self, address: IpAddr) -> bool {
-        let (bits, width) = bits(address);
+        let (bits, width) = bits_and_width(address);
         let mask = self.host_mask(width);
         let host = bits & mask;
         // Networks with only one or two addresses don't reserve any.
@@ -60,7 +60,7 @@ impl Prefix {
 }
 
 /// Returns the address as an integer, along with its width in bits.
-const fn bits(address: IpAddr) -> (u128, u8) {
+const fn bits_and_width(address: IpAddr) -> (u128, u8) {
     match address {
         IpAddr::V4(address) => (address.to_bits() as u128, 32),
         IpAddr::V6(address) => (address.to_bits(), 128),
@@ -89,7 +89,7 @@ impl FromStr for Prefix {
                 None => (text, None),
             };
             let address = address.parse().ok()?;
-            let (_, width) = bits(address);
+            let (_, width) = bits_and_width(address);
             let length = match length {
                 Some(length) => length.parse().ok()?,
                 None => width,

@@ -5,12 +5,15 @@ use std::{fmt, net::IpAddr, sync::Arc};
 use super::{masquerade::Masquerade, prefix::Prefix, rows::StaticRoute};
 use crate::ovsdb::Uuid;
 
+/// A static route of a logical router.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
     /// The prefix to match, or `None` if we can't parse it (e.g. netmask notation).
     pub(crate) prefix: Option<Prefix>,
     pub(crate) is_ipv4: bool,
+    /// Whether `prefix` matches a packet's source instead of its destination.
     pub(crate) is_by_source: bool,
+    /// Whether the route drops matching packets.
     pub(crate) discards: bool,
     /// `None` for discard routes and for routes that resolve each destination directly.
     pub(crate) next_hop: Option<IpAddr>,
@@ -19,6 +22,7 @@ pub(crate) struct Route {
     pub(crate) table: Arc<str>,
     /// Set if this is the OVN-Kubernetes route for the masquerade subnet.
     pub(crate) masquerade: Option<Prefix>,
+    /// The BFD session that monitors the next hop.
     pub(crate) bfd: Option<Uuid>,
 }
 
@@ -44,7 +48,7 @@ impl Route {
             next_hop,
             output_port: row.output_port.clone(),
             table: Arc::default(),
-            masquerade: Masquerade::of_route(&row.prefix, &row.next_hop),
+            masquerade: Masquerade::subnet_from_route(&row.prefix, &row.next_hop),
             bfd: None,
         })
     }

@@ -1,5 +1,5 @@
 //! Incident cause types that 0.2.0 exported for use by the other neighsteer crates. They are kept
-//! for API compatibility and delegate to the current types.
+//! for API compatibility and delegate to the current ("live") types.
 
 use std::fmt;
 
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::incidents::{Cause, Finding, Incident, Incidents};
 use crate::diagnosis::incidents as live;
 
+/// The causes that 0.2.0 added.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
@@ -19,11 +20,13 @@ pub enum AddedCause {
     BindingTableGrows,
 }
 
+/// Any cause that existed in 0.2.0.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum AnyCause {
     Added(AddedCause),
+    /// A cause that 0.1.0 already had.
     Released(Cause),
 }
 
@@ -97,6 +100,7 @@ impl Incident {
 }
 
 impl Incidents {
+    /// The number of incidents opened with this cause.
     #[doc(hidden)]
     pub fn opened_of(&self, cause: AnyCause) -> u64 {
         self.live.opened(cause.to_live())

@@ -1,5 +1,6 @@
 //! Compatibility wrappers that preserve the 0.1.0 incident API. Causes added since then map to
 //! [`Cause::Unknown`], but keep their real name when an incident is serialised to JSON.
+//! "Live" refers to the current types, which the agent itself uses.
 #![expect(missing_docs, reason = "documented at the live types")]
 
 use std::{fmt, sync::Arc};
@@ -7,6 +8,7 @@ use std::{fmt, sync::Arc};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
+// The aliases are the names that earlier releases used.
 pub use self::Diagnosis as Issue;
 pub use super::any_cause::{AddedCause, AnyCause};
 pub use crate::diagnosis::incidents::{
@@ -20,6 +22,7 @@ use crate::{
     model::gateway::Gateway,
 };
 
+/// Defines the 0.1.0 `Cause` enum, and its conversions to and from the live one.
 macro_rules! causes {
     ($($name:ident)*) => {
         /// The cause of an incident.
@@ -98,7 +101,7 @@ pub struct Incident {
     pub is_over: bool,
     pub runbook: String,
     /// The real cause, if [`Cause`] cannot represent it.
-    later: Option<live::Cause>,
+    newer_cause: Option<live::Cause>,
     seen: Millis,
 }
 
@@ -125,18 +128,23 @@ convert!(value: Diagnosis => live::Diagnosis {
 convert!(value: Diagnosis => Finding { diagnosis: value, figures: None });
 convert!(value: live::Finding => Finding { diagnosis: value.diagnosis.into() } figures);
 convert!(value: Finding => live::Finding {
-    diagnosis: value.diagnosis.or_cause(later_cause(value.figures.as_ref()))
+    diagnosis: value.diagnosis.into_live(infer_newer_cause(value.figures.as_ref()))
 } figures);
 convert!(value: live::Incident => Incident {
-    later: Some(value.cause()).filter(|cause| *cause != Cause::from(*cause).into()),
+    newer_cause: Some(value.cause()).filter(|cause| is_newer_cause(*cause)),
     issue: value.issue.into()
 } figures since_ms changed_ms last_ms is_over runbook seen);
 convert!(value: Incident => live::Incident {
-    issue: value.issue.or_cause(value.later)
+    issue: value.issue.into_live(value.newer_cause)
 } figures since_ms changed_ms last_ms is_over runbook seen);
 
+/// Whether `cause` was added after 0.1.0, so that converting it to [`Cause`] loses it.
+fn is_newer_cause(cause: live::Cause) -> bool {
+    cause != Cause::from(cause).into()
+}
+
 /// Uses a finding's figures to recover a cause that [`Cause`] cannot represent.
-fn later_cause(figures: Option<&Figures>) -> Option<live::Cause> {
+fn infer_newer_cause(figures: Option<&Figures>) -> Option<live::Cause> {
     // `bfd-down` is the only post-0.1.0 cause that `Inspection::findings` returns, and the only one
     // measured in routes.
     if figures?.unit == "routes" {
@@ -147,9 +155,10 @@ fn later_cause(figures: Option<&Figures>) -> Option<live::Cause> {
 }
 
 impl Diagnosis {
-    fn or_cause(self, later: Option<live::Cause>) -> live::Diagnosis {
-        let cause = match later {
-            Some(later) if self.cause == Cause::Unknown => later,
+    /// Converts to the current type, replacing `Cause::Unknown` with `newer_cause` if there is one.
+    fn into_live(self, newer_cause: Option<live::Cause>) -> live::Diagnosis {
+        let cause = match newer_cause {
+            Some(newer_cause) if self.cause == Cause::Unknown => newer_cause,
             _ => self.cause.into(),
         };
         live::Diagnosis {
@@ -169,10 +178,12 @@ fn convert_all<T: Into<U>, U>(values: impl IntoIterator<Item = T>) -> Vec<U> {
     values.into_iter().map(Into::into).collect()
 }
 
-fn inspect<T>(evidence: Evidence<'_>, now: Now, take: impl FnOnce(&Inspection<'_>) -> T) -> T {
-    take(&Inspection {
+/// Builds an `Inspection` with defaults for the inputs that `Evidence` lacks, and passes it to
+/// `query`.
+fn inspect<T>(evidence: Evidence<'_>, now: Now, query: impl FnOnce(&Inspection<'_>) -> T) -> T {
+    query(&Inspection {
         evidence,
-        gateway: &Gateway::of(evidence.group),
+        gateway: &Gateway::for_group(evidence.group),
         bindings: evidence.mirror.map(Into::into),
         requests: None,
         attempts: &[],
@@ -183,6 +194,7 @@ fn inspect<T>(evidence: Evidence<'_>, now: Now, take: impl FnOnce(&Inspection<'_
             },
             None => AgentMode::Observing,
         },
+        // No stall of the agent is known.
         stalled: Millis(0),
         now,
     })
@@ -202,7 +214,7 @@ pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Issue> {
 /// Lists a bridge's neighbours by VLAN and address.
 #[deprecated = "use `Inspection::list`"]
 #[must_use]
-pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
+pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<ListedNeighbour> {
     inspect(evidence, now, |inspection| inspection.list())
 }
 
@@ -226,7 +238,7 @@ impl MeterHistory {
 pub struct Incidents {
     pub(super) live: live::Incidents,
     open: Vec<Incident>,
-    over: Vec<Incident>,
+    closed: Vec<Incident>,
 }
 
 impl Incidents {
@@ -239,7 +251,7 @@ impl Incidents {
     ) -> Vec<Incident> {
         let changes = self.live.update(findings.into_iter().map(Into::into), now);
         self.open = convert_all(self.live.open().cloned());
-        self.over = convert_all(self.live.over().cloned());
+        self.closed = convert_all(self.live.closed().cloned());
         convert_all(changes)
     }
 
@@ -247,8 +259,9 @@ impl Incidents {
         self.open.iter()
     }
 
+    /// The recently resolved incidents.
     pub fn over(&self) -> impl Iterator<Item = &Incident> {
-        self.over.iter()
+        self.closed.iter()
     }
 
     #[must_use]
@@ -258,7 +271,7 @@ impl Incidents {
 
     #[must_use]
     pub const fn left_out(&self) -> u64 {
-        self.live.left_out()
+        self.live.dropped_findings()
     }
 
     /// Updates the incidents from `issues`, which must contain every current fault. Returns any
@@ -295,7 +308,7 @@ impl MeterDrops {
     #[must_use]
     pub fn issue(&self) -> Option<Issue> {
         let mut history = MeterHistory::default();
-        history.read(std::slice::from_ref(self), &[].into(), Millis(0));
+        history.record_drops(std::slice::from_ref(self), &[].into(), Millis(0));
         let finding = history.findings(AgentMode::StandingDown, None).pop()?;
         Some(finding.diagnosis)
     }

@@ -11,7 +11,7 @@ pub const AUTO_MAX_ROWS: usize = 5_000;
 /// OVN releases in which ovn-controller probes unused rows. Each range starts at the first release
 /// on its branch to include OVN commit fbb501cc8 ("mac-cache: Handle never hit flows correctly").
 /// With that commit, an unused row is no longer refreshed but is still treated as active.
-const PROBING: [Range<(u32, u32, u32)>; 3] = [
+const PROBING_RELEASES: [Range<(u32, u32, u32)>; 3] = [
     (24, 3, 7)..(24, 9, 0),
     (24, 9, 4)..(25, 3, 0),
     (25, 3, 2)..(26, 9, 0),
@@ -25,10 +25,14 @@ impl Mode {
     /// `None` if the version is unknown or newer than any we have tested.
     #[must_use]
     pub fn probes_unused_rows(&self) -> Option<bool> {
-        if self.untested().is_some() {
+        if self.untested_version_warning().is_some() {
             return None;
         }
         let release = self.release_number()?;
-        Some(PROBING.iter().any(|range| range.contains(&release)))
+        Some(
+            PROBING_RELEASES
+                .iter()
+                .any(|range| range.contains(&release)),
+        )
     }
 }

@@ -1,13 +1,24 @@
 //! Backwards compatibility with earlier releases. Re-exports moved items under their old paths, and
 //! holds public items that the agent no longer uses.
+//!
+//! Most inline modules are named after the module that re-exports their contents. In each `New as
+//! Old`, `Old` is the name that an earlier release used.
 
 mod any_cause;
+#[cfg(any(test, feature = "fixtures"))]
+mod fixture_methods;
+mod incident_methods;
 pub mod incidents;
+mod mirror_methods;
 mod mirror_mode;
+mod model_methods;
+mod node_check_methods;
 mod probe_rounds;
 pub mod relay;
 mod request_drops;
 mod server_clock;
+mod statics_methods;
+mod steering_methods;
 pub mod why;
 
 pub(crate) mod root {
@@ -17,9 +28,21 @@ pub(crate) mod root {
 pub(crate) mod audit {
     pub use crate::diagnosis::audit::{
         Delivery as Sight, RESUBMIT_LIMIT as LOOKUP_LIMIT, TracedFrame as Question,
-        deliveries as sights,
+        check_mirrored_rows as mirrored, deliveries as sights, skipped_bridges as left_out,
     };
-    pub use crate::model::frames::FrameError;
+    pub use crate::model::frames::{FrameError, NeighbourMessage as Neighbour};
+}
+
+pub(crate) mod incident_types {
+    pub use crate::diagnosis::incidents::{FdbHistory as Forwarding, ListedNeighbour as Listed};
+}
+
+pub(crate) mod frames {
+    pub use crate::model::frames::NeighbourMessage as Neighbour;
+}
+
+pub(crate) mod gateway {
+    pub use crate::model::gateway::{FrameKind as Form, ReceivedFrame as Received};
 }
 
 pub(crate) mod mirror {
@@ -28,6 +51,7 @@ pub(crate) mod mirror {
         request_drops::RequestDrops,
         server_clock::{ServerClock, compare},
     };
+    pub use crate::mirroring::mirror::{FlappingNeighbour as Moving, RowComparison as Compared};
     pub use crate::{
         base::time::{Millis, Now},
         mirroring::writer::{BatchId, Errors, Failure, FailureKind},
@@ -56,6 +80,7 @@ pub(crate) mod node_checks {
 /// Items from 0.4.0, which renewed every flow and used separate flows when the steering lease was
 /// absent.
 pub(crate) mod plan {
+    pub use crate::steering::plan::conflicting_flows as foreign_gate;
     use crate::{
         openflow::{Cookie, Flow, Lease},
         steering::plan::{BridgePlan, FALLBACK_COOKIE, ManagerSigns},
@@ -90,7 +115,8 @@ pub(crate) mod plan {
     }
 }
 
-/// Items from 0.4.0, which renewed the shared lookup flows and learnt a flow for each pair in use.
+/// Items from 0.4.0, which renewed the shared lookup flows and learnt a flow for each pair of
+/// router and neighbour in use.
 pub(crate) mod shared_lookup {
     use crate::openflow::Cookie;
 
@@ -101,8 +127,23 @@ pub(crate) mod shared_lookup {
     pub const USED_COOKIE: Cookie = Cookie::own(*b"used");
 }
 
+pub(crate) mod stand_down {
+    pub use crate::steering::stand_down::OperatingState as Duties;
+}
+
+pub(crate) mod representor {
+    pub use crate::model::representor::{
+        ConfiguredRepresentors as Configured, PortEndpoint as LeadsTo, PortLookup as Reading,
+    };
+}
+
 pub(crate) mod statics {
     pub use super::probe_rounds::Step;
+    pub use crate::mirroring::statics::{
+        ConflictingRow as InTheWay, DEFAULT_ROW_LIMIT as BOUND, StrategyReason as Why,
+        WantedBinding as Wanted, claim_unmarked_rows as claim_earlier,
+        conflicting_rows as in_the_way,
+    };
     pub use crate::mirroring::writer::{BatchId, Errors, Failure, FailureKind, Guard};
 }
 

@@ -37,7 +37,7 @@ impl Probe {
         // Don't probe the new claimant until it is eligible to win, because its reply could write a
         // forged MAC into the source's row.
         let candidates = if rounds + 1 < SILENT_ROUNDS {
-            self.holders
+            self.holder_count
         } else {
             self.macs.len()
         };

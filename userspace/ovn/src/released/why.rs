@@ -7,17 +7,17 @@ use serde::Serialize;
 
 pub use crate::diagnosis::why::*;
 use crate::{
-    diagnosis::why as live,
+    diagnosis::why as current,
     ids::Mac,
     model::{
-        gateway::{Form, Gateway, Received},
+        gateway::{FrameKind, Gateway, ReceivedFrame},
         topology::BridgeGroup,
     },
 };
 
 /// The rows, traces and probe replies that `why` has collected for one neighbour.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "documented at the live type")]
+#[expect(missing_docs, reason = "see `diagnosis::why::Evidence`")]
 pub struct Evidence<'a> {
     pub group: &'a BridgeGroup,
     pub gateway: &'a Gateway,
@@ -26,7 +26,9 @@ pub struct Evidence<'a> {
     pub agent: Agent,
     pub wire: OnWire,
     pub static_binding: Option<StaticBinding>,
+    /// The router's and the source's MAC for the neighbour before the probe.
     pub before: [Option<Mac>; 2],
+    /// The same MACs after the probe.
     pub after: [Option<Mac>; 2],
     pub redirected: BTreeMap<Mac, Mac>,
     pub port: Option<Arc<str>>,
@@ -34,6 +36,8 @@ pub struct Evidence<'a> {
     pub reply: ReplyPath,
 }
 
+/// Additional evidence for [`Evidence::checks_with`]. The fields are documented on
+/// `diagnosis::why::Evidence`.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Details {
@@ -49,13 +53,13 @@ impl Evidence<'_> {
     #[must_use]
     pub fn checks_with(&self, details: &Details) -> Vec<Check> {
         let details = details.clone();
-        let evidence = live::Evidence {
+        let evidence = current::Evidence {
             port_before: details.port_before,
             is_behind_uplink: details.is_behind_uplink,
             reply_flow: details.reply_flow,
             lacks_lease: details.lacks_lease,
             is_standing_down: details.is_standing_down,
-            ..self.to_live()
+            ..self.to_current()
         };
         evidence.checks()
     }
@@ -63,19 +67,20 @@ impl Evidence<'_> {
     /// Checks the probe replies, binding, FDB, flows and reply path, stopping at the first failure.
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
-        self.to_live().checks()
+        self.to_current().checks()
     }
 
     /// Whether `after` is still missing a MAC that the router or the source should learn from the
     /// probe reply.
     #[must_use]
     pub fn awaits_learning(&self) -> bool {
-        self.to_live().awaits_learning()
+        self.to_current().awaits_learning()
     }
 
-    fn to_live(&self) -> live::Evidence<'_> {
+    /// Converts to the type that the agent uses now, with defaults for the fields added since.
+    fn to_current(&self) -> current::Evidence<'_> {
         let copy = self.clone();
-        live::Evidence {
+        current::Evidence {
             group: copy.group,
             gateway: copy.gateway,
             router: copy.router,
@@ -193,16 +198,17 @@ impl Step {
 #[must_use]
 pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
     let group = facts.group;
-    let gateway = Gateway::of(facts.group);
-    let replies = facts.wire.macs.iter().map(|&mac| Received {
+    let gateway = Gateway::for_group(facts.group);
+    let replies = facts.wire.macs.iter().map(|&mac| ReceivedFrame {
         vlan: gateway.vlan(),
         source: mac,
         destination: group.bridge_mac,
-        form: Form::Reply,
+        form: FrameKind::Reply,
         address: facts.neighbour,
         mac,
     });
-    let wire = if facts.wire.is_asked {
+    let was_probed = facts.wire.is_asked;
+    let wire = if was_probed {
         OnWire::Probed(replies.collect())
     } else {
         OnWire::NotProbed {
@@ -212,11 +218,13 @@ pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
         }
     };
     let port = facts.port.as_ref().map(|(_, port)| Arc::clone(port));
-    let mut ports = Vec::new();
+    let mut egress_ports = Vec::new();
     if facts.leaves {
-        ports.push(Arc::clone(port.as_ref().unwrap_or(&group.uplink.name)));
+        egress_ports.push(Arc::clone(port.as_ref().unwrap_or(&group.uplink.name)));
     }
 
+    // `Facts` has only one reading of the bindings, so it serves as both `before` and `after`.
+    // Evidence that `Facts` lacks gets fixed defaults.
     let bindings = [facts.learnt_mac, facts.source_mac];
     let evidence = Evidence {
         group,
@@ -235,8 +243,8 @@ pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
         redirected: [].into(),
         port,
         egress: Egress {
-            request_ports: ports.clone(),
-            ports,
+            request_ports: egress_ports.clone(),
+            ports: egress_ports,
             ..Egress::default()
         },
         reply: ReplyPath {
@@ -265,8 +273,8 @@ mod tests {
     use super::*;
     use crate::fixtures::{Network, Node};
 
-    const A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
-    const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
+    const MAC_A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
+    const MAC_B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 
     /// Applies `change` to the facts for a healthy neighbour, then runs the checks.
     fn run_checks(change: impl FnOnce(&mut Facts<'_>)) -> Vec<Step> {
@@ -279,12 +287,12 @@ mod tests {
             neighbour: "172.18.0.9".parse().unwrap(),
             wire: Wire {
                 is_asked: true,
-                macs: vec![A],
+                macs: vec![MAC_A],
             },
             static_mac: None,
-            learnt_mac: Some(A),
-            source_mac: Some(A),
-            port: Some((A, Arc::clone(&group.uplink.name))),
+            learnt_mac: Some(MAC_A),
+            source_mac: Some(MAC_A),
+            port: Some((MAC_A, Arc::clone(&group.uplink.name))),
             leaves: true,
             answer: Answer {
                 router: false,
@@ -317,16 +325,16 @@ mod tests {
                 facts.wire.macs.clear()
             }),
             (Part::Wire, "2 hosts answer", |facts| {
-                facts.wire.macs.push(B)
+                facts.wire.macs.push(MAC_B)
             }),
             (Part::Binding, "52:00:00:00:00:0b (MAC_Binding)", |facts| {
-                facts.learnt_mac = Some(B)
+                facts.learnt_mac = Some(MAC_B)
             }),
             (Part::Binding, "(Static_MAC_Binding)", |facts| {
-                facts.static_mac = Some(B)
+                facts.static_mac = Some(MAC_B)
             }),
             (Part::Forwarding, "on pod7", |facts| {
-                facts.port = Some((A, "pod7".into()))
+                facts.port = Some((MAC_A, "pod7".into()))
             }),
             (Part::Flows, "do not leave", |facts| facts.leaves = false),
             (Part::Answer, "do not reach", |facts| {
@@ -336,13 +344,13 @@ mod tests {
                 facts.answer.is_over_limit = true
             }),
         ];
-        for (part, found, change) in cases {
+        for (part, expected_text, change) in cases {
             let steps = run_checks(change);
             let (last, before) = steps.split_last().unwrap();
             assert!(before.iter().all(|step| step.is_right), "{steps:?}");
             assert_eq!((last.part, last.is_right), (part, false));
             assert!(
-                last.found.contains(found) && last.advice.is_some(),
+                last.found.contains(expected_text) && last.advice.is_some(),
                 "{last:?}"
             );
         }

@@ -3,12 +3,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+#[cfg(not(without_released))]
+pub use crate::released::stand_down::*;
 use crate::steering::plan::{Gates, Install};
 
 /// Who is steering a bridge, according to the latest check of its flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Steerer {
-    /// The bridge has not been compared with its plan yet.
+    /// The bridge's flows have not been checked yet.
     Unknown,
     /// No other program steers it.
     Us,
@@ -20,7 +22,7 @@ impl Steerer {
     /// Determines the steerer from the number of completed flow checks. `standing_down` is `true`
     /// if the latest check found another program's steering flows.
     #[must_use]
-    pub const fn of(checks: u64, standing_down: bool) -> Self {
+    pub const fn from_checks(checks: u64, standing_down: bool) -> Self {
         if standing_down {
             Self::Other
         } else if checks == 0 {
@@ -33,7 +35,7 @@ impl Steerer {
 
 /// The inputs that determine whether the agent steers, mirrors and writes static bindings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Duties {
+pub struct OperatingState {
     /// The feature gates.
     pub gates: Gates,
     /// Which flows are configured.
@@ -44,7 +46,7 @@ pub struct Duties {
     pub steerers: BTreeMap<Arc<str>, Steerer>,
 }
 
-impl Duties {
+impl OperatingState {
     /// Whether steering is enabled and the agent is not paused. Otherwise, the agent deletes its
     /// static bindings.
     #[must_use]
@@ -90,15 +92,36 @@ impl Duties {
 mod tests {
     use super::*;
 
-    fn duties(gate: bool, paused: bool) -> Duties {
-        let steerers = [("new", 0, false), ("ours", 1, false), ("theirs", 1, true)];
-        Duties {
-            gates: Gates::new(true, gate).unwrap(),
+    /// An active agent with an unchecked bridge, a bridge of its own and one steered by others.
+    fn active() -> OperatingState {
+        let after_checks = |checks| Steerer::from_checks(checks, false);
+        let network_segmentation = true;
+        let steering = true;
+        let standing_down = true;
+        OperatingState {
+            gates: Gates::new(network_segmentation, steering).unwrap(),
             install: Install::Complete,
-            paused,
-            steerers: steerers
-                .map(|(bridge, checks, down)| (bridge.into(), Steerer::of(checks, down)))
-                .into(),
+            paused: false,
+            steerers: [
+                ("new".into(), after_checks(0)),
+                ("ours".into(), after_checks(1)),
+                ("theirs".into(), Steerer::from_checks(1, standing_down)),
+            ]
+            .into(),
+        }
+    }
+
+    fn paused() -> OperatingState {
+        OperatingState {
+            paused: true,
+            ..active()
+        }
+    }
+
+    fn gate_off() -> OperatingState {
+        OperatingState {
+            gates: Gates::default(),
+            ..active()
         }
     }
 
@@ -112,45 +135,39 @@ mod tests {
 
     #[test]
     fn rows_are_only_written_after_ruling_out_foreign_steering() {
-        let duties = duties(true, false);
+        let state = active();
         assert_eq!(
-            bridges_where(|bridge| duties.may_change_rows(bridge)),
+            bridges_where(|bridge| state.may_change_rows(bridge)),
             ["ours"]
         );
-        assert_eq!(bridges_where(|bridge| duties.mirrors(bridge)), ["ours"]);
+        assert_eq!(bridges_where(|bridge| state.mirrors(bridge)), ["ours"]);
         assert_eq!(
-            bridges_where(|bridge| duties.expects_steering(bridge)),
+            bridges_where(|bridge| state.expects_steering(bridge)),
             ["new", "ours"]
         );
     }
 
     #[test]
     fn paused_or_disabled_agent_only_removes_its_own_rows() {
-        for duties in [duties(true, true), duties(false, false)] {
-            assert!(!duties.is_steering());
+        for state in [paused(), gate_off()] {
+            assert!(!state.is_steering());
             assert_eq!(
-                bridges_where(|bridge| duties.may_change_rows(bridge)),
+                bridges_where(|bridge| state.may_change_rows(bridge)),
                 ["ours"]
             );
-            assert!(bridges_where(|bridge| duties.mirrors(bridge)).is_empty());
-            assert!(bridges_where(|bridge| duties.expects_steering(bridge)).is_empty());
+            assert!(bridges_where(|bridge| state.mirrors(bridge)).is_empty());
+            assert!(bridges_where(|bridge| state.expects_steering(bridge)).is_empty());
         }
     }
 
     #[test]
     fn pausing_removes_complete_flows_but_disabling_gate_does_not() {
-        assert_eq!(
-            duties(true, true).flows(),
-            (Gates::default(), Install::Overlay)
-        );
-        assert_eq!(
-            duties(false, false).flows(),
-            (Gates::default(), Install::Complete)
-        );
+        assert_eq!(paused().flows(), (Gates::default(), Install::Overlay));
+        assert_eq!(gate_off().flows(), (Gates::default(), Install::Complete));
     }
 
     #[test]
     fn rows_for_removed_bridge_may_be_deleted() {
-        assert!(duties(true, false).may_change_rows("gone"));
+        assert!(active().may_change_rows("gone"));
     }
 }

@@ -74,12 +74,12 @@ impl Cache {
         if self.layouts().eq(&layouts) {
             return false;
         }
-        let mut rows = std::mem::take(&mut self.tables)
+        let mut rows_by_table = std::mem::take(&mut self.tables)
             .into_iter()
             .map(|table| table.rows);
         let tables = layouts.into_iter().map(|layout| Table {
             layout,
-            rows: rows.next().unwrap_or_default(),
+            rows: rows_by_table.next().unwrap_or_default(),
         });
         self.tables = tables.collect();
         true
@@ -117,9 +117,10 @@ impl Cache {
         result: &[u8],
         changes: &mut Vec<Change>,
     ) -> Result<Uuid, Error> {
-        let (is_difference, transaction, updates): (bool, Uuid, Updates<'_>) =
+        let (is_incremental, transaction, updates): (bool, Uuid, Updates<'_>) =
             serde_json::from_slice(result)?;
-        self.apply(&updates, !is_difference, changes)?;
+        let is_snapshot = !is_incremental;
+        self.apply(&updates, is_snapshot, changes)?;
         Ok(transaction)
     }
 
@@ -134,12 +135,13 @@ impl Cache {
         monitor: &str,
         changes: &mut Vec<Change>,
     ) -> Result<Option<Uuid>, Error> {
-        let [owner, transaction, updates]: [&RawValue; 3] = serde_json::from_slice(params)?;
-        if serde_json::from_str(owner.get()).ok() != Some(monitor) {
+        let [monitor_id, transaction, updates]: [&RawValue; 3] = serde_json::from_slice(params)?;
+        if serde_json::from_str(monitor_id.get()).ok() != Some(monitor) {
             return Ok(None);
         }
         let transaction = serde_json::from_str(transaction.get())?;
-        self.apply(&serde_json::from_str(updates.get())?, false, changes)?;
+        let is_snapshot = false;
+        self.apply(&serde_json::from_str(updates.get())?, is_snapshot, changes)?;
         Ok(Some(transaction))
     }
 
@@ -152,13 +154,13 @@ impl Cache {
         changes: &mut Vec<Change>,
     ) -> Result<(), Error> {
         for Table { layout, rows } in &mut self.tables {
-            let updates: BTreeMap<Uuid, &RawValue> = match updates.get(&*layout.table) {
-                Some(updates) => serde_json::from_str(updates.get())?,
+            let row_updates: BTreeMap<Uuid, &RawValue> = match updates.get(&*layout.table) {
+                Some(json) => serde_json::from_str(json.get())?,
                 None => BTreeMap::new(),
             };
             if is_snapshot {
                 // Growing a large vector by doubling would briefly take 1.5 times its memory.
-                changes.reserve_exact(updates.len().saturating_sub(rows.len()));
+                changes.reserve_exact(row_updates.len().saturating_sub(rows.len()));
             }
             let mut record_change = |uuid, old, new| {
                 changes.push(Change {
@@ -170,7 +172,7 @@ impl Cache {
             };
             if is_snapshot {
                 rows.retain(|uuid, row| {
-                    let still_exists = updates.contains_key(uuid);
+                    let still_exists = row_updates.contains_key(uuid);
                     if !still_exists {
                         record_change(*uuid, Some(row.clone()), None);
                     }
@@ -178,7 +180,7 @@ impl Cache {
                 });
             }
 
-            for (uuid, update) in updates {
+            for (uuid, update) in row_updates {
                 let cached = rows.get(&uuid);
                 let new = match serde_json::from_str(update.get())? {
                     RowUpdate::Insert(columns) => {
@@ -188,6 +190,7 @@ impl Cache {
                         Some(read_row(layout, cached, &columns, &mut self.interner)?)
                     }
                     RowUpdate::Delete(_) if !is_snapshot => None,
+                    // A modification of an uncached row, or anything but an insert in a snapshot.
                     _ => {
                         let table = &layout.table;
                         return Err(Error::custom(format_args!(
@@ -222,11 +225,14 @@ fn read_row(
             .map(|raw| serde_json::from_str(raw.get()))
             .transpose()
     });
-    build_row(layout, old, sent, true, interner)
+    // Monitor updates always send modified sets and maps as diffs.
+    let is_difference = true;
+    build_row(layout, old, sent, is_difference, interner)
 }
 
-/// Builds a row from `old` and `sent`, which yields one item per column in `layout`. If
-/// `is_difference` is set, sets and maps are applied as diffs against `old`.
+/// Builds a row from `old` and `sent`, which yields the server's value for each column in `layout`,
+/// or `None` for an omitted column. If `is_difference` is set, sets and maps are applied as diffs
+/// against `old`.
 pub(crate) fn build_row(
     layout: &Layout,
     old: Option<&Row>,
@@ -236,18 +242,20 @@ pub(crate) fn build_row(
 ) -> Result<Row, Error> {
     let mut values = Vec::with_capacity(layout.types.len());
     let columns = layout.columns.iter().zip(&layout.types).zip(sent);
-    for (index, ((name, kind), sent)) in columns.enumerate() {
+    for (index, ((name, column_type), sent)) in columns.enumerate() {
         let old = old.and_then(|row| row.values().get(index));
         let mut value = match (sent?, old) {
             (None, Some(old)) => old.clone(),
-            (None, None) => kind.default_datum(),
+            (None, None) => column_type.default_datum(),
             (Some(sent), old) => {
-                let sent = kind.conform(sent).map_err(|wanted| {
+                let sent = column_type.conform(sent).map_err(|expected| {
                     let table = &layout.table;
-                    Error::custom(format_args!("column {name} of table {table}: not {wanted}"))
+                    Error::custom(format_args!(
+                        "column {name} of table {table}: not {expected}"
+                    ))
                 })?;
                 match old {
-                    Some(old) if is_difference && kind.is_sent_as_difference() => {
+                    Some(old) if is_difference && column_type.is_sent_as_difference() => {
                         diff::apply(old, sent)
                     }
                     _ => sent,

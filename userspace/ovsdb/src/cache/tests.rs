@@ -11,6 +11,7 @@ use crate::wire::{
     schema,
 };
 
+/// Builds an empty cache for a table `T` with a scalar, an optional, a set and a map column.
 fn cache() -> Cache {
     let schema = serde_json::json!({"tables": {"T": {"columns": {
         "name": {"type": "string"},
@@ -22,6 +23,7 @@ fn cache() -> Cache {
         MonitorRequest::new().table(TableRequest::new("T", ["name", "peer", "tags", "ids"]));
     let mut cache = Cache::default();
     let layouts = schema::layouts(schema.to_string().as_bytes(), "D", &request).unwrap();
+    // Only the first call reports a change.
     assert!(cache.set_layouts(layouts.clone()));
     assert!(!cache.set_layouts(layouts));
     cache
@@ -33,14 +35,14 @@ fn uuid(number: u128) -> Uuid {
 
 /// A reference model of one row.
 #[derive(Clone, Debug, PartialEq)]
-struct Model {
+struct RowModel {
     name: String,
     peer: Option<i64>,
     tags: BTreeSet<i64>,
     ids: BTreeMap<i64, i64>,
 }
 
-impl Model {
+impl RowModel {
     fn values(&self) -> Vec<Datum> {
         vec![
             Datum::from(self.name.as_str()),
@@ -71,6 +73,8 @@ impl Model {
             let difference = self.tags.symmetric_difference(&new.tags).copied();
             columns.insert("tags".to_owned(), json!(Datum::set(difference)));
         }
+
+        // A map diff holds the removed pairs, plus the added and changed ones.
         let mut ids: BTreeMap<i64, i64> = BTreeMap::new();
         ids.extend(
             self.ids
@@ -89,14 +93,14 @@ impl Model {
     }
 }
 
-fn model() -> impl Strategy<Value = Model> {
+fn model() -> impl Strategy<Value = RowModel> {
     (
         "[a-c]?",
         proptest::option::of(0i64..3),
         proptest::collection::btree_set(0i64..6, 0..4),
         proptest::collection::btree_map(0i64..4, 0i64..2, 0..4),
     )
-        .prop_map(|(name, peer, tags, ids)| Model {
+        .prop_map(|(name, peer, tags, ids)| RowModel {
             name,
             peer,
             tags,
@@ -111,23 +115,26 @@ fn contents(cache: &Cache) -> BTreeMap<Uuid, Vec<Datum>> {
         .collect()
 }
 
+/// The transaction ID that `apply_snapshot` sends.
+const SNAPSHOT_TRANSACTION: u128 = 7;
 const NIL: &str = "00000000-0000-0000-0000-000000000000";
 
 fn apply_snapshot(
     cache: &mut Cache,
-    models: &BTreeMap<u128, Model>,
+    models: &BTreeMap<u128, RowModel>,
     changes: &mut Vec<Change>,
 ) -> Result<Uuid, Error> {
     let rows: BTreeMap<_, _> = models
         .iter()
         .map(|(number, model)| (uuid(*number), model.initial()))
         .collect();
-    let reply = json!([false, uuid(7), {"T": rows}]).to_string();
+    // The leading `false` marks a snapshot, and `true` an incremental reply.
+    let reply = json!([false, uuid(SNAPSHOT_TRANSACTION), {"T": rows}]).to_string();
     cache.monitor_reply(reply.as_bytes(), changes)
 }
 
-/// Applies an update to row `number`. Returns whether it was accepted as an update for our monitor.
-fn update(
+/// Applies an update to row `number`. Returns whether it was accepted for our monitor, `m`.
+fn apply_update(
     cache: &mut Cache,
     number: u128,
     update: &str,
@@ -139,14 +146,14 @@ fn update(
     Ok(transaction == Some(Uuid::NIL))
 }
 
-/// Applies `changes` to `known`, and asserts that each change starts from the known row.
-fn apply_changes(known: &mut BTreeMap<Uuid, Row>, changes: Vec<Change>) {
+/// Applies `changes` to `replayed`, and asserts that each change starts from the known row.
+fn apply_changes(replayed: &mut BTreeMap<Uuid, Row>, changes: Vec<Change>) {
     for change in changes {
         assert_ne!(change.old, change.new);
-        assert_eq!(known.get(&change.uuid), change.old.as_ref());
+        assert_eq!(replayed.get(&change.uuid), change.old.as_ref());
         match change.new {
-            Some(row) => known.insert(change.uuid, row),
-            None => known.remove(&change.uuid),
+            Some(row) => replayed.insert(change.uuid, row),
+            None => replayed.remove(&change.uuid),
         };
     }
 }
@@ -156,16 +163,17 @@ proptest! {
     /// missed updates.
     #[test]
     fn cache_matches_server_after_updates_and_snapshots(
+        // Each step is a row number, its new value, and whether the client misses the update.
         steps in proptest::collection::vec(
             (0u128..6, proptest::option::of(model()), proptest::bool::weighted(0.2)),
             0..40,
         ),
     ) {
         let mut cache = cache();
-        let mut server: BTreeMap<u128, Model> = BTreeMap::new();
-        let mut known = BTreeMap::new();
+        let mut server: BTreeMap<u128, RowModel> = BTreeMap::new();
+        let mut replayed = BTreeMap::new();
         let mut needs_snapshot = false;
-        for (number, model, missed) in steps {
+        for (number, model, is_missed) in steps {
             let old = server.get(&number).cloned();
             let update = match (&old, &model) {
                 (None, None) => continue,
@@ -177,7 +185,8 @@ proptest! {
                 Some(model) => server.insert(number, model),
                 None => server.remove(&number),
             };
-            if missed {
+
+            if is_missed {
                 needs_snapshot = true;
                 continue;
             }
@@ -186,27 +195,27 @@ proptest! {
                 needs_snapshot = false;
                 apply_snapshot(&mut cache, &server, &mut changes).unwrap();
             } else {
-                prop_assert!(self::update(&mut cache, number, &update.to_string(), &mut changes).unwrap());
+                prop_assert!(apply_update(&mut cache, number, &update.to_string(), &mut changes).unwrap());
             }
-            apply_changes(&mut known, changes);
+            apply_changes(&mut replayed, changes);
             let expected: BTreeMap<Uuid, Vec<Datum>> = server
                 .iter()
                 .map(|(number, model)| (uuid(*number), model.values()))
                 .collect();
             prop_assert_eq!(contents(&cache), expected.clone());
-            let known: BTreeMap<Uuid, Vec<Datum>> = known
+            let replayed: BTreeMap<Uuid, Vec<Datum>> = replayed
                 .iter()
                 .map(|(uuid, row)| (*uuid, row.values().to_vec()))
                 .collect();
-            prop_assert_eq!(known, expected);
+            prop_assert_eq!(replayed, expected);
         }
     }
 }
 
-fn sample() -> BTreeMap<u128, Model> {
+fn ten_rows() -> BTreeMap<u128, RowModel> {
     (0..10)
         .map(|number| {
-            let model = Model {
+            let model = RowModel {
                 name: number.to_string(),
                 peer: None,
                 tags: BTreeSet::new(),
@@ -220,11 +229,11 @@ fn sample() -> BTreeMap<u128, Model> {
 #[test]
 fn identical_snapshot_produces_no_changes() {
     let mut cache = cache();
-    apply_snapshot(&mut cache, &sample(), &mut Vec::new()).unwrap();
+    apply_snapshot(&mut cache, &ten_rows(), &mut Vec::new()).unwrap();
     let before = contents(&cache);
     let mut changes = Vec::new();
-    let transaction = apply_snapshot(&mut cache, &sample(), &mut changes);
-    assert_eq!(transaction.unwrap(), uuid(7));
+    let transaction = apply_snapshot(&mut cache, &ten_rows(), &mut changes);
+    assert_eq!(transaction.unwrap(), uuid(SNAPSHOT_TRANSACTION));
     assert_eq!(changes, []);
     assert_eq!(contents(&cache), before);
 }
@@ -232,7 +241,7 @@ fn identical_snapshot_produces_no_changes() {
 #[test]
 fn incremental_reply_preserves_other_rows() {
     let mut cache = cache();
-    apply_snapshot(&mut cache, &sample(), &mut Vec::new()).unwrap();
+    apply_snapshot(&mut cache, &ten_rows(), &mut Vec::new()).unwrap();
     let reply = format!(
         r#"[true,"{NIL}",{{"T":{{"{}":{{"delete":null}}}}}}]"#,
         uuid(3)
@@ -240,13 +249,15 @@ fn incremental_reply_preserves_other_rows() {
     let mut changes = Vec::new();
     let transaction = cache.monitor_reply(reply.as_bytes(), &mut changes);
     assert_eq!(transaction.unwrap(), Uuid::NIL);
-    assert_eq!((changes.len(), contents(&cache).len()), (1, 9));
+    assert_eq!(changes.len(), 1);
+    assert_eq!(contents(&cache).len(), 9);
 }
 
 #[test]
 fn change_to_unknown_row_is_an_error() {
     let mut changes = Vec::new();
-    let error = update(&mut cache(), 1, r#"{"modify":{"name":"x"}}"#, &mut changes).unwrap_err();
+    let error =
+        apply_update(&mut cache(), 1, r#"{"modify":{"name":"x"}}"#, &mut changes).unwrap_err();
     assert!(error.to_string().contains("not known"), "{error}");
     for change in [r#"{"modify":{"name":"x"}}"#, r#"{"delete":null}"#] {
         let reply = format!(r#"[false,"{NIL}",{{"T":{{"{}":{change}}}}}]"#, uuid(1));
@@ -261,15 +272,16 @@ fn change_to_unknown_row_is_an_error() {
 #[test]
 fn new_layout_reports_rows_as_changed() {
     let mut cache = cache();
-    apply_snapshot(&mut cache, &sample(), &mut Vec::new()).unwrap();
+    apply_snapshot(&mut cache, &ten_rows(), &mut Vec::new()).unwrap();
     let mut layouts: Vec<_> = cache.layouts().cloned().collect();
     layouts[0].columns = ["name"].map(Arc::from).into();
     layouts[0].types.truncate(1);
     assert!(cache.set_layouts(layouts));
-    let mut rows = sample();
+    let mut rows = ten_rows();
     rows.retain(|number, _| *number == 1);
     let mut changes = Vec::new();
     apply_snapshot(&mut cache, &rows, &mut changes).unwrap();
+    // Nine rows were deleted, and the remaining one lost three columns.
     assert_eq!(changes.len(), 10);
     assert_eq!(contents(&cache).len(), 1);
 }
@@ -279,7 +291,7 @@ fn insert_fills_omitted_columns_with_defaults() {
     for kind in ["insert", "initial"] {
         let mut cache = cache();
         let row = format!(r#"{{"{kind}":{{"tags":5}}}}"#);
-        assert!(update(&mut cache, 1, &row, &mut Vec::new()).unwrap());
+        assert!(apply_update(&mut cache, 1, &row, &mut Vec::new()).unwrap());
         let expected = [
             Datum::from(""),
             Datum::Set(vec![]),
@@ -298,14 +310,14 @@ fn unrequested_tables_and_columns_are_skipped() {
     cache.update3(params.as_bytes(), "m", &mut changes).unwrap();
     assert_eq!(changes, []);
     let row = r#"{"insert":{"_version":["uuid","x"],"name":"n"}}"#;
-    update(&mut cache, 1, row, &mut changes).unwrap();
+    apply_update(&mut cache, 1, row, &mut changes).unwrap();
     assert_eq!(contents(&cache)[&uuid(1)][0], Datum::from("n"));
 }
 
 #[test]
 fn updates_for_other_monitors_are_ignored() {
-    for owner in ["\"other\"", "null", "[\"m\"]"] {
-        let params = format!(r#"[{owner},"{NIL}",{{}}]"#);
+    for monitor_id in ["\"other\"", "null", "[\"m\"]"] {
+        let params = format!(r#"[{monitor_id},"{NIL}",{{}}]"#);
         let transaction = cache().update3(params.as_bytes(), "m", &mut Vec::new());
         assert_eq!(transaction.unwrap(), None);
     }
@@ -314,7 +326,7 @@ fn updates_for_other_monitors_are_ignored() {
 #[test]
 fn type_error_reports_table_and_column() {
     let row = r#"{"insert":{"name":["set",["a","b"]]}}"#;
-    let error = update(&mut cache(), 1, row, &mut Vec::new()).unwrap_err();
+    let error = apply_update(&mut cache(), 1, row, &mut Vec::new()).unwrap_err();
     let message = error.to_string();
     assert!(
         message.contains("column name of table T: not exactly one value"),
@@ -332,7 +344,7 @@ fn malformed_updates_are_rejected() {
         r#"{"insert":[]}"#,
         r#"{"insert":{},"delete":null}"#,
     ] {
-        let result = update(&mut cache(), 1, row, &mut Vec::new());
+        let result = apply_update(&mut cache(), 1, row, &mut Vec::new());
         assert!(result.is_err(), "{row}");
     }
     for params in ["", "[]", "[\"m\"]", "{}", r#"["m","x",{}]"#] {
@@ -351,7 +363,7 @@ proptest! {
     #[test]
     fn arbitrary_rows_never_panic(rows in r#"[\[\]{}:,"a-z0-9.]{0,60}"#) {
         let mut cache = cache();
-        let _ = update(&mut cache, 1, &format!(r#"{{"insert":{{"name":{rows}}}}}"#), &mut Vec::new());
+        let _ = apply_update(&mut cache, 1, &format!(r#"{{"insert":{{"name":{rows}}}}}"#), &mut Vec::new());
         let params = format!(r#"["m","{NIL}",{{"T":{rows}}}]"#);
         let _ = cache.update3(params.as_bytes(), "m", &mut Vec::new());
     }

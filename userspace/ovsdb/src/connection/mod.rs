@@ -17,7 +17,7 @@ use super::{
     tls::TlsError,
     wire::{
         frame::Framer,
-        message::{Incoming, write_params, write_refusal, write_reply, write_request},
+        message::{Incoming, serialise_params, write_refusal, write_reply, write_request},
     },
 };
 
@@ -61,33 +61,40 @@ struct Probe {
 }
 
 impl Connection {
-    /// Connects and starts to monitor the server's `_Server` database. If `newest` is given, a
-    /// cluster member whose log index is behind it is rejected.
+    /// Connects and starts to monitor the server's `_Server` database. If `min_position` is given,
+    /// a cluster member whose log index is behind it is rejected.
     ///
     /// # Errors
     /// Fails if the connection cannot be made or fails, or the server is unhealthy.
     pub(crate) async fn open(
         remote: &Remote,
         options: &Options,
-        newest: Option<LogPosition>,
+        min_position: Option<LogPosition>,
     ) -> Result<Self, SessionError> {
-        let after = options.connect_timeout;
-        let stream = timeout(after, remote.connect(options.tls.as_ref()))
-            .await
-            .map_err(|_| ConnectError::TimedOut {
-                remote: remote.clone(),
-                after,
-            })??;
+        let stream = timeout(
+            options.connect_timeout,
+            remote.connect(options.tls.as_ref()),
+        )
+        .await
+        .map_err(|_| ConnectError::TimedOut {
+            remote: remote.clone(),
+            after: options.connect_timeout,
+        })??;
         let interval = options.probe_interval.unwrap_or(match remote {
             Remote::Unix(_) => Options::LOCAL_PROBE_INTERVAL,
             _ => Options::PROBE_INTERVAL,
         });
-        let probe = if interval.is_zero() {
+        let probe_interval = if interval.is_zero() {
             None
         } else {
             Some(interval)
         };
-        let mut connection = Self::new(stream, options.max_message_bytes, probe, remote.is_tls());
+        let mut connection = Self::new(
+            stream,
+            options.max_message_bytes,
+            probe_interval,
+            remote.is_tls(),
+        );
 
         let schema = match connection.schema(served::DATABASE).await {
             Err(SessionError::Refused { error, .. }) => {
@@ -96,7 +103,7 @@ impl Connection {
             }
             schema => schema?,
         };
-        let mut health = ServerHealth::new(&schema, remote, options, newest)?;
+        let mut health = ServerHealth::new(&schema, remote, options, min_position)?;
         // Make the server cancel monitors on a schema change instead of closing the connection.
         connection.request("set_db_change_aware", b"[true]");
         let params = health.monitor_params();
@@ -170,7 +177,7 @@ impl Connection {
 
     /// Fetches a database's schema. As for [`Connection::call`], nothing else may be in flight.
     pub(crate) async fn schema(&mut self, database: &str) -> Result<Bytes, SessionError> {
-        let params = write_params(&[database]);
+        let params = serialise_params(&[database]);
         self.call("get_schema", database, &params).await
     }
 
@@ -195,7 +202,7 @@ impl Connection {
                     return Ok(message);
                 }
             }
-            self.exchange().await?;
+            self.drive_io().await?;
         }
     }
 
@@ -207,7 +214,8 @@ impl Connection {
             && is_server_update(params)
             && let Some(health) = &mut self.health
         {
-            return health.apply_update(params).map(|()| None);
+            health.apply_update(params)?;
+            return Ok(None);
         }
         match message {
             Incoming::Request { id, method, params } => {
@@ -233,7 +241,7 @@ impl Connection {
 
     /// Performs a single read or write, or queues an echo request if the inactivity deadline passes
     /// first. Fails if the connection is closed or the previous echo request was never answered.
-    async fn exchange(&mut self) -> Result<(), SessionError> {
+    async fn drive_io(&mut self) -> Result<(), SessionError> {
         if self.input.capacity() - self.input.len() < READ_BYTES / 2 {
             self.input.reserve(READ_BYTES);
         }
@@ -243,7 +251,7 @@ impl Connection {
             // reading forever. Check the probe last, so that data waiting in the socket resets it
             // no matter how late we are polled.
             biased;
-            written = write(&mut self.writer, &mut self.output),
+            written = write_or_flush(&mut self.writer, &mut self.output),
                 if self.unflushed || !self.output.is_empty() =>
             {
                 self.unflushed = match written {
@@ -252,6 +260,7 @@ impl Connection {
                 };
                 if self.output.is_empty() {
                     self.queued_reply_bytes = 0;
+                    // Free the memory that a large request left behind.
                     if self.output.capacity() > READ_BYTES {
                         self.output = BytesMut::new();
                     }
@@ -299,6 +308,7 @@ impl Connection {
         };
         if probe.echo_sent {
             return Err(SessionError::Silent {
+                // One interval before the echo request, and one after it.
                 silence: probe.interval * 2,
             });
         }
@@ -311,7 +321,7 @@ impl Connection {
 
 /// Writes part of `output` or, if it is empty, flushes `writer`. Returns whether it flushed.
 /// Cancel-safe.
-async fn write(
+async fn write_or_flush(
     writer: &mut WriteHalf<Box<dyn Transport>>,
     output: &mut BytesMut,
 ) -> io::Result<bool> {

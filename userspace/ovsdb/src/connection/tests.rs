@@ -1,18 +1,28 @@
 //! Tests for echo handling, inactivity probes and connection errors, run over an in-memory stream.
+//!
+//! A connection only does I/O while `next` is polled, so tests drive it by calling that under a
+//! short timeout.
 
 use tokio::io::DuplexStream;
 
 use super::*;
 use crate::wire::frame::FrameError;
 
-const PROBE: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_MESSAGE_BYTES: usize = 1000;
 
-fn pair(limit: usize) -> (Connection, DuplexStream) {
-    let (ours, theirs) = tokio::io::duplex(1 << 20);
+/// Returns a client connection and the server's end of its stream.
+fn connected_pair() -> (Connection, DuplexStream) {
+    let (client, server) = tokio::io::duplex(1 << 20);
+    let is_tls = false;
     (
-        Connection::new(Box::new(ours), limit, Some(PROBE), false),
-        theirs,
+        Connection::new(
+            Box::new(client),
+            MAX_MESSAGE_BYTES,
+            Some(PROBE_INTERVAL),
+            is_tls,
+        ),
+        server,
     )
 }
 
@@ -25,7 +35,7 @@ async fn read_from_client(server: &mut DuplexStream, bytes: usize) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn echo_is_answered_with_its_id_and_params() {
-    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
+    let (mut connection, mut server) = connected_pair();
     let echo = br#"{"id":"echo","method":"echo","params":[1,"a"]}"#;
     // Deliver the request one byte at a time.
     for byte in echo {
@@ -41,7 +51,7 @@ async fn echo_is_answered_with_its_id_and_params() {
 
 #[tokio::test(start_paused = true)]
 async fn unknown_server_requests_are_rejected() {
-    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
+    let (mut connection, mut server) = connected_pair();
     server
         .write_all(br#"{"id":5,"method":"steal","params":[]}"#)
         .await
@@ -56,30 +66,31 @@ async fn unknown_server_requests_are_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn silent_server_is_probed_once_then_disconnected() {
-    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
+    let (mut connection, mut server) = connected_pair();
     let start = Instant::now();
     let error = connection.next().await.unwrap_err();
     assert!(matches!(error, SessionError::Silent { .. }), "{error:?}");
-    assert_eq!(start.elapsed(), PROBE * 2);
+    assert_eq!(start.elapsed(), PROBE_INTERVAL * 2);
     drop(connection);
-    let mut all = String::new();
-    server.read_to_string(&mut all).await.unwrap();
-    assert_eq!(all, r#"{"id":0,"method":"echo","params":[]}"#);
+    let mut sent_by_client = String::new();
+    server.read_to_string(&mut sent_by_client).await.unwrap();
+    assert_eq!(sent_by_client, r#"{"id":0,"method":"echo","params":[]}"#);
 }
 
 #[tokio::test(start_paused = true)]
 async fn any_received_byte_resets_the_probe() {
-    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
+    let (mut connection, mut server) = connected_pair();
     for byte in br#"{"method":"update3"#.iter() {
         server.write_all(&[*byte]).await.unwrap();
-        let outcome = tokio::time::timeout(PROBE * 3 / 2, connection.next()).await;
+        let outcome = tokio::time::timeout(PROBE_INTERVAL * 3 / 2, connection.next()).await;
+        // Our timeout fired, so the connection has not failed.
         assert!(outcome.is_err(), "{outcome:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn answered_probes_keep_connection_alive() {
-    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
+    let (mut connection, mut server) = connected_pair();
     let serve = async {
         let probe = r#"{"id":0,"method":"echo","params":[]}"#;
         for _ in 0..100 {
@@ -98,7 +109,7 @@ async fn answered_probes_keep_connection_alive() {
 
 #[tokio::test(start_paused = true)]
 async fn eof_mid_message_reports_partial_length() {
-    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
+    let (mut connection, mut server) = connected_pair();
     server.write_all(b"{\"id\":1,").await.unwrap();
     drop(server);
     let error = connection.next().await.unwrap_err();
@@ -114,7 +125,7 @@ async fn eof_mid_message_reports_partial_length() {
 
 #[tokio::test(start_paused = true)]
 async fn oversized_message_is_rejected_early() {
-    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
+    let (mut connection, mut server) = connected_pair();
     server.write_all(b"{\"params\":\"").await.unwrap();
     server.write_all(&[b'x'; 2000]).await.unwrap();
     let error = connection.next().await.unwrap_err();
@@ -137,7 +148,7 @@ async fn malformed_message_fails_connection() {
         "{\"x\":1}",
         "{\"\u{0}\":1}",
     ] {
-        let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
+        let (mut connection, mut server) = connected_pair();
         server.write_all(message.as_bytes()).await.unwrap();
         let error = connection.next().await.unwrap_err();
         assert!(matches!(error, SessionError::Message(_)), "{error:?}");
@@ -146,8 +157,9 @@ async fn malformed_message_fails_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn too_many_unread_echo_replies_fail_connection() {
-    let (ours, mut server) = tokio::io::duplex(1024);
-    let mut connection = Connection::new(Box::new(ours), 1 << 20, None, false);
+    let (client, mut server) = tokio::io::duplex(1024);
+    let is_tls = false;
+    let mut connection = Connection::new(Box::new(client), 1 << 20, None, is_tls);
     let params = "x".repeat(1000);
     let echo = format!(r#"{{"id":1,"method":"echo","params":["{params}"]}}"#);
     let flood = async { while server.write_all(echo.as_bytes()).await.is_ok() {} };

@@ -48,8 +48,8 @@ pub enum FileError {
     )]
     Clustered,
     #[error(
-        "it does not begin with a schema, so it is a command's output, or only the end of a \
-         database, as a sosreport keeps of a large one; copy the file itself from /etc/ovn in \
+        "it does not begin with a schema, so it is either command output or only the end of a \
+         database (a sosreport truncates large files); copy the file itself from /etc/ovn in \
          the node's pod"
     )]
     NoSchema,
@@ -59,13 +59,14 @@ pub enum FileError {
     /// records.
     #[error("its record {0} is damaged; copy it again")]
     Damaged(u64),
-    #[error("its record {0} has more than {1} MiB")]
+    /// The given record exceeds the given size limit in MiB.
+    #[error("its record {0} is larger than {1} MiB")]
     LongRecord(u64, u64),
     #[error("it has more than {MAX_ROWS} rows in the tables that are read")]
     ManyRows,
     #[error(transparent)]
     Schema(#[from] SchemaError),
-    #[error("it cannot be read to its end ({0}); copy it again")]
+    #[error("it cannot be read completely ({0}); copy it again")]
     Io(io::ErrorKind),
 }
 
@@ -97,22 +98,28 @@ pub struct Contents {
 /// A row's representation during replay. Raw JSON takes half the memory of parsed values, which
 /// lets `MAX_ROWS` rows fit in 1 GiB.
 enum StoredRow {
-    /// The values as JSON, and the number of the record that inserted them.
-    Inserted(Box<str>, u64),
+    /// A row that has not changed since it was inserted. The record number is kept for errors.
+    Inserted {
+        json: Box<str>,
+        record: u64,
+    },
     Modified(Box<Row>),
 }
 
 impl StoredRow {
     fn into_row(self, layout: &Layout, interner: &mut Interner) -> Result<Row, FileError> {
         match self {
-            Self::Inserted(values, record) => {
-                parse_row(layout, None, &values, false, interner).ok_or(FileError::Damaged(record))
+            Self::Inserted { json, record } => {
+                let is_diff = false;
+                parse_row(layout, None, &json, is_diff, interner).ok_or(FileError::Damaged(record))
             }
             Self::Modified(row) => Ok(*row),
         }
     }
 }
 
+/// Applies `values`, a JSON array with one element per column, to `old` or to the column defaults.
+/// Returns `None` if the values are malformed.
 fn parse_row(
     layout: &Layout,
     old: Option<&Row>,
@@ -163,7 +170,7 @@ impl<R: Read> DatabaseFile<R> {
         let mut contents = Contents::default();
         let mut interner = Interner::default();
         loop {
-            let seed = TransactionSeed(&layouts);
+            let seed = TransactionSeed { layouts: &layouts };
             let record = self
                 .records
                 .next(MAX_RECORD_BYTES, |json| seed.deserialize(json));
@@ -182,6 +189,7 @@ impl<R: Read> DatabaseFile<R> {
                 return Err(FileError::ManyRows);
             }
 
+            // Apply the transaction. A row without values was deleted.
             for WrittenRow {
                 table,
                 uuid,
@@ -192,12 +200,16 @@ impl<R: Read> DatabaseFile<R> {
                     continue;
                 };
                 let Some(values) = values else {
+                    // Deleting a row that does not exist means that the file is damaged.
                     rows.remove(&uuid)
                         .ok_or_else(|| self.records.damage_error())?;
                     continue;
                 };
                 let stored = match rows.remove(&uuid) {
-                    None => StoredRow::Inserted(values, self.records.number),
+                    None => StoredRow::Inserted {
+                        json: values,
+                        record: self.records.number,
+                    },
                     Some(old) => {
                         let old = old.into_row(layout, &mut interner)?;
                         let row = parse_row(
@@ -207,7 +219,8 @@ impl<R: Read> DatabaseFile<R> {
                             transaction.is_diff,
                             &mut interner,
                         );
-                        StoredRow::Modified(row.ok_or_else(|| self.records.damage_error())?.into())
+                        let row = row.ok_or_else(|| self.records.damage_error())?;
+                        StoredRow::Modified(Box::new(row))
                     }
                 };
                 rows.insert(uuid, stored);
@@ -218,6 +231,7 @@ impl<R: Read> DatabaseFile<R> {
             contents.at_ms = transaction.at_ms.or(contents.at_ms);
         }
 
+        // Parse the rows that remain at the end.
         for (layout, stored) in layouts.into_iter().zip(tables) {
             let mut rows = Vec::with_capacity(stored.len());
             for (uuid, row) in stored {

@@ -1,5 +1,9 @@
 //! Splits a database file into records and verifies their checksums. Each record is an
 //! `OVSDB JSON LENGTH SHA-1` header line followed by `LENGTH` bytes of JSON.
+//!
+//! Users copy these files with tools such as `kubectl exec` and `oc debug`, which may print their
+//! own messages around the data, re-encode it or stop early. The reader tolerates the first two,
+//! and distinguishes a truncated copy from a damaged one.
 
 use std::io::{self, BufRead as _, BufReader, Read, Take};
 
@@ -12,7 +16,7 @@ const STANDALONE: &str = "OVSDB JSON ";
 const CLUSTERED: &str = "OVSDB CLUSTER ";
 /// How many bytes of stray output from the tool that copied the file are tolerated before or after
 /// the records.
-const MAX_MESSAGE_BYTES: usize = 4 << 10;
+const MAX_STRAY_OUTPUT_BYTES: usize = 4 << 10;
 /// UTF-8 and UTF-16 byte order marks.
 const BYTE_ORDER_MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
 
@@ -59,10 +63,10 @@ impl<R: Read> Records<R> {
     /// was truncated; otherwise it is damaged.
     fn truncation_or_damage_error(&mut self) -> FileError {
         let mut rest = Vec::new();
-        let mut reader = self.reader.by_ref().take(MAX_MESSAGE_BYTES as u64);
-        let is_short = reader.read_to_end(&mut rest).is_ok() && reader.limit() > 0;
+        let mut reader = self.reader.by_ref().take(MAX_STRAY_OUTPUT_BYTES as u64);
+        let is_near_eof = reader.read_to_end(&mut rest).is_ok() && reader.limit() > 0;
         let is_record = |line: &str| line.starts_with('{') || line.contains(STANDALONE);
-        if is_short && !String::from_utf8_lossy(&rest).lines().any(is_record) {
+        if is_near_eof && !String::from_utf8_lossy(&rest).lines().any(is_record) {
             FileError::CutOff
         } else {
             self.damage_error()
@@ -80,7 +84,8 @@ impl<R: Read> Records<R> {
             return Ok(None);
         };
         if length > max_bytes {
-            return Err(FileError::LongRecord(self.number, max_bytes >> 20));
+            let max_mib = max_bytes >> 20;
+            return Err(FileError::LongRecord(self.number, max_mib));
         }
 
         let mut body = Body {
@@ -90,7 +95,8 @@ impl<R: Read> Records<R> {
         };
         let mut json = Deserializer::from_reader(BufReader::new(&mut body));
         let parsed = parse(&mut json);
-        let has_value = parsed.is_ok();
+        let is_json_complete = parsed.is_ok();
+        // Only whitespace may follow the JSON value.
         let parsed = parsed.and_then(|value| json.end().map(|()| value));
         if let Err(error) = &parsed
             && let Some(kind) = error.io_error_kind()
@@ -98,19 +104,22 @@ impl<R: Read> Records<R> {
             return Err(FileError::Io(kind));
         }
 
+        // Hash whatever the parser left unread, then check that the record has its declared length.
         io::copy(&mut body, &mut io::sink())?;
-        match body.bytes.limit() {
+        let missing_bytes = body.bytes.limit();
+        match missing_bytes {
             0 => {}
             // Shells strip the trailing newline from command output.
-            1 if has_value => body.hash.update(b"\n"),
-            _ if has_value => return Err(self.damage_error()),
+            1 if is_json_complete => body.hash.update(b"\n"),
+            // The JSON is all there, so the declared length must be wrong.
+            _ if is_json_complete => return Err(self.damage_error()),
             // The record is truncated, possibly with the copying tool's error message appended.
             _ => return Err(FileError::CutOff),
         }
 
         // A truncated record can still reach its full length if an appended message makes up for
         // the missing bytes.
-        let may_be_truncated = !has_value || parsed.is_err() && !body.has_line_break;
+        let may_be_truncated = !is_json_complete || (parsed.is_err() && !body.has_line_break);
         let hash = body.hash.finalize();
         let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         if may_be_truncated && hash != checksum {
@@ -126,12 +135,12 @@ impl<R: Read> Records<R> {
     /// tools like `kubectl exec` and `oc debug` print before the first record or after the last.
     fn read_header(&mut self) -> Result<Option<(u64, String)>, FileError> {
         let is_first = self.number == 1;
-        let mut skipped = 0;
+        let mut skipped_bytes = 0;
         loop {
             let mut line = Vec::new();
-            let mut reader = self.reader.by_ref().take(MAX_MESSAGE_BYTES as u64);
+            let mut reader = self.reader.by_ref().take(MAX_STRAY_OUTPUT_BYTES as u64);
             if reader.read_until(b'\n', &mut line)? == 0 {
-                if is_first && skipped > 0 {
+                if is_first && skipped_bytes > 0 {
                     return Err(FileError::NoSchema);
                 }
                 // An interrupted copy can leave a preallocated file padded with zeros. A single
@@ -146,13 +155,14 @@ impl<R: Read> Records<R> {
             if line.starts_with(CLUSTERED) {
                 return Err(FileError::Clustered);
             }
-            let is_header = line.starts_with(STANDALONE) || STANDALONE.starts_with(&*line);
-            if is_header && self.reader.fill_buf()?.is_empty() && !line.ends_with('\n') {
+            // The file may end in the middle of a header line.
+            let may_be_header = line.starts_with(STANDALONE) || STANDALONE.starts_with(&*line);
+            if may_be_header && self.reader.fill_buf()?.is_empty() && !line.ends_with('\n') {
                 return Err(FileError::CutOff);
             }
             if let Some(fields) = line.strip_prefix(STANDALONE) {
                 // Messages are allowed before the first record, but not between records.
-                if !is_first && skipped > 0 {
+                if !is_first && skipped_bytes > 0 {
                     return Err(self.truncation_or_damage_error());
                 }
                 let header = fields
@@ -164,8 +174,9 @@ impl<R: Read> Records<R> {
                     .ok_or_else(|| self.truncation_or_damage_error());
             }
 
-            skipped += line.trim_start().len();
-            if skipped >= MAX_MESSAGE_BYTES || line.starts_with('{') {
+            // This line is stray output. JSON here means that a header was lost.
+            skipped_bytes += line.trim_start().len();
+            if skipped_bytes >= MAX_STRAY_OUTPUT_BYTES || line.starts_with('{') {
                 return Err(if is_first {
                     FileError::NoSchema
                 } else {
@@ -180,6 +191,7 @@ impl<R: Read> Records<R> {
 pub(super) struct Body<'a, R> {
     bytes: Take<&'a mut BufReader<StripCrAndNul<R>>>,
     hash: Sha1,
+    /// Whether a newline has been read. An intact body ends with one.
     has_line_break: bool,
 }
 
@@ -208,6 +220,7 @@ impl<R: Read> Read for StripCrAndNul<R> {
             let length = self.file.read(buffer)?;
             let read = buffer.get_mut(..length).unwrap_or_default();
             let trailing_nuls = read.iter().rev().take_while(|byte| **byte == 0).count();
+            // A chunk of only NULs continues the run from the previous chunk.
             self.trailing_nuls = if trailing_nuls == length {
                 self.trailing_nuls.saturating_add(trailing_nuls)
             } else {
@@ -221,6 +234,7 @@ impl<R: Read> Read for StripCrAndNul<R> {
                 .copied()
                 .filter(|byte| !b"\r\0".contains(byte))
                 .collect();
+            // Copy the kept bytes back. If there are none, read on, since 0 would signal EOF.
             if !kept.is_empty() {
                 return kept.as_slice().read(buffer);
             }

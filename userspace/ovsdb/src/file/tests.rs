@@ -9,16 +9,20 @@ use sha1::{Digest as _, Sha1};
 use super::*;
 use crate::{Datum, TableRequest, Uuid};
 
+const DATE_MS: i64 = 7;
+
 /// A row's optional scalar, set and map.
 #[derive(Clone, Debug, Default)]
 struct Values {
-    one: Option<i64>,
+    optional: Option<i64>,
     set: BTreeSet<i64>,
     map: BTreeMap<i64, i64>,
 }
 
-type State = BTreeMap<u8, Values>;
+/// The rows of table `T`, by row number.
+type TableState = BTreeMap<u8, Values>;
 
+/// Encodes `json` as a record, with its header line and checksum.
 fn record(json: &Value) -> String {
     let body = format!("{json}\n");
     let hash = Sha1::digest(&body);
@@ -28,7 +32,7 @@ fn record(json: &Value) -> String {
 
 fn schema() -> String {
     let columns = json!({
-        "one": {"type": {"key": "integer", "min": 0, "max": 1}},
+        "optional": {"type": {"key": "integer", "min": 0, "max": 1}},
         "set": {"type": {"key": "integer", "min": 0, "max": "unlimited"}},
         "map": {"type": {"key": "integer", "value": "integer", "min": 0, "max": "unlimited"}},
     });
@@ -39,12 +43,12 @@ fn uuid(number: u8) -> Uuid {
     Uuid(uuid::Uuid::from_u128(number.into()))
 }
 
-fn datums(Values { one, set, map }: Values) -> [Datum; 3] {
-    [Datum::set(one), Datum::set(set), Datum::map(map)]
+fn datums(Values { optional, set, map }: Values) -> [Datum; 3] {
+    [Datum::set(optional), Datum::set(set), Datum::map(map)]
 }
 
 /// Builds the record that ovsdb-server would write to turn `old` into `new`.
-fn transaction(old: &State, new: &State, is_diff: bool) -> String {
+fn transaction(old: &TableState, new: &TableState, is_diff: bool) -> String {
     let mut rows: BTreeMap<_, _> = old
         .keys()
         .filter(|key| !new.contains_key(key))
@@ -62,23 +66,29 @@ fn transaction(old: &State, new: &State, is_diff: bool) -> String {
                 .map
                 .retain(|key, _| before.map.get(key) != values.map.get(key));
         }
-        let columns = ["one", "set", "map"].into_iter().zip(datums(written));
-        let changed: BTreeMap<_, _> = columns
-            .zip(datums(before).into_iter().zip(datums(values.clone())))
-            .filter(|(_, (old, new))| old != new)
-            .map(|(column, _)| column)
-            .collect();
+
+        // Only changed columns are written.
+        let old_datums = datums(before);
+        let new_datums = datums(values.clone());
+        let written_datums = datums(written);
+        let mut changed = BTreeMap::new();
+        for (index, column) in ["optional", "set", "map"].into_iter().enumerate() {
+            if old_datums[index] != new_datums[index] {
+                changed.insert(column, &written_datums[index]);
+            }
+        }
         rows.insert(uuid(*key).to_string(), json!(changed));
     }
-    record(&json!({"T": rows, "U": {"x": [1, "}"]}, "_is_diff": is_diff, "_date": 7}))
+    // Table `U` is not requested, so the reader must skip it.
+    record(&json!({"T": rows, "U": {"x": [1, "}"]}, "_is_diff": is_diff, "_date": DATE_MS}))
 }
 
 fn read(file: &[u8]) -> Result<Contents, FileError> {
-    let request = MonitorRequest::new().table(TableRequest::new("T", ["one", "set", "map"]));
+    let request = MonitorRequest::new().table(TableRequest::new("T", ["optional", "set", "map"]));
     DatabaseFile::open(file)?.read(&request)
 }
 
-fn has_rows(contents: &Contents, state: &State) -> bool {
+fn has_rows(contents: &Contents, state: &TableState) -> bool {
     let rows = contents
         .snapshot
         .rows("T")
@@ -89,42 +99,45 @@ fn has_rows(contents: &Contents, state: &State) -> bool {
 }
 
 /// Generates a database file, along with the end offset and resulting state of each transaction.
-fn history() -> impl Strategy<Value = (String, Vec<(usize, State)>)> {
+fn history() -> impl Strategy<Value = (String, Vec<(usize, TableState)>)> {
     let set = collection::btree_set(0..5_i64, 0..4);
     let values = (
         option::of(0..3_i64),
         set,
         collection::btree_map(0..4_i64, 0..2_i64, 0..4),
     )
-        .prop_map(|(one, set, map)| Values { one, set, map });
+        .prop_map(|(optional, set, map)| Values { optional, set, map });
     let state = collection::btree_map(0..4_u8, values, 0..4);
     collection::vec((state, any::<bool>()), 1..6).prop_map(|steps| {
         let mut file = schema();
-        let mut ends = Vec::new();
-        let mut old = State::new();
+        let mut checkpoints = Vec::new();
+        let mut old = TableState::new();
         for (new, is_diff) in steps {
             file += &transaction(&old, &new, is_diff);
-            ends.push((file.len(), new.clone()));
+            checkpoints.push((file.len(), new.clone()));
             old = new;
         }
-        (file, ends)
+        (file, checkpoints)
     })
 }
 
 proptest! {
     #[test]
     fn truncated_file_is_read_up_to_last_complete_record(
-        (file, ends) in history(),
+        (file, checkpoints) in history(),
         cut in any::<prop::sample::Index>(),
     ) {
         for length in [file.len(), cut.index(file.len())] {
             let result = read(&file.as_bytes()[..length]);
             // A record that is only missing its trailing newline is still complete.
-            match (ends.iter().rfind(|(end, _)| *end <= length + 1), result) {
+            let last_complete = checkpoints.iter().rfind(|(end, _)| *end <= length + 1);
+            match (last_complete, result) {
                 (Some((end, state)), Ok(contents)) => {
                     prop_assert!(has_rows(&contents, state), "{contents:?}");
-                    prop_assert_eq!((contents.is_cut_off, contents.at_ms), (*end < length, Some(7)));
+                    prop_assert_eq!(contents.is_cut_off, *end < length);
+                    prop_assert_eq!(contents.at_ms, Some(DATE_MS));
                 }
+                // A file that ends right after its schema is a valid, empty database.
                 (None, Ok(_)) => prop_assert!([length, length + 1].contains(&schema().len())),
                 (None, Err(FileError::CutOff | FileError::Empty)) => {}
                 (_, Err(error)) => prop_assert!(false, "{length}: {error}"),
@@ -140,12 +153,13 @@ proptest! {
     ) {
         let mut bytes = file.clone().into_bytes();
         bytes[position.index(file.len())] ^= 1 << bit;
+        // Append an intact record, so that the damage cannot pass for truncation.
         bytes.extend(record(&json!({})).bytes());
         prop_assert!(read(&bytes).is_err());
     }
 
     #[test]
-    fn terminal_and_powershell_mangling_is_tolerated((file, ends) in history()) {
+    fn terminal_and_powershell_mangling_is_tolerated((file, checkpoints) in history()) {
         let crlf = file.replace('\n', "\r\n");
         let with_bom = format!("\u{feff}{crlf}\r\n");
         let utf16 = with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
@@ -153,14 +167,15 @@ proptest! {
         for bytes in [crlf.as_bytes(), with_bom.as_bytes(), &utf16, messages.as_bytes(), file.trim_end().as_bytes()] {
             prop_assert!(is_database(&bytes[..32]));
             let contents = read(bytes).unwrap();
-            prop_assert!(has_rows(&contents, &ends.last().unwrap().1) && !contents.is_cut_off);
+            let (_, final_state) = checkpoints.last().unwrap();
+            prop_assert!(has_rows(&contents, final_state) && !contents.is_cut_off);
         }
     }
 }
 
 #[test]
 fn unreadable_files_report_specific_errors() {
-    let row = |row: Value| schema() + &record(&json!({"T": {uuid(1).to_string(): row}}));
+    let file_with_row = |row: Value| schema() + &record(&json!({"T": {uuid(1).to_string(): row}}));
     for (file, message) in [
         (String::new(), "it is empty"),
         ("OVSDB CLUSTER 2 0\n{}".to_owned(), "it is a clustered"),
@@ -172,11 +187,14 @@ fn unreadable_files_report_specific_errors() {
             format!("1}}\n{}", record(&json!({}))),
             "it does not begin with a schema",
         ),
-        (row(Value::Null), "its record 2 is damaged"),
-        (row(json!({"one": "secret"})), "its record 2 is damaged"),
+        (file_with_row(Value::Null), "its record 2 is damaged"),
+        (
+            file_with_row(json!({"optional": "secret"})),
+            "its record 2 is damaged",
+        ),
         (
             schema() + "OVSDB JSON 99999999999 0\n",
-            "its record 2 has more than 8192 MiB",
+            "its record 2 is larger than 8192 MiB",
         ),
     ] {
         let error = read(file.as_bytes()).unwrap_err().to_string();
@@ -186,8 +204,8 @@ fn unreadable_files_report_specific_errors() {
 
 #[test]
 fn truncation_with_trailing_message_drops_only_last_record() {
-    let intact_records = schema() + &record(&json!({"_date": 7}));
-    let last = record(&json!({"_date": 8, "_comment": "text"}));
+    let intact_records = schema() + &record(&json!({"_date": DATE_MS}));
+    let last = record(&json!({"_date": DATE_MS + 1, "_comment": "text"}));
     for message in [
         "\r\n",
         "\nRemoving debug pod ...\n",
@@ -201,7 +219,11 @@ fn truncation_with_trailing_message_drops_only_last_record() {
         };
         for length in 0..end {
             let file = format!("{intact_records}{}{message}", &last[..length]);
-            assert_eq!(read(file.as_bytes()).expect(&file).at_ms, Some(7), "{file}");
+            assert_eq!(
+                read(file.as_bytes()).expect(&file).at_ms,
+                Some(DATE_MS),
+                "{file}"
+            );
         }
     }
 }

@@ -31,11 +31,14 @@ pub(super) struct Transaction {
     pub(super) rows: Vec<WrittenRow>,
     /// Whether sets and maps in modified rows are diffs rather than full values.
     pub(super) is_diff: bool,
+    /// The commit time, in milliseconds since the epoch.
     pub(super) at_ms: Option<i64>,
 }
 
 /// Parses a transaction, skipping any table that isn't in the given layouts.
-pub(super) struct TransactionSeed<'a>(pub(super) &'a [Layout]);
+pub(super) struct TransactionSeed<'a> {
+    pub(super) layouts: &'a [Layout],
+}
 
 impl<'de> DeserializeSeed<'de> for TransactionSeed<'_> {
     type Value = Transaction;
@@ -55,8 +58,9 @@ impl<'de> Visitor<'de> for TransactionSeed<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Transaction, A::Error> {
         let mut transaction = Transaction::default();
         while let Some(key) = map.next_key::<String>()? {
-            let mut layouts = self.0.iter().enumerate();
-            match (&*key, layouts.find(|(_, layout)| *layout.table == *key)) {
+            let mut layouts = self.layouts.iter().enumerate();
+            let requested_table = layouts.find(|(_, layout)| *layout.table == *key);
+            match (&*key, requested_table) {
                 ("_is_diff", _) => transaction.is_diff = map.next_value()?,
                 ("_date", _) => transaction.at_ms = Some(map.next_value()?),
                 (_, Some((index, layout))) => map.next_value_seed(TableSeed {
@@ -64,7 +68,10 @@ impl<'de> Visitor<'de> for TransactionSeed<'_> {
                     layout,
                     rows: &mut transaction.rows,
                 })?,
-                (_, None) => drop(map.next_value::<IgnoredAny>()?),
+                (_, None) => {
+                    // Skip comments and tables that were not requested.
+                    map.next_value::<IgnoredAny>()?;
+                }
             }
         }
         Ok(transaction)
@@ -97,6 +104,7 @@ impl<'de> Visitor<'de> for TableSeed<'_> {
         while let Some((uuid, row)) =
             map.next_entry::<Uuid, Option<BTreeMap<String, Box<RawValue>>>>()?
         {
+            // Re-encode the requested columns in the format of `WrittenRow::values`.
             let columns = self.layout.columns.iter();
             let values = row.map(|row| {
                 let values: Vec<_> = columns

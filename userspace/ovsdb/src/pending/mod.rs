@@ -1,5 +1,9 @@
 //! State shared between the driver and its handles. The driver queues events here, coalesced to one
 //! change per row, and the handles record which conditions, locks and servers they want.
+//!
+//! A condition is a filter on a table's monitored rows. Every change of conditions gets a new
+//! generation number, which shows the consumer (the caller of `Monitor::next`) when it has taken
+//! effect.
 
 use std::{
     collections::HashMap,
@@ -51,19 +55,19 @@ pub struct Batch {
 /// State that the `Driver` shares with `Client`, `Monitor` and `Lock`. The mutex is never held
 /// across an await.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SharedState {
     state: Mutex<State>,
     /// Wakes `Monitor::next` when an event may be ready or the `Driver` has exited.
-    consumer: Notify,
+    wake_consumer: Notify,
     /// Wakes the `Driver` when the wanted conditions, locks or servers may have changed.
-    driver: Notify,
+    wake_driver: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
     queue: Queue,
     /// The monitor conditions that the handles have set.
-    wanted: Conditions,
+    wanted_conditions: Conditions,
     locks: WantedLocks,
     /// The servers that the driver may connect to.
     remotes: Arc<[Remote]>,
@@ -84,14 +88,14 @@ struct Queue {
     /// New conditions have taken effect, so a batch must be delivered even if it is empty.
     conditions_changed: bool,
     /// A `Synced` event for the latest connection is waiting to be delivered.
-    synced: bool,
+    is_synced_pending: bool,
     /// At least one `Synced` event has been delivered.
     has_synced_once: bool,
     /// `changes` holds part of a failed snapshot, and is withheld until the next `Synced`.
-    partial: bool,
+    has_partial_snapshot: bool,
     disconnected: Option<Arc<SessionError>>,
     /// The generation of the active conditions.
-    conditions: u64,
+    generation: u64,
 }
 
 /// Returns the table and UUID of the changed row.
@@ -121,24 +125,25 @@ impl Queue {
                 .entry(key(&change))
                 .or_insert(self.changes.len());
             match self.changes.get_mut(index) {
-                Some(waiting) => waiting.new = change.new,
+                Some(queued) => queued.new = change.new,
                 None => self.changes.push(change),
             }
         }
     }
 
-    fn take(&mut self) -> Option<Event> {
-        if self.synced {
-            self.synced = false;
+    /// Returns the next event: `Synced` first, then changes, then a disconnect.
+    fn pop_event(&mut self) -> Option<Event> {
+        if self.is_synced_pending {
+            self.is_synced_pending = false;
             self.has_synced_once = true;
             return Some(Event::Synced(self.take_batch()));
         }
-        if self.has_synced_once
-            && !self.partial
-            && (self.conditions_changed || !self.changes.is_empty())
-        {
+        let may_deliver = self.has_synced_once && !self.has_partial_snapshot;
+        let has_batch = self.conditions_changed || !self.changes.is_empty();
+        if may_deliver && has_batch {
             let conditions_changed = self.conditions_changed;
             let batch = self.take_batch();
+            // The batch may be empty after all, if its changes cancelled each other out.
             if conditions_changed || !batch.changes.is_empty() {
                 return Some(Event::Changes(batch));
             }
@@ -156,44 +161,44 @@ impl Queue {
         changes.retain(|change| change.old != change.new);
         Batch {
             changes,
-            conditions: self.conditions,
+            conditions: self.generation,
         }
     }
 }
 
-impl Shared {
+impl SharedState {
     pub(crate) fn new(conditions: Vec<MonitorCondition>) -> Self {
         Self {
             state: Mutex::new(State {
-                wanted: Conditions {
+                wanted_conditions: Conditions {
                     tables: conditions,
                     generation: 0,
                 },
                 ..State::default()
             }),
-            consumer: Notify::new(),
-            driver: Notify::new(),
+            wake_consumer: Notify::new(),
+            wake_driver: Notify::new(),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, State> {
         // No critical section leaves the state half-updated, so poisoning can be ignored.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues `Synced` once a new connection has received all its rows. `conditions` is the
-    /// generation that was used to select them.
-    pub(crate) fn on_synced(&self, changes: Vec<Change>, conditions: u64) {
-        let mut state = self.lock();
+    /// Queues `Synced` once a new connection has received all its rows. `generation` identifies
+    /// the conditions that selected them.
+    pub(crate) fn on_synced(&self, changes: Vec<Change>, generation: u64) {
+        let mut state = self.state();
         if !state.monitor_dropped {
             state.queue.add(changes);
-            state.queue.synced = true;
-            state.queue.partial = false;
+            state.queue.is_synced_pending = true;
+            state.queue.has_partial_snapshot = false;
             state.queue.disconnected = None;
-            state.queue.conditions = conditions;
+            state.queue.generation = generation;
         }
         drop(state);
-        self.consumer.notify_one();
+        self.wake_consumer.notify_one();
     }
 
     /// Queues the changes of a monitor update.
@@ -201,67 +206,67 @@ impl Shared {
         if changes.is_empty() {
             return;
         }
-        let mut state = self.lock();
+        let mut state = self.state();
         if !state.monitor_dropped {
             state.queue.add(changes);
         }
         drop(state);
-        self.consumer.notify_one();
+        self.wake_consumer.notify_one();
     }
 
     /// Queues changes from a partially applied snapshot, to be delivered with the next `Synced`.
-    pub(crate) fn on_unsynced_changes(&self, changes: Vec<Change>) {
-        let mut state = self.lock();
+    pub(crate) fn on_partial_snapshot(&self, changes: Vec<Change>) {
+        let mut state = self.state();
         if !state.monitor_dropped && !changes.is_empty() {
             state.queue.add(changes);
-            state.queue.partial = true;
+            state.queue.has_partial_snapshot = true;
         }
     }
 
     /// Records that this generation of conditions has taken effect, and queues a batch to report
     /// it. Any newly matching rows must already be queued.
-    pub(crate) fn on_conditions_applied(&self, conditions: u64) {
-        let mut state = self.lock();
-        state.queue.conditions = conditions;
+    pub(crate) fn on_conditions_applied(&self, generation: u64) {
+        let mut state = self.state();
+        state.queue.generation = generation;
         state.queue.conditions_changed = true;
         drop(state);
-        self.consumer.notify_one();
+        self.wake_consumer.notify_one();
     }
 
     /// Queues `Disconnected`, and resets all locks to `Unknown`.
     pub(crate) fn on_disconnected(&self, error: Arc<SessionError>) {
-        let mut state = self.lock();
+        let mut state = self.state();
         if !state.queue.has_synced_once {
             // If the first `Synced` is still unread, retract it. Its changes will be delivered
             // after the next connection syncs.
-            state.queue.synced = false;
+            state.queue.is_synced_pending = false;
         }
         state.queue.disconnected = Some(error);
         state.locks.reset_states();
         drop(state);
-        self.consumer.notify_one();
+        self.wake_consumer.notify_one();
     }
 
     pub(crate) fn on_connected(&self, remote: Remote) {
-        self.lock().last_remote = Some(remote);
+        self.state().last_remote = Some(remote);
     }
 
     pub(crate) fn last_remote(&self) -> Option<Remote> {
-        self.lock().last_remote.clone()
+        self.state().last_remote.clone()
     }
 
     /// Marks the driver as stopped, so that `next` returns `None` once the queue is drained.
     pub(crate) fn close(&self) {
-        let mut state = self.lock();
+        let mut state = self.state();
         state.closed = true;
         state.locks.reset_states();
         drop(state);
-        self.consumer.notify_one();
+        self.wake_consumer.notify_one();
     }
 
     /// Records that the `Monitor` was dropped, and discards the queued events.
     pub(crate) fn detach_monitor(&self) {
-        let mut state = self.lock();
+        let mut state = self.state();
         state.monitor_dropped = true;
         state.queue = Queue::default();
     }
@@ -270,23 +275,23 @@ impl Shared {
     pub(crate) async fn next(&self) -> Option<Event> {
         loop {
             {
-                let mut state = self.lock();
-                if let Some(event) = state.queue.take() {
+                let mut state = self.state();
+                if let Some(event) = state.queue.pop_event() {
                     return Some(event);
                 }
                 if state.closed {
                     return None;
                 }
             }
-            self.consumer.notified().await;
+            self.wake_consumer.notified().await;
         }
     }
 
     /// Sets the wanted condition for the table at index `table` and returns the resulting
     /// generation.
-    pub(crate) fn want_condition(&self, table: usize, condition: MonitorCondition) -> u64 {
-        let mut state = self.lock();
-        let wanted = &mut state.wanted;
+    pub(crate) fn set_condition(&self, table: usize, condition: MonitorCondition) -> u64 {
+        let mut state = self.state();
+        let wanted = &mut state.wanted_conditions;
         if let Some(slot) = wanted.tables.get_mut(table)
             && *slot != condition
         {
@@ -295,61 +300,61 @@ impl Shared {
         }
         let generation = wanted.generation;
         drop(state);
-        self.driver.notify_one();
+        self.wake_driver.notify_one();
         generation
     }
 
     pub(crate) fn wanted_conditions(&self) -> Conditions {
-        self.lock().wanted.clone()
+        self.state().wanted_conditions.clone()
     }
 
     pub(crate) fn wanted_generation(&self) -> u64 {
-        self.lock().wanted.generation
+        self.state().wanted_conditions.generation
     }
 
     /// Registers a lock handle and subscribes to the lock's state.
-    pub(crate) fn want_lock(&self, name: &Arc<str>) -> watch::Receiver<LockState> {
-        let state = self.lock().locks.add(name);
-        self.driver.notify_one();
+    pub(crate) fn register_lock(&self, name: &Arc<str>) -> watch::Receiver<LockState> {
+        let state = self.state().locks.add(name);
+        self.wake_driver.notify_one();
         state
     }
 
     /// Unregisters a lock handle and wakes the driver, which releases the lock if no handles
     /// remain.
-    pub(crate) fn release_lock(&self, name: &str) {
-        self.lock().locks.remove(name);
-        self.driver.notify_one();
+    pub(crate) fn unregister_lock(&self, name: &str) {
+        self.state().locks.remove(name);
+        self.wake_driver.notify_one();
     }
 
     pub(crate) fn wanted_locks(&self) -> Vec<Arc<str>> {
-        self.lock().locks.names()
+        self.state().locks.names()
     }
 
     /// Publishes a lock's state to its handles.
-    pub(crate) fn set_lock(&self, name: &str, state: LockState) {
-        self.lock().locks.set(name, state);
+    pub(crate) fn set_lock_state(&self, name: &str, state: LockState) {
+        self.state().locks.set_state(name, state);
     }
 
     /// Replaces the list of servers, and wakes the driver.
-    pub(crate) fn want_remotes(&self, remotes: Vec<Remote>) {
-        self.lock().remotes = remotes.into();
-        self.driver.notify_one();
+    pub(crate) fn set_remotes(&self, remotes: Vec<Remote>) {
+        self.state().remotes = remotes.into();
+        self.wake_driver.notify_one();
     }
 
     pub(crate) fn wanted_remotes(&self) -> Arc<[Remote]> {
-        Arc::clone(&self.lock().remotes)
+        Arc::clone(&self.state().remotes)
     }
 
     /// Waits until the wanted servers differ from `current`.
     pub(crate) async fn remotes_changed(&self, current: &[Remote]) {
         while *self.wanted_remotes() == *current {
-            self.wanted_changed().await;
+            self.wait_for_wanted_change().await;
         }
     }
 
     /// Waits until the wanted conditions, locks or servers may have changed.
-    pub(crate) async fn wanted_changed(&self) {
-        self.driver.notified().await;
+    pub(crate) async fn wait_for_wanted_change(&self) {
+        self.wake_driver.notified().await;
     }
 }
 

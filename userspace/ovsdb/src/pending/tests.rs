@@ -3,6 +3,11 @@
 use super::*;
 use crate::value::{Datum, Row};
 
+const ROW_A: u128 = 1;
+const ROW_B: u128 = 2;
+/// The generation of the monitor conditions before any change.
+const INITIAL_GENERATION: u64 = 0;
+
 fn row(value: i64) -> Row {
     Row::new(["value"].map(Arc::from).into(), vec![Datum::from(value)]).unwrap()
 }
@@ -16,23 +21,35 @@ fn change(number: u128, old: Option<i64>, new: Option<i64>) -> Change {
     }
 }
 
+fn inserted(number: u128, value: i64) -> Change {
+    change(number, None, Some(value))
+}
+
+fn modified(number: u128, old: i64, new: i64) -> Change {
+    change(number, Some(old), Some(new))
+}
+
+fn deleted(number: u128, value: i64) -> Change {
+    change(number, Some(value), None)
+}
+
 fn connection_error() -> Arc<SessionError> {
     Arc::new(SessionError::MonitorCanceled)
 }
 
-fn next(shared: &Shared) -> Option<Event> {
-    shared.lock().queue.take()
+fn next_event(shared: &SharedState) -> Option<Event> {
+    shared.state().queue.pop_event()
 }
 
-fn synced() -> Shared {
-    let shared = Shared::new(Vec::new());
-    shared.on_synced(Vec::new(), 0);
-    assert!(matches!(next(&shared), Some(Event::Synced(_))));
+fn synced_state() -> SharedState {
+    let shared = SharedState::new(Vec::new());
+    shared.on_synced(Vec::new(), INITIAL_GENERATION);
+    assert!(matches!(next_event(&shared), Some(Event::Synced(_))));
     shared
 }
 
 #[track_caller]
-fn changes(event: Option<Event>) -> Vec<Change> {
+fn expect_changes(event: Option<Event>) -> Vec<Change> {
     match event {
         Some(Event::Changes(batch)) => batch.changes,
         other => panic!("{other:?}"),
@@ -41,84 +58,94 @@ fn changes(event: Option<Event>) -> Vec<Change> {
 
 #[test]
 fn changes_to_same_row_are_coalesced() {
-    let shared = synced();
-    shared.on_changes(vec![change(1, None, Some(1)), change(2, Some(1), Some(2))]);
-    shared.on_changes(vec![change(1, Some(1), Some(2))]);
-    shared.on_changes(vec![change(2, Some(2), None)]);
+    let shared = synced_state();
+    shared.on_changes(vec![inserted(ROW_A, 1), modified(ROW_B, 1, 2)]);
+    shared.on_changes(vec![modified(ROW_A, 1, 2)]);
+    shared.on_changes(vec![deleted(ROW_B, 2)]);
     assert_eq!(
-        changes(next(&shared)),
-        [change(1, None, Some(2)), change(2, Some(1), None)]
+        expect_changes(next_event(&shared)),
+        [inserted(ROW_A, 2), deleted(ROW_B, 1)]
     );
-    assert!(next(&shared).is_none());
+    assert!(next_event(&shared).is_none());
 }
 
 #[test]
 fn reverted_change_is_not_reported() {
-    let shared = synced();
-    shared.on_changes(vec![change(1, None, Some(1))]);
-    shared.on_changes(vec![change(1, Some(1), None)]);
-    assert!(next(&shared).is_none());
+    let shared = synced_state();
+    shared.on_changes(vec![inserted(ROW_A, 1)]);
+    shared.on_changes(vec![deleted(ROW_A, 1)]);
+    assert!(next_event(&shared).is_none());
 }
 
 #[test]
 fn changes_are_withheld_until_first_sync() {
-    let shared = Shared::new(Vec::new());
-    shared.on_unsynced_changes(vec![change(1, None, Some(1))]);
-    assert!(next(&shared).is_none());
+    let shared = SharedState::new(Vec::new());
+    shared.on_partial_snapshot(vec![inserted(ROW_A, 1)]);
+    assert!(next_event(&shared).is_none());
     shared.on_disconnected(connection_error());
-    assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
-    shared.on_synced(vec![change(2, None, Some(2))], 3);
-    let Some(Event::Synced(batch)) = next(&shared) else {
+    assert!(matches!(
+        next_event(&shared),
+        Some(Event::Disconnected { .. })
+    ));
+    let generation = 3;
+    shared.on_synced(vec![inserted(ROW_B, 2)], generation);
+    let Some(Event::Synced(batch)) = next_event(&shared) else {
         panic!("unexpected event");
     };
-    assert_eq!(batch.conditions, 3);
-    assert_eq!(
-        batch.changes,
-        [change(1, None, Some(1)), change(2, None, Some(2))]
-    );
+    assert_eq!(batch.conditions, generation);
+    assert_eq!(batch.changes, [inserted(ROW_A, 1), inserted(ROW_B, 2)]);
 }
 
 #[test]
 fn unread_first_snapshot_is_merged_into_next() {
-    let shared = Shared::new(Vec::new());
-    shared.on_synced(vec![change(1, None, Some(1))], 0);
+    let shared = SharedState::new(Vec::new());
+    shared.on_synced(vec![inserted(ROW_A, 1)], INITIAL_GENERATION);
     shared.on_disconnected(connection_error());
-    assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
-    assert!(next(&shared).is_none());
-    shared.on_synced(vec![change(1, Some(1), Some(2))], 0);
-    let Some(Event::Synced(batch)) = next(&shared) else {
+    assert!(matches!(
+        next_event(&shared),
+        Some(Event::Disconnected { .. })
+    ));
+    assert!(next_event(&shared).is_none());
+    shared.on_synced(vec![modified(ROW_A, 1, 2)], INITIAL_GENERATION);
+    let Some(Event::Synced(batch)) = next_event(&shared) else {
         panic!("unexpected event");
     };
-    assert_eq!(batch.changes, [change(1, None, Some(2))]);
+    assert_eq!(batch.changes, [inserted(ROW_A, 2)]);
 }
 
 #[test]
 fn queued_changes_are_delivered_before_disconnect() {
-    let shared = synced();
-    shared.on_changes(vec![change(1, None, Some(1))]);
+    let shared = synced_state();
+    shared.on_changes(vec![inserted(ROW_A, 1)]);
     shared.on_disconnected(connection_error());
-    assert_eq!(changes(next(&shared)).len(), 1);
-    assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
+    assert_eq!(expect_changes(next_event(&shared)).len(), 1);
+    assert!(matches!(
+        next_event(&shared),
+        Some(Event::Disconnected { .. })
+    ));
 }
 
 #[test]
 fn unread_disconnect_is_dropped_on_reconnect() {
-    let shared = synced();
+    let shared = synced_state();
     shared.on_disconnected(connection_error());
-    shared.on_synced(Vec::new(), 0);
-    assert!(matches!(next(&shared), Some(Event::Synced(_))));
-    assert!(next(&shared).is_none());
+    shared.on_synced(Vec::new(), INITIAL_GENERATION);
+    assert!(matches!(next_event(&shared), Some(Event::Synced(_))));
+    assert!(next_event(&shared).is_none());
 }
 
 #[test]
 fn partial_snapshot_is_withheld_until_sync() {
-    let shared = synced();
+    let shared = synced_state();
     shared.on_disconnected(connection_error());
-    shared.on_unsynced_changes(vec![change(1, None, Some(1))]);
-    assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
-    assert!(next(&shared).is_none());
-    shared.on_synced(Vec::new(), 0);
-    let Some(Event::Synced(batch)) = next(&shared) else {
+    shared.on_partial_snapshot(vec![inserted(ROW_A, 1)]);
+    assert!(matches!(
+        next_event(&shared),
+        Some(Event::Disconnected { .. })
+    ));
+    assert!(next_event(&shared).is_none());
+    shared.on_synced(Vec::new(), INITIAL_GENERATION);
+    let Some(Event::Synced(batch)) = next_event(&shared) else {
         panic!("unexpected event");
     };
     assert_eq!(batch.changes.len(), 1);
@@ -126,21 +153,23 @@ fn partial_snapshot_is_withheld_until_sync() {
 
 #[test]
 fn condition_change_emits_batch_even_if_empty() {
-    let shared = synced();
-    shared.on_conditions_applied(4);
-    let Some(Event::Changes(batch)) = next(&shared) else {
+    let shared = synced_state();
+    let generation = 4;
+    shared.on_conditions_applied(generation);
+    let Some(Event::Changes(batch)) = next_event(&shared) else {
         panic!("unexpected event");
     };
-    assert_eq!((batch.conditions, batch.changes.len()), (4, 0));
-    assert!(next(&shared).is_none());
+    assert_eq!(batch.conditions, generation);
+    assert_eq!(batch.changes, []);
+    assert!(next_event(&shared).is_none());
 }
 
 #[test]
 fn nothing_is_queued_after_the_monitor_is_dropped() {
-    let shared = synced();
+    let shared = synced_state();
     shared.detach_monitor();
     for number in 0..1000 {
-        shared.on_changes(vec![change(number, None, Some(1))]);
+        shared.on_changes(vec![inserted(number, 1)]);
     }
-    assert!(shared.lock().queue.changes.is_empty());
+    assert!(shared.state().queue.changes.is_empty());
 }

@@ -11,7 +11,7 @@ use super::{
     value::Uuid,
     wire::{
         condition::Clause,
-        message::write_params,
+        message::serialise_params,
         monitor::{MonitorCondition, MonitorRequest, TableRequest},
         schema,
     },
@@ -20,7 +20,7 @@ use super::{
 /// The built-in database that holds the status of each database on a server.
 pub(crate) const DATABASE: &str = "_Server";
 /// The ID of the `_Server` monitor in requests and updates.
-const MONITOR: &str = "server";
+const MONITOR_ID: &str = "server";
 
 /// The highest Raft log index that any member of a cluster has reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,7 +76,7 @@ impl ServerHealth {
         let name = Clause::equal("name", &*self.database);
         let condition = [MonitorCondition::AnyOf(vec![name])];
         let requests = schema::monitor_requests(self.cache.layouts(), &condition);
-        write_params(&(DATABASE, MONITOR, requests, Uuid::NIL))
+        serialise_params(&(DATABASE, MONITOR_ID, requests, Uuid::NIL))
     }
 
     /// Applies the reply to the request built by [`Self::monitor_params`].
@@ -96,7 +96,7 @@ impl ServerHealth {
     /// Fails if the update is malformed, or the server has become unhealthy.
     pub(crate) fn apply_update(&mut self, params: &[u8]) -> Result<(), SessionError> {
         self.cache
-            .update3(params, MONITOR, &mut Vec::new())
+            .update3(params, MONITOR_ID, &mut Vec::new())
             .map_err(update_error(DATABASE))?;
         Ok(self.check()?)
     }
@@ -106,13 +106,15 @@ impl ServerHealth {
         self.newest
     }
 
+    /// Fails if the server is unhealthy, and records its log position.
     fn check(&mut self) -> Result<(), UnfitServer> {
         // If the database doesn't exist on this server, later requests for it will report the
         // error.
+        // The cache has one table, and the monitor condition selects at most one row.
         let Some((_, row)) = self.cache.rows(0).next() else {
             return Ok(());
         };
-        let model = match row.string("model").as_deref() {
+        let upstream = match row.string("model").as_deref() {
             Ok("clustered") => "cluster",
             Ok("relay") => "relay source",
             // A standalone database cannot be disconnected or behind.
@@ -123,9 +125,10 @@ impl ServerHealth {
             return Err(UnfitServer::Disconnected {
                 remote: self.remote.clone(),
                 database: Arc::clone(&self.database),
-                model,
+                model: upstream,
             });
         }
+        // Log indexes are only comparable within one cluster, whose ID is in `cid`.
         if let (Ok(&[cluster]), Ok(Some(index))) =
             (row.uuids("cid").as_deref(), row.optional_integer("index"))
         {

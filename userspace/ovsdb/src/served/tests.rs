@@ -23,9 +23,25 @@ fn health(leader_only: bool, newest: LogPosition) -> ServerHealth {
     ServerHealth::new(SCHEMA.as_bytes(), &remote, &options, Some(newest)).unwrap()
 }
 
-fn columns(model: &str, connected: bool, leader: bool, cluster: &str, index: i64) -> String {
+fn leader_only_health(newest: LogPosition) -> ServerHealth {
+    health(true, newest)
+}
+
+fn any_member_health(newest: LogPosition) -> ServerHealth {
+    health(false, newest)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    Leader,
+    Follower,
+}
+
+/// Builds the `Database` row of a connected cluster member at log position `index`.
+fn member_row(role: Role, cluster: &str, index: i64) -> String {
+    let leader = role == Role::Leader;
     format!(
-        r#"{{"name":"D","model":"{model}","connected":{connected},"leader":{leader},"cid":["uuid","{cluster}"],"index":{index}}}"#
+        r#"{{"name":"D","model":"clustered","connected":true,"leader":{leader},"cid":["uuid","{cluster}"],"index":{index}}}"#
     )
 }
 
@@ -38,7 +54,7 @@ fn update(columns: &str) -> String {
 }
 
 #[track_caller]
-fn unfit(result: Result<(), SessionError>) -> UnfitServer {
+fn expect_unfit(result: Result<(), SessionError>) -> UnfitServer {
     match result {
         Err(SessionError::Unfit(unfit)) => unfit,
         other => panic!("{other:?}"),
@@ -47,59 +63,61 @@ fn unfit(result: Result<(), SessionError>) -> UnfitServer {
 
 #[test]
 fn standalone_server_is_always_accepted() {
-    let mut health = health(true, LogPosition::default());
+    let mut health = leader_only_health(LogPosition::default());
     let row = r#"{"name":"D","model":"standalone","connected":false,"leader":false}"#;
     health.apply_reply(reply(row).as_bytes()).unwrap();
 }
 
 #[test]
 fn unlisted_database_does_not_fail_health_check() {
-    let mut health = health(true, LogPosition::default());
+    let mut health = leader_only_health(LogPosition::default());
     let empty_reply = format!(r#"[false,"{NIL}",{{}}]"#);
     health.apply_reply(empty_reply.as_bytes()).unwrap();
 }
 
 #[test]
 fn follower_is_accepted_unless_leader_only() {
-    let row = reply(&columns("clustered", true, false, CLUSTER, 7));
+    let row = reply(&member_row(Role::Follower, CLUSTER, 7));
     let newest = LogPosition::default();
-    health(false, newest).apply_reply(row.as_bytes()).unwrap();
-    let reason = unfit(health(true, newest).apply_reply(row.as_bytes()));
+    any_member_health(newest)
+        .apply_reply(row.as_bytes())
+        .unwrap();
+    let reason = expect_unfit(leader_only_health(newest).apply_reply(row.as_bytes()));
     assert_eq!(
         reason.to_string(),
-        "tcp:10.0.0.1:6642 is not the leader of the cluster of database D, and the leader is required"
+        "tcp:10.0.0.1:6642 is not the cluster leader for database D, but the leader is required"
     );
 }
 
 #[test]
 fn losing_leadership_or_cluster_fails_health_check() {
     for (change, expected) in [
-        (r#"{"leader":false}"#, "is not the leader of the cluster"),
+        (r#"{"leader":false}"#, "is not the cluster leader"),
         (r#"{"connected":false}"#, "is disconnected from the cluster"),
     ] {
-        let mut health = health(true, LogPosition::default());
-        let row = columns("clustered", true, true, CLUSTER, 7);
+        let mut health = leader_only_health(LogPosition::default());
+        let row = member_row(Role::Leader, CLUSTER, 7);
         health.apply_reply(reply(&row).as_bytes()).unwrap();
         health
             .apply_update(update(r#"{"index":8}"#).as_bytes())
             .unwrap();
-        let error = unfit(health.apply_update(update(change).as_bytes())).to_string();
+        let error = expect_unfit(health.apply_update(update(change).as_bytes())).to_string();
         assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
 fn disconnected_relay_is_rejected() {
-    let mut health = health(false, LogPosition::default());
+    let mut health = any_member_health(LogPosition::default());
     let row = r#"{"name":"D","model":"relay","connected":false,"leader":true}"#;
-    let reason = unfit(health.apply_reply(reply(row).as_bytes()));
+    let reason = expect_unfit(health.apply_reply(reply(row).as_bytes()));
     assert!(reason.to_string().contains("relay source"), "{reason}");
 }
 
 #[test]
 fn lagging_member_is_rejected_until_caught_up() {
-    let mut first = health(false, LogPosition::default());
-    let reply_at_index = |cluster, index| reply(&columns("clustered", true, false, cluster, index));
+    let mut first = any_member_health(LogPosition::default());
+    let reply_at_index = |cluster, index| reply(&member_row(Role::Follower, cluster, index));
     first
         .apply_reply(reply_at_index(CLUSTER, 7).as_bytes())
         .unwrap();
@@ -107,7 +125,8 @@ fn lagging_member_is_rejected_until_caught_up() {
         .apply_update(update(r#"{"index":9}"#).as_bytes())
         .unwrap();
     let newest = first.newest_log_position();
-    let reason = unfit(health(false, newest).apply_reply(reply_at_index(CLUSTER, 8).as_bytes()));
+    let reason =
+        expect_unfit(any_member_health(newest).apply_reply(reply_at_index(CLUSTER, 8).as_bytes()));
     assert!(
         matches!(
             reason,
@@ -119,11 +138,11 @@ fn lagging_member_is_rejected_until_caught_up() {
         ),
         "{reason:?}"
     );
-    health(false, newest)
+    any_member_health(newest)
         .apply_reply(reply_at_index(CLUSTER, 9).as_bytes())
         .unwrap();
     // A recreated cluster starts a new log, so a lower index is fine.
-    health(false, newest)
+    any_member_health(newest)
         .apply_reply(reply_at_index(OTHER_CLUSTER, 1).as_bytes())
         .unwrap();
 }

@@ -31,10 +31,12 @@ pub enum TlsError {
         source: rustls::Error,
     },
     /// The server or CA certificate has expired.
-    #[error("the server's certificate or its CA's has expired: renew it on the server")]
+    #[error("the server's certificate or CA certificate has expired: renew it on the server")]
     Expired(#[source] rustls::Error),
     /// The server or CA certificate is not yet valid.
-    #[error("the server's certificate or its CA's is not valid yet: are both clocks right?")]
+    #[error(
+        "the server's certificate or CA certificate is not valid yet: are both clocks correct?"
+    )]
     NotYetValid(#[source] rustls::Error),
     /// The server's certificate is for another host.
     #[error("the server's certificate is not for {host} but for {}", presented.join(", "))]
@@ -116,9 +118,9 @@ impl TlsError {
         let reason = match alert {
             Alert::CertificateExpired => "it has expired; renew it",
             Alert::UnknownCA => "it is from a CA that the server does not know",
-            Alert::CertificateRequired | Alert::NoCertificate => "the server got none",
+            Alert::CertificateRequired | Alert::NoCertificate => "the server did not receive one",
             Alert::CertificateRevoked => "it was revoked",
-            Alert::UnsupportedCertificate => "it is of a kind that the server does not support",
+            Alert::UnsupportedCertificate => "the server does not support its type",
             Alert::BadCertificate | Alert::CertificateUnknown | Alert::AccessDenied => {
                 "it is not valid"
             }
@@ -146,9 +148,9 @@ fn describe(error: &rustls::Error) -> &'static str {
             "the server's certificate has CA:TRUE: issue it again with CA:FALSE"
         }
         Some(webpki::Error::UnsupportedCertVersion) => {
-            "the server's certificate is not of X.509 version 3: issue it again"
+            "the server's certificate is not X.509 version 3: issue it again"
         }
-        _ => "the server's certificate is refused",
+        _ => "the server's certificate was rejected",
     }
 }
 
@@ -165,7 +167,7 @@ mod tests {
         assert!(message(CertificateError::Other(fault)).contains("lacks CA:TRUE"));
         assert_eq!(
             message(CertificateError::BadEncoding),
-            "the server's certificate is refused"
+            "the server's certificate was rejected"
         );
     }
 }

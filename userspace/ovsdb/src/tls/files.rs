@@ -13,7 +13,7 @@ use tokio_rustls::rustls::{
 
 use super::error::{Cause, TlsError};
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
     // Reading a FIFO could block the thread forever.
     let read = || {
         if !fs::metadata(path)?.is_file() {
@@ -42,20 +42,20 @@ fn malformed(path: &Path) -> impl FnOnce(pem::Error) -> TlsError {
 
 /// Loads all certificates from a PEM file, in order. Fails if there aren't any.
 pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let certificates: Vec<_> = CertificateDer::pem_slice_iter(&read(path)?)
+    let certificates: Vec<_> = CertificateDer::pem_slice_iter(&read_pem(path)?)
         .collect::<Result<_, _>>()
         .map_err(malformed(path))?;
     if certificates.is_empty() {
-        return Err(invalid_content(path, "holds no certificate", None));
+        return Err(invalid_content(path, "contains no certificate", None));
     }
     Ok(certificates)
 }
 
 /// Loads the first private key from a PEM file.
 pub(super) fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|error| match error {
+    PrivateKeyDer::from_pem_slice(&read_pem(path)?).map_err(|error| match error {
         pem::Error::NoItemsFound => {
-            invalid_content(path, "holds no private key, or an encrypted one", None)
+            invalid_content(path, "contains no private key, or an encrypted one", None)
         }
         error => malformed(path)(error),
     })
@@ -66,7 +66,7 @@ pub(super) fn read_ca_certificates(path: &Path) -> Result<RootCertStore, TlsErro
     let mut roots = RootCertStore::empty();
     for certificate in read_certificates(path)? {
         roots.add(certificate).map_err(|source| {
-            let problem = "holds a certificate that cannot be a CA";
+            let problem = "contains a certificate that cannot be a CA";
             invalid_content(path, problem, Some(source.into()))
         })?;
     }

@@ -23,7 +23,7 @@ use verify::AuthorityVerifier;
 
 /// Caps the number of threads reading TLS files. On a hung file system, every connection attempt
 /// leaves a thread blocked.
-static READERS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
+static READER_THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
 
 /// Performs the TLS handshake over `stream`, using `host` as the server name.
 ///
@@ -39,10 +39,11 @@ pub(crate) async fn connect(
         TlsError::unusable(problem, None)
     })?;
     let paths = files.clone();
-    let permit = READERS.acquire().await;
+    let permit = READER_THREADS.acquire().await;
     let read = move || {
+        // The thread holds the permit until it finishes, even if the caller gives up.
         let _permit = permit;
-        config(&paths)
+        load_config(&paths)
     };
     let config = tokio::task::spawn_blocking(read)
         .await
@@ -55,7 +56,7 @@ pub(crate) async fn connect(
 
 /// Builds the client TLS configuration. This is cheaper than the handshake itself, so it isn't
 /// cached.
-fn config(paths: &TlsFiles) -> Result<ClientConfig, TlsError> {
+fn load_config(paths: &TlsFiles) -> Result<ClientConfig, TlsError> {
     let chain = files::read_certificates(&paths.certificate)?;
     let key = files::read_private_key(&paths.private_key)?;
     let roots = files::read_ca_certificates(&paths.ca_cert)?;

@@ -85,39 +85,49 @@ impl ServerCertVerifier for AuthorityVerifier {
 /// a certificate that failed the standard name check. An empty list means that the certificate is
 /// acceptable. Returns `None` if the names cannot be parsed.
 fn conflicting_names(certificate: &[u8], server_name: &ServerName<'_>) -> Option<Vec<String>> {
-    const DNS: u32 = 2;
-    const IP: u32 = 7;
+    // The tags of `dNSName` and `iPAddress` in a `GeneralName` (RFC 5280, 4.2.1.6).
+    const DNS_TAG: u32 = 2;
+    const IP_TAG: u32 = 7;
 
-    let signed_part = *children(AnyRef::from_der(certificate).ok()?)?.first()?;
-    let fields = children(signed_part)?;
+    // A certificate's first element is the part that the CA signed (`TBSCertificate`).
+    let certificate = AnyRef::from_der(certificate).ok()?;
+    let signed_part = *der_children(certificate)?.first()?;
+    let fields = der_children(signed_part)?;
     // webpki only accepts v3 certificates without unique identifiers, so the subject is always at
     // index 5 and the extensions at index 7.
     let subject = *fields.get(5)?;
-    let names = match fields.get(7) {
+    let alt_names = match fields.get(7) {
         Some(extensions) => alternative_names(*extensions)?,
         None => Vec::new(),
     };
 
-    if names.is_empty() {
+    // Without SANs, only the common name can conflict.
+    if alt_names.is_empty() {
         let name = common_name(subject)
             .filter(|name| is_ip_or_dotted_name(name) && !matches_server_name(server_name, name));
         return Some(name.into_iter().collect());
     }
-    let names = names
-        .iter()
-        .filter_map(|name| match (server_name, name.tag().number().0) {
-            (ServerName::IpAddress(_), IP) => {
-                let address = <[u8; 4]>::try_from(name.value())
-                    .map(IpAddr::from)
-                    .or_else(|_| <[u8; 16]>::try_from(name.value()).map(IpAddr::from));
-                Some(address.map_or_else(|_| "an invalid address".to_owned(), |ip| ip.to_string()))
-            }
-            (ServerName::DnsName(_), DNS) => String::from_utf8(name.value().to_vec())
-                .ok()
-                .filter(|name| has_host_name_syntax(name)),
-            _ => None,
-        });
-    Some(names.collect())
+
+    // Only SANs of the same type as `server_name` can conflict with it.
+    let conflicts =
+        alt_names
+            .iter()
+            .filter_map(|name| match (server_name, name.tag().number().value()) {
+                (ServerName::IpAddress(_), IP_TAG) => {
+                    let address = <[u8; 4]>::try_from(name.value())
+                        .map(IpAddr::from)
+                        .or_else(|_| <[u8; 16]>::try_from(name.value()).map(IpAddr::from));
+                    Some(
+                        address
+                            .map_or_else(|_| "an invalid address".to_owned(), |ip| ip.to_string()),
+                    )
+                }
+                (ServerName::DnsName(_), DNS_TAG) => String::from_utf8(name.value().to_vec())
+                    .ok()
+                    .filter(|name| has_host_name_syntax(name)),
+                _ => None,
+            });
+    Some(conflicts.collect())
 }
 
 fn has_host_name_syntax(name: &str) -> bool {
@@ -138,10 +148,14 @@ fn matches_server_name(server: &ServerName<'_>, name: &str) -> bool {
     }
 }
 
+/// Returns the SANs in a certificate's extensions, or `None` if they are malformed.
 fn alternative_names(extensions: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
+    // OID 2.5.29.17.
     const SUBJECT_ALT_NAME: [u8; 3] = [0x55, 29, 17];
-    for extension in children(*children(extensions)?.first()?)? {
-        let parts = children(extension)?;
+    // The list is wrapped in an explicit tag. Each entry has its OID first and its value last.
+    let extension_list = *der_children(extensions)?.first()?;
+    for extension in der_children(extension_list)? {
+        let parts = der_children(extension)?;
         if parts.first()?.value() == SUBJECT_ALT_NAME {
             return Vec::from_der(parts.last()?.value()).ok();
         }
@@ -151,20 +165,23 @@ fn alternative_names(extensions: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
 
 /// Returns the first common name in `subject`.
 fn common_name(subject: AnyRef<'_>) -> Option<String> {
+    // OID 2.5.4.3.
     const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
-    children(subject)?
+    // A subject is a sequence of sets of (OID, value) attributes.
+    der_children(subject)?
         .into_iter()
-        .filter_map(children)
+        .filter_map(der_children)
         .flatten()
-        .find_map(|attribute| match *children(attribute)? {
-            [kind, text] if kind.value() == COMMON_NAME => {
+        .find_map(|attribute| match *der_children(attribute)? {
+            [oid, text] if oid.value() == COMMON_NAME => {
                 String::from_utf8(text.value().to_vec()).ok()
             }
             _ => None,
         })
 }
 
-fn children(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
+/// Returns the elements of a DER container, whatever its tag.
+fn der_children(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
     AnyRef::new(Tag::Sequence, parent.value())
         .ok()?
         .decode_as()

@@ -3,7 +3,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 /// After a message larger than this, the input buffer is replaced to free its memory.
-const KEEP_BYTES: usize = 256 * 1024;
+const MAX_RETAINED_BYTES: usize = 256 * 1024;
 
 /// Splits a byte stream into JSON objects. Each byte is scanned only once, regardless of how the
 /// input is chunked.
@@ -75,7 +75,7 @@ impl Framer {
             Some(end) => {
                 *self = Self::new(self.limit);
                 let frame = input.split_to(end).freeze();
-                if frame.len() > KEEP_BYTES {
+                if frame.len() > MAX_RETAINED_BYTES {
                     // Copy the rest, so that the large buffer is freed together with this message.
                     *input = BytesMut::from(&input[..]);
                 }
@@ -176,10 +176,12 @@ mod tests {
     #[test]
     fn buffer_is_released_after_large_message() {
         let mut input = BytesMut::new();
-        input.extend_from_slice(format!("{{\"a\":\"{}\"}}{{", "x".repeat(KEEP_BYTES)).as_bytes());
+        input.extend_from_slice(
+            format!("{{\"a\":\"{}\"}}{{", "x".repeat(MAX_RETAINED_BYTES)).as_bytes(),
+        );
         let frame = Framer::new(usize::MAX).take(&mut input).unwrap();
         assert!(frame.is_some());
-        assert!(input.capacity() < KEEP_BYTES);
+        assert!(input.capacity() < MAX_RETAINED_BYTES);
         assert_eq!(&input[..], b"{");
     }
 

@@ -61,11 +61,12 @@ impl MonitorRequest {
 impl TableRequest {
     /// Requests the given columns for every row in `table`. All the columns must exist.
     pub fn new<'a>(table: impl Into<Arc<str>>, columns: impl IntoIterator<Item = &'a str>) -> Self {
+        let required = true;
         Self {
             table: table.into(),
             columns: columns
                 .into_iter()
-                .map(|column| (column.into(), true))
+                .map(|column| (column.into(), required))
                 .collect(),
             condition: MonitorCondition::Every,
         }
@@ -74,7 +75,8 @@ impl TableRequest {
     /// Adds a column that is skipped if it isn't in the database's schema.
     #[must_use]
     pub fn optional_column(mut self, column: impl Into<Arc<str>>) -> Self {
-        self.columns.push((column.into(), false));
+        let required = false;
+        self.columns.push((column.into(), required));
         self
     }
 
@@ -98,11 +100,14 @@ impl Serialize for MonitorCondition {
 }
 
 /// Builds the `<monitor-cond-update-requests>` of `monitor_cond_change` from table names and their
-/// new conditions.
+/// new conditions. It serialises as `{"TABLE": [{"where": CONDITION}]}`.
 pub(crate) fn condition_changes<'a>(
     changes: impl Iterator<Item = (&'a str, &'a MonitorCondition)>,
 ) -> BTreeMap<&'a str, [BTreeMap<&'static str, &'a MonitorCondition>; 1]> {
     changes
-        .map(|(table, condition)| (table, [[("where", condition)].into()]))
+        .map(|(table, condition)| {
+            let request = BTreeMap::from([("where", condition)]);
+            (table, [request])
+        })
         .collect()
 }

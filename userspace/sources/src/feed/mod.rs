@@ -1,5 +1,8 @@
 //! The channel between the task that watches Node and `UplinkState` objects and its consumer. The
 //! task writes objects and status to a `Publisher`, and the consumer reads them from a `NodeFeed`.
+//!
+//! `UplinkState` is an OVN-Kubernetes resource that describes one uplink on one node. The objects
+//! of both kinds together form the inventory.
 
 use std::{
     collections::BTreeMap,
@@ -113,7 +116,10 @@ impl NodeFeed {
     /// does not borrow the feed.
     pub fn failed(&self) -> impl Future<Output = ()> + use<> {
         let mut status = self.status.clone();
-        async move { drop(status.wait_for(|status| status.nodes.failures > 0).await) }
+        async move {
+            // An error means that the task has exited, which also ends the wait.
+            let _failed_or_exited = status.wait_for(|status| status.nodes.failures > 0).await;
+        }
     }
 }
 
@@ -124,7 +130,10 @@ impl Drop for NodeFeed {
 }
 
 /// Creates a feed named `source`. `spawn` starts the task that publishes to it.
-pub(super) fn feed(source: String, spawn: impl FnOnce(Publisher) -> JoinHandle<()>) -> NodeFeed {
+pub(super) fn spawn_feed(
+    source: String,
+    spawn: impl FnOnce(Publisher) -> JoinHandle<()>,
+) -> NodeFeed {
     let (inventory, inventory_receiver) = watch::channel(None);
     let (status, status_receiver) = watch::channel(SourceStatus {
         source,
@@ -136,7 +145,7 @@ pub(super) fn feed(source: String, spawn: impl FnOnce(Publisher) -> JoinHandle<(
         inventory,
         status,
         warnings,
-        draft: Mutex::default(),
+        partial: Mutex::default(),
     };
     NodeFeed {
         inventory: inventory_receiver,
@@ -148,7 +157,7 @@ pub(super) fn feed(source: String, spawn: impl FnOnce(Publisher) -> JoinHandle<(
 
 /// An update was rejected because it would leave no Nodes, and every cluster has at least one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no Node was found; any nodes that were known before are kept")]
+#[error("no Node was found; keeping any previously known nodes")]
 pub(super) struct NoNodes;
 
 /// The writing end of a `NodeFeed`: publishes Node and `UplinkState` objects, the read status and
@@ -158,14 +167,14 @@ pub(super) struct Publisher {
     inventory: watch::Sender<Option<Arc<Inventory>>>,
     status: watch::Sender<SourceStatus>,
     warnings: watch::Sender<Vec<String>>,
-    draft: Mutex<Draft>,
+    partial: Mutex<PartialInventory>,
 }
 
 type ObjectsByName<T> = Option<BTreeMap<Arc<str>, T>>;
 
 /// The objects known so far. A kind is `None` until it has been listed completely.
 #[derive(Debug, Default)]
-pub(super) struct Draft {
+pub(super) struct PartialInventory {
     nodes: ObjectsByName<Node>,
     uplinks: ObjectsByName<UplinkState>,
 }
@@ -177,19 +186,19 @@ pub(super) trait Object: PartialEq + Send + Sized {
     /// Parses an object in the API's JSON form, and returns it with its name.
     fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError>;
 
-    /// Returns the draft's objects of this kind.
-    fn objects_mut(draft: &mut Draft) -> &mut ObjectsByName<Self>;
+    /// Returns the partial inventory's objects of this kind.
+    fn objects_mut(partial: &mut PartialInventory) -> &mut ObjectsByName<Self>;
 }
 
 impl Object for Node {
     const KIND: Kind = Kind::Node;
 
     fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
-        Self::read(object)
+        Self::from_json(object)
     }
 
-    fn objects_mut(draft: &mut Draft) -> &mut ObjectsByName<Self> {
-        &mut draft.nodes
+    fn objects_mut(partial: &mut PartialInventory) -> &mut ObjectsByName<Self> {
+        &mut partial.nodes
     }
 }
 
@@ -197,26 +206,26 @@ impl Object for UplinkState {
     const KIND: Kind = Kind::UplinkState;
 
     fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
-        Self::read(object)
+        Self::from_json(object)
     }
 
-    fn objects_mut(draft: &mut Draft) -> &mut ObjectsByName<Self> {
-        &mut draft.uplinks
+    fn objects_mut(partial: &mut PartialInventory) -> &mut ObjectsByName<Self> {
+        &mut partial.uplinks
     }
 }
 
 impl Publisher {
     /// Replaces all objects of a kind. Publishes the inventory if they differ, and both kinds have
     /// been listed.
-    pub(super) fn replace<T: Object>(&self, all: BTreeMap<Arc<str>, T>) -> Result<(), NoNodes> {
-        self.edit_and_publish(|draft| draft.replace(all))
+    pub(super) fn replace<T: Object>(&self, objects: BTreeMap<Arc<str>, T>) -> Result<(), NoNodes> {
+        self.edit_and_publish(|partial| partial.replace(objects))
     }
 
     /// Publishes all objects of both kinds.
-    pub(super) fn replace_both(&self, all: Inventory) -> Result<(), NoNodes> {
-        self.edit_and_publish(|draft| {
-            let nodes_changed = draft.replace(all.nodes)?;
-            let uplinks_changed = draft.replace(all.uplinks)?;
+    pub(super) fn replace_both(&self, objects: Inventory) -> Result<(), NoNodes> {
+        self.edit_and_publish(|partial| {
+            let nodes_changed = partial.replace(objects.nodes)?;
+            let uplinks_changed = partial.replace(objects.uplinks)?;
             Ok(nodes_changed || uplinks_changed)
         })
     }
@@ -228,17 +237,22 @@ impl Publisher {
         name: &Arc<str>,
         object: Option<T>,
     ) -> Result<(), NoNodes> {
-        self.edit_and_publish(|draft| {
-            let Some(known) = T::objects_mut(draft) else {
+        self.edit_and_publish(|partial| {
+            let Some(known) = T::objects_mut(partial) else {
                 return Ok(false);
             };
             if known.get(name) == object.as_ref() {
                 return Ok(false);
             }
             match object {
-                Some(object) => drop(known.insert(Arc::clone(name), object)),
+                Some(object) => {
+                    known.insert(Arc::clone(name), object);
+                }
+                // Refuse to delete the last Node.
                 None if T::KIND == Kind::Node && known.len() == 1 => return Err(NoNodes),
-                None => drop(known.remove(name)),
+                None => {
+                    known.remove(name);
+                }
             }
             Ok(true)
         })
@@ -246,7 +260,7 @@ impl Publisher {
 
     /// Returns how many objects of a kind are known.
     pub(super) fn object_count<T: Object>(&self) -> usize {
-        T::objects_mut(&mut self.lock_draft())
+        T::objects_mut(&mut self.lock_partial())
             .as_ref()
             .map_or(0, BTreeMap::len)
     }
@@ -277,10 +291,10 @@ impl Publisher {
         let mut is_new = false;
         self.status.send_modify(|status| {
             for kind in kinds {
-                let kind = status.kind_status_mut(*kind);
-                is_new |= kind.current;
-                kind.current = false;
-                kind.failures += 1;
+                let kind_status = status.kind_status_mut(*kind);
+                is_new |= kind_status.current;
+                kind_status.current = false;
+                kind_status.failures += 1;
             }
             is_new |= status.last_error.as_ref() != Some(&error);
             status.last_error = Some(error);
@@ -288,30 +302,31 @@ impl Publisher {
         is_new
     }
 
-    /// Replaces the feed's warnings and logs any new entries in `skipped`. Entries in `refused`
-    /// have already been logged by [`Publisher::report_bad_object`].
-    pub(super) fn set_warnings(&self, skipped: Vec<String>, refused: Vec<String>) {
+    /// Replaces the feed's warnings and logs any new entries in `skipped`. Entries in
+    /// `bad_objects` have already been logged by [`Publisher::report_bad_object`].
+    pub(super) fn set_warnings(&self, skipped: Vec<String>, bad_objects: Vec<String>) {
         for warning in skipped.iter().take(MAX_WARNINGS) {
             if !self.warnings.borrow().contains(warning) {
-                tracing::warn!(warning, "manifests are skipped");
+                tracing::warn!(warning, "skipping manifests");
             }
         }
-        let mut all = [skipped, refused].concat();
-        let more = all.len().saturating_sub(MAX_WARNINGS);
-        if more >= 2 {
-            all.truncate(MAX_WARNINGS);
-            all.push(format!("{more} more files or objects are skipped"));
+        let mut warnings = [skipped, bad_objects].concat();
+        let omitted = warnings.len().saturating_sub(MAX_WARNINGS);
+        // A summary line is only worthwhile if it replaces at least two warnings.
+        if omitted >= 2 {
+            warnings.truncate(MAX_WARNINGS);
+            warnings.push(format!("{omitted} more files or objects are skipped"));
         }
-        self.warnings.send_replace(all);
+        self.warnings.send_replace(warnings);
     }
 
     /// Records and logs an invalid or duplicate object that was skipped.
     pub(super) fn report_bad_object(&self, kind: Kind, error: String) {
         self.update_status(kind, |status| status.bad_objects += 1);
         if self.status.borrow().last_error.as_ref() == Some(&error) {
-            tracing::debug!(%kind, error, "object left out");
+            tracing::debug!(%kind, error, "skipping an object");
         } else {
-            tracing::warn!(%kind, error, "object left out");
+            tracing::warn!(%kind, error, "skipping an object");
         }
         self.status
             .send_modify(|status| status.last_error = Some(error));
@@ -321,11 +336,11 @@ impl Publisher {
     pub(super) fn mark_current(&self, kind: Kind, absent: Option<String>) {
         let mut known = 0;
         let is_new = self.status.send_if_modified(|status| {
-            let kind = status.kind_status_mut(kind);
-            let differs = !kind.current || kind.absent != absent;
-            known = kind.known;
-            kind.current = true;
-            kind.absent.clone_from(&absent);
+            let kind_status = status.kind_status_mut(kind);
+            let differs = !kind_status.current || kind_status.absent != absent;
+            known = kind_status.known;
+            kind_status.current = true;
+            kind_status.absent.clone_from(&absent);
             differs
         });
         if !is_new {
@@ -337,22 +352,23 @@ impl Publisher {
         }
     }
 
-    fn lock_draft(&self) -> MutexGuard<'_, Draft> {
-        // No change leaves the draft half-updated, so poisoning can be ignored.
-        self.draft.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_partial(&self) -> MutexGuard<'_, PartialInventory> {
+        // No change leaves the partial inventory half-updated, so poisoning can be ignored.
+        self.partial.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies `change` to the draft. Publishes the inventory if `change` returns `true` and both
-    /// kinds are listed.
+    /// Applies `change` to the partial inventory, and publishes it if `change` returns `true` and
+    /// both kinds are listed.
     fn edit_and_publish(
         &self,
-        change: impl FnOnce(&mut Draft) -> Result<bool, NoNodes>,
+        change: impl FnOnce(&mut PartialInventory) -> Result<bool, NoNodes>,
     ) -> Result<(), NoNodes> {
-        let mut draft = self.lock_draft();
-        if !change(&mut draft)? {
+        let mut partial = self.lock_partial();
+        if !change(&mut partial)? {
             return Ok(());
         }
-        let Draft { nodes, uplinks } = &*draft;
+        let PartialInventory { nodes, uplinks } = &*partial;
+        // This is `None` until both kinds have been listed.
         let inventory = nodes.clone().zip(uplinks.clone());
         self.status.send_modify(|status| {
             status.nodes.known = nodes.as_ref().map_or(0, BTreeMap::len);
@@ -376,15 +392,15 @@ impl SourceStatus {
     }
 }
 
-impl Draft {
+impl PartialInventory {
     /// Replaces all objects of a kind, and returns whether they differ from the previous ones.
-    fn replace<T: Object>(&mut self, all: BTreeMap<Arc<str>, T>) -> Result<bool, NoNodes> {
-        if T::KIND == Kind::Node && all.is_empty() {
+    fn replace<T: Object>(&mut self, objects: BTreeMap<Arc<str>, T>) -> Result<bool, NoNodes> {
+        if T::KIND == Kind::Node && objects.is_empty() {
             return Err(NoNodes);
         }
         let known = T::objects_mut(self);
-        let differs = known.as_ref() != Some(&all);
-        *known = Some(all);
+        let differs = known.as_ref() != Some(&objects);
+        *known = Some(objects);
         Ok(differs)
     }
 }

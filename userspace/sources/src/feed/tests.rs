@@ -40,7 +40,7 @@ fn uplinks() -> BTreeMap<Arc<str>, UplinkState> {
 /// Creates a feed, and returns it with its publisher.
 fn test_feed() -> (NodeFeed, Arc<Publisher>) {
     let mut publisher = None;
-    let feed = feed("a test".to_owned(), |handle| {
+    let feed = spawn_feed("a test".to_owned(), |handle| {
         let handle = Arc::new(handle);
         publisher = Some(Arc::clone(&handle));
         tokio::spawn(std::future::pending())
@@ -73,6 +73,7 @@ async fn inventory_without_nodes_is_never_published() {
     assert_eq!(feed.inventory(), None);
     publisher.replace(nodes(&["a", "b"])).unwrap();
     assert_eq!(publisher.replace::<Node>(BTreeMap::new()), Err(NoNodes));
+    // `None` deletes a node. That works for `a` and the unknown `c`, but not for the last one.
     assert_eq!(publisher.set_object::<Node>(&"a".into(), None), Ok(()));
     assert_eq!(publisher.set_object::<Node>(&"c".into(), None), Ok(()));
     assert_eq!(
@@ -87,19 +88,19 @@ async fn inventory_without_nodes_is_never_published() {
 #[tokio::test]
 async fn no_op_update_does_not_wake_reader() {
     let (mut feed, publisher) = test_feed();
-    let both = Inventory {
+    let inventory = Inventory {
         nodes: nodes(&["a", "b"]),
         uplinks: uplinks(),
     };
-    publisher.replace_both(both.clone()).unwrap();
-    assert_eq!(*feed.changed().await.unwrap(), both);
-    publisher.replace_both(both.clone()).unwrap();
-    publisher.replace(both.nodes.clone()).unwrap();
+    publisher.replace_both(inventory.clone()).unwrap();
+    assert_eq!(*feed.changed().await.unwrap(), inventory);
+    publisher.replace_both(inventory.clone()).unwrap();
+    publisher.replace(inventory.nodes.clone()).unwrap();
     publisher
         .set_object(&"a".into(), Some(node("10.0.0.1")))
         .unwrap();
     publisher
-        .set_object::<UplinkState>(&"none".into(), None)
+        .set_object::<UplinkState>(&"nonexistent".into(), None)
         .unwrap();
     assert!(!feed.inventory.has_changed().unwrap());
     publisher
@@ -111,7 +112,7 @@ async fn no_op_update_does_not_wake_reader() {
 #[tokio::test]
 async fn changed_fails_when_task_exits_or_panics() {
     for panics in [false, true] {
-        let mut feed = feed("a test".to_owned(), |publisher| {
+        let mut feed = spawn_feed("a test".to_owned(), |publisher| {
             tokio::spawn(async move {
                 publisher.replace_both(Inventory::default()).unwrap_err();
                 assert!(!panics, "a deliberate panic in the source");
@@ -125,12 +126,12 @@ async fn changed_fails_when_task_exits_or_panics() {
 async fn last_error_is_kept_after_recovery() {
     let (feed, publisher) = test_feed();
     publisher.mark_current(Kind::Node, None);
-    publisher.report_failure(&[Kind::Node], "away".to_owned());
+    publisher.report_failure(&[Kind::Node], "unreachable".to_owned());
     assert!(!feed.status().nodes.current);
     publisher.mark_current(Kind::Node, None);
     let status = feed.status();
     assert!(status.nodes.current && !status.uplink_states.current);
-    assert_eq!(status.last_error.as_deref(), Some("away"));
+    assert_eq!(status.last_error.as_deref(), Some("unreachable"));
     assert_eq!(
         (status.nodes.failures, status.uplink_states.failures),
         (1, 0)

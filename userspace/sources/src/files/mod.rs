@@ -15,7 +15,7 @@ use tokio::{task::spawn_blocking, time::sleep};
 use super::{
     NodeFeed,
     error::SourceError,
-    feed::{Publisher, feed},
+    feed::{Publisher, spawn_feed},
 };
 use scan::{KINDS, Scanner};
 
@@ -29,12 +29,12 @@ const MAX_UNSETTLED_SCANS: u32 = 50;
 
 /// A file or directory of manifests.
 #[derive(Debug)]
-pub(super) struct Files {
+pub(super) struct ManifestSource {
     path: PathBuf,
     scan_interval: Duration,
 }
 
-impl Files {
+impl ManifestSource {
     /// Prepares to read manifests at `path`, which need not exist yet. Fails if it is a special
     /// file, such as a FIFO.
     pub(super) fn new(path: PathBuf) -> Result<Self, SourceError> {
@@ -42,8 +42,11 @@ impl Files {
         // status.
         if fs::metadata(&path).is_ok_and(|found| !found.is_file() && !found.is_dir()) {
             let path = path.display();
-            let what = format!("{path} is neither a file nor a directory of manifests");
-            return Err(SourceError { what, source: None });
+            let message = format!("{path} is neither a file nor a directory of manifests");
+            return Err(SourceError {
+                message,
+                source: None,
+            });
         }
         let scan_interval = SCAN_INTERVAL;
         Ok(Self {
@@ -52,9 +55,9 @@ impl Files {
         })
     }
 
-    pub(super) fn follow(self) -> NodeFeed {
+    pub(super) fn watch(self) -> NodeFeed {
         let name = format!("manifests in {}", self.path.display());
-        feed(name, |publisher| tokio::spawn(self.run(publisher)))
+        spawn_feed(name, |publisher| tokio::spawn(self.run(publisher)))
     }
 
     async fn run(self, publisher: Publisher) {
@@ -67,14 +70,15 @@ impl Files {
                 (scanner, scan)
             });
             let Ok((updated_scanner, scan)) = scan_task.await else {
-                tracing::error!("the scan of the manifests has ended early");
+                tracing::error!("the manifest scan task ended unexpectedly");
                 return;
             };
             scanner = updated_scanner;
 
-            // `scan` is `Ok(true)` if files have changed. Let them settle before publishing.
-            needs_publish |= !matches!(scan, Ok(false));
-            if matches!(scan, Ok(true)) && unsettled_scans < MAX_UNSETTLED_SCANS {
+            // Let changed files settle before publishing.
+            let has_changed = matches!(scan, Ok(true));
+            needs_publish |= has_changed || scan.is_err();
+            if has_changed && unsettled_scans < MAX_UNSETTLED_SCANS {
                 unsettled_scans += 1;
                 sleep(SETTLE_TIME).await;
                 continue;

@@ -13,14 +13,15 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Manifest, String> {
     let text = text::decode(bytes).map_err(|error| error.to_string())?;
     let manifest = if text.trim_start().starts_with(['{', '[']) {
         // Flow-style YAML also starts with a bracket, so fall back to the YAML parser.
-        parse_json(&text).or_else(|error| parse_yaml(&text).map_err(|_| error))?
+        parse_json(&text).or_else(|json_error| parse_yaml(&text).map_err(|_| json_error))?
     } else {
         parse_yaml(&text)?
     };
-    match manifest.not_objects {
+    let non_object_documents = manifest.not_objects;
+    match non_object_documents {
         // Treat an empty file as an error, since an editor may have just truncated it before
         // writing.
-        0 if manifest == Manifest::default() => Err("it has no object".to_owned()),
+        0 if manifest == Manifest::default() => Err("it contains no objects".to_owned()),
         0 => Ok(manifest),
         1 => Err("1 of its documents lacks apiVersion or kind".to_owned()),
         count => Err(format!("{count} of its documents lack apiVersion or kind")),
@@ -147,7 +148,7 @@ mod tests {
         }
         for empty in ["", "\n", "---\n", "# nothing\n", "---\n---\n", "[]"] {
             let error = parse(empty.as_bytes()).unwrap_err();
-            assert_eq!(error, "it has no object", "{empty:?}");
+            assert_eq!(error, "it contains no objects", "{empty:?}");
         }
         for text in ["a: [", "a: 1\na: 2\n", "a:\n\tb: 1"] {
             let error = parse(text.as_bytes()).unwrap_err();

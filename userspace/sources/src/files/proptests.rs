@@ -8,31 +8,59 @@ use super::parse::parse;
 
 const EXAMPLE: &str = include_str!("../../../../docs/reference/node-manifests.yaml");
 
+#[derive(Clone, Copy, Debug)]
+enum Layout {
+    JsonArray,
+    JsonList,
+    JsonLines,
+    YamlDocuments,
+    YamlSequence,
+    YamlFlowStyle,
+}
+
+const LAYOUTS: &[Layout] = &[
+    Layout::JsonArray,
+    Layout::JsonList,
+    Layout::JsonLines,
+    Layout::YamlDocuments,
+    Layout::YamlSequence,
+    Layout::YamlFlowStyle,
+];
+
+#[derive(Clone, Copy, Debug)]
+enum Encoding {
+    Utf8,
+    Utf16Le,
+    Utf16Be,
+}
+
+const ENCODINGS: &[Encoding] = &[Encoding::Utf8, Encoding::Utf16Le, Encoding::Utf16Be];
+
 proptest! {
     #[test]
     fn all_layouts_and_encodings_parse_to_same_nodes(
         names in vec("n[a-z0-9]{0,8}x", 1..5),
-        layout in 0..6,
+        layout in prop::sample::select(LAYOUTS),
         line_end in prop::sample::select(vec!["\n", "\r\n", "\r"]),
         bom in prop::sample::select(vec!["", "\u{feff}"]),
-        encoding in 0..3,
+        encoding in prop::sample::select(ENCODINGS),
     ) {
         let node = |name| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}});
         let items: Vec<_> = names.iter().map(node).collect();
         let render_nodes = |text: &str| names.iter().map(|name| text.replace("NAME", name)).collect();
         let text: String = match layout {
-            0 => format!("{:#}", json!(items)),
-            1 => format!("{:#}", json!({"apiVersion": "v1", "kind": "List", "items": items})),
-            2 => items.iter().map(|item| format!("{item}\n")).collect(),
-            3 => render_nodes("---\n# née\napiVersion: v1\nkind: Node\nmetadata:\n  name: NAME\n"),
-            4 => render_nodes("- apiVersion: v1\n  kind: Node\n  metadata: {name: NAME}\n"),
-            _ => render_nodes("{apiVersion: v1, kind: Node, metadata: {name: NAME}}\n---\n"),
+            Layout::JsonArray => format!("{:#}", json!(items)),
+            Layout::JsonList => format!("{:#}", json!({"apiVersion": "v1", "kind": "List", "items": items})),
+            Layout::JsonLines => items.iter().map(|item| format!("{item}\n")).collect(),
+            Layout::YamlDocuments => render_nodes("---\n# née\napiVersion: v1\nkind: Node\nmetadata:\n  name: NAME\n"),
+            Layout::YamlSequence => render_nodes("- apiVersion: v1\n  kind: Node\n  metadata: {name: NAME}\n"),
+            Layout::YamlFlowStyle => render_nodes("{apiVersion: v1, kind: Node, metadata: {name: NAME}}\n---\n"),
         };
         let text = format!("{bom}{}", text.replace('\n', line_end));
         let bytes = match encoding {
-            0 => text.into_bytes(),
-            1 => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            _ => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            Encoding::Utf8 => text.into_bytes(),
+            Encoding::Utf16Le => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            Encoding::Utf16Be => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         };
         let nodes = parse(&bytes).unwrap().nodes;
         prop_assert_eq!(nodes.iter().map(|(name, _)| name.to_string()).collect::<Vec<_>>(), names);
@@ -40,7 +68,8 @@ proptest! {
 
     #[test]
     fn corrupt_file_yields_objects_or_single_line_error(
-        changes in vec((any::<Index>(), prop_oneof![any::<u8>(), 9..=10_u8, 32..=63_u8]), 1..6),
+        // Favour whitespace and punctuation, which change the YAML structure.
+        changes in vec((any::<Index>(), prop_oneof![any::<u8>(), b'\t'..=b'\n', b' '..=b'?']), 1..6),
         end in any::<Index>(),
         is_truncated: bool,
     ) {
@@ -52,6 +81,7 @@ proptest! {
             bytes.truncate(end.index(bytes.len()));
         }
         match parse(&bytes) {
+            // At least one object was found, even if it is invalid (`bad`) or of another kind.
             Ok(parsed) => prop_assert!(parsed.nodes.len() + parsed.uplinks.len() + parsed.bad.len() + parsed.others > 0),
             Err(error) => prop_assert!(!error.is_empty() && !error.contains('\n'), "{}", error),
         }

@@ -40,7 +40,7 @@ struct Fingerprint {
 #[derive(Debug)]
 pub(super) struct Scanner {
     path: PathBuf,
-    present: BTreeMap<PathBuf, Fingerprint>,
+    fingerprints: BTreeMap<PathBuf, Fingerprint>,
     /// Directory entries that are not manifests.
     skipped: BTreeSet<PathBuf>,
     files: BTreeMap<PathBuf, FileState>,
@@ -60,7 +60,7 @@ impl Scanner {
     pub(super) const fn new(path: PathBuf) -> Self {
         Self {
             path,
-            present: BTreeMap::new(),
+            fingerprints: BTreeMap::new(),
             skipped: BTreeSet::new(),
             files: BTreeMap::new(),
         }
@@ -73,19 +73,18 @@ impl Scanner {
     /// # Errors
     /// Fails if the path or its directory listing cannot be read. The scanner is then unchanged.
     pub(super) fn scan(&mut self) -> io::Result<bool> {
-        let (present, skipped) = list_manifests(&self.path)?;
-        let previous = std::mem::replace(&mut self.present, present);
-        let mut has_changed = previous != self.present || skipped != self.skipped;
+        let (fingerprints, skipped) = list_manifests(&self.path)?;
+        let previous = std::mem::replace(&mut self.fingerprints, fingerprints);
+        let mut has_changed = previous != self.fingerprints || skipped != self.skipped;
         self.skipped = skipped;
         // Keep a missing file for one more scan: it may be in the middle of being replaced.
         let was_seen_recently =
-            |path: &PathBuf| self.present.contains_key(path) || previous.contains_key(path);
+            |path: &PathBuf| self.fingerprints.contains_key(path) || previous.contains_key(path);
         self.files.retain(|path, _| was_seen_recently(path));
-        for (path, current_fingerprint) in &self.present {
+        for (path, current_fingerprint) in &self.fingerprints {
             let file = self.files.entry(path.clone()).or_default();
-            if previous.get(path) == Some(current_fingerprint)
-                && file.fingerprint != Some(*current_fingerprint)
-            {
+            let has_settled = previous.get(path) == Some(current_fingerprint);
+            if has_settled && file.fingerprint != Some(*current_fingerprint) {
                 file.reread(path, *current_fingerprint);
                 has_changed = true;
             }
@@ -97,14 +96,15 @@ impl Scanner {
     /// parsed successfully. If two objects share a kind and name, the one whose path sorts first
     /// wins.
     pub(super) fn publish(&self, publisher: &Publisher) {
+        // For files, the `lists` counter counts reloads.
         for kind in KINDS {
             publisher.update_status(kind, |status| status.lists += 1);
         }
 
-        let mut all = Inventory::default();
-        let mut owners = BTreeMap::new();
-        let mut refused = Vec::new();
-        let mut skipped: Vec<_> = self
+        let mut inventory = Inventory::default();
+        let mut defining_files = BTreeMap::new();
+        let mut bad_objects = Vec::new();
+        let mut skip_warnings: Vec<_> = self
             .skipped
             .iter()
             .map(|path| {
@@ -118,7 +118,8 @@ impl Scanner {
         // Merge the files' objects, collecting a message for everything that is left out.
         for (path, file) in &self.files {
             let path = path.display();
-            let mut is_first = |kind, name| match owners.entry((kind, name)) {
+            // Returns `false`, and records an error, if the name has already been defined.
+            let mut claim_name = |kind, name| match defining_files.entry((kind, name)) {
                 Entry::Vacant(slot) => {
                     slot.insert(path.to_string());
                     true
@@ -127,7 +128,7 @@ impl Scanner {
                     let first = first.get();
                     let error =
                         format!("{path}: {kind} {name} is left out: {first} already defines it");
-                    refused.push((kind, error));
+                    bad_objects.push((kind, error));
                     false
                 }
             };
@@ -135,40 +136,41 @@ impl Scanner {
                 continue;
             };
             for (name, node) in &manifest.nodes {
-                if is_first(Kind::Node, name) {
-                    all.nodes.insert(Arc::clone(name), node.clone());
+                if claim_name(Kind::Node, name) {
+                    inventory.nodes.insert(Arc::clone(name), node.clone());
                 }
             }
             for (name, uplink) in &manifest.uplinks {
-                if is_first(Kind::UplinkState, name) {
-                    all.uplinks.insert(Arc::clone(name), uplink.clone());
+                if claim_name(Kind::UplinkState, name) {
+                    inventory.uplinks.insert(Arc::clone(name), uplink.clone());
                 }
             }
 
             for (kind, error) in &manifest.bad {
-                refused.push((*kind, format!("{path}: one {kind} is left out: {error}")));
+                bad_objects.push((*kind, format!("{path}: one {kind} is left out: {error}")));
             }
-            let others = match manifest.others {
+            let other_kind_count = manifest.others;
+            let subject = match other_kind_count {
                 0 => continue,
                 1 => "1 object is skipped, since it is".to_owned(),
                 count => format!("{count} objects are skipped, since they are"),
             };
-            skipped.push(format!("{path}: {others} neither Node nor UplinkState"));
+            skip_warnings.push(format!("{path}: {subject} neither Node nor UplinkState"));
         }
 
         // If we end up with no Nodes, the first warning probably explains why.
-        let reason = refused
+        let no_nodes_hint = bad_objects
             .first()
             .map(|(_, error)| error)
-            .or(skipped.first())
+            .or(skip_warnings.first())
             .map(|warning| format!(" ({warning})"))
             .unwrap_or_default();
-        for (kind, error) in &refused {
+        for (kind, error) in &bad_objects {
             publisher.report_bad_object(*kind, error.clone());
         }
         publisher.set_warnings(
-            skipped,
-            refused.into_iter().map(|(_, error)| error).collect(),
+            skip_warnings,
+            bad_objects.into_iter().map(|(_, error)| error).collect(),
         );
 
         // Publish the inventory, then report any errors in the status.
@@ -177,11 +179,10 @@ impl Scanner {
             .values()
             .filter_map(|file| file.error.clone())
             .collect();
-        let is_complete = self.files.values().all(|file| file.manifest.is_some());
-        if (is_complete || publisher.is_synced())
-            && let Err(error) = publisher.replace_both(all)
-        {
-            errors.push(format!("{}: {error}{reason}", self.path.display()));
+        let all_files_parsed = self.files.values().all(|file| file.manifest.is_some());
+        let may_publish = all_files_parsed || publisher.is_synced();
+        if may_publish && let Err(error) = publisher.replace_both(inventory) {
+            errors.push(format!("{}: {error}{no_nodes_hint}", self.path.display()));
         }
         match errors.as_slice() {
             [] => {
@@ -215,7 +216,7 @@ impl FileState {
             }
             Err(error) => {
                 let kept = match self.manifest {
-                    Some(_) => " (its former objects are kept)",
+                    Some(_) => " (its previous objects are kept)",
                     None => "",
                 };
                 self.error = Some(format!("{}: {error}{kept}", path.display()));

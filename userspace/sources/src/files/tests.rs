@@ -20,7 +20,7 @@ fn node(name: &str, address: &str) -> Value {
     })
 }
 
-fn list(nodes: &[(&str, &str)]) -> String {
+fn node_list_json(nodes: &[(&str, &str)]) -> String {
     let items: Vec<Value> = nodes
         .iter()
         .map(|(name, address)| node(name, address))
@@ -28,12 +28,12 @@ fn list(nodes: &[(&str, &str)]) -> String {
     json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string()
 }
 
-fn follow(path: &Path) -> NodeFeed {
-    let files = Files {
+fn watch(path: &Path) -> NodeFeed {
+    let files = ManifestSource {
         scan_interval: Duration::from_millis(50),
-        ..Files::new(path.to_owned()).unwrap()
+        ..ManifestSource::new(path.to_owned()).unwrap()
     };
-    files.follow()
+    files.watch()
 }
 
 /// Formats each node as `name=address`.
@@ -82,7 +82,7 @@ async fn wait_for_status(
 }
 
 /// Replaces a file via rename, as editors and configuration managers do.
-fn replace(path: &Path, text: &str) {
+fn replace_file(path: &Path, text: &str) {
     let new = path.with_extension("new");
     fs::write(&new, text).unwrap();
     fs::rename(&new, path).unwrap();
@@ -94,13 +94,14 @@ async fn added_changed_and_removed_files_are_detected() {
     let path_of = |name: &str| directory.path().join(name);
     fs::write(
         path_of("a.json"),
-        list(&[("a", "10.0.0.1"), ("b", "10.0.0.2")]),
+        node_list_json(&[("a", "10.0.0.1"), ("b", "10.0.0.2")]),
     )
     .unwrap();
     fs::write(path_of("notes.txt"), "no manifest").unwrap();
     fs::write(path_of(".hidden.yaml"), "no: [manifest").unwrap();
-    let mut feed = follow(directory.path());
+    let mut feed = watch(directory.path());
     wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
+
     fs::write(
         path_of("c.yaml"),
         "apiVersion: v1\nkind: Node\nmetadata: {name: c}\nstatus:\n  addresses:\n  \
@@ -110,8 +111,9 @@ async fn added_changed_and_removed_files_are_detected() {
     .unwrap();
     wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2", "c=fd00::3"]).await;
     assert_eq!(&*feed.inventory().unwrap().uplinks["u"].uplink, "blue");
-    replace(&path_of("a.json"), &list(&[("a", "10.0.0.9")]));
+    replace_file(&path_of("a.json"), &node_list_json(&[("a", "10.0.0.9")]));
     wait_for_nodes(&mut feed, &["a=10.0.0.9", "c=fd00::3"]).await;
+
     fs::remove_file(path_of("c.yaml")).unwrap();
     wait_for_nodes(&mut feed, &["a=10.0.0.9"]).await;
     let status = wait_for_status(&feed, |status| status.nodes.current).await;
@@ -123,7 +125,7 @@ async fn added_changed_and_removed_files_are_detected() {
 async fn missing_file_is_read_once_created() {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("nodes");
-    let mut feed = follow(&path);
+    let mut feed = watch(&path);
     let status = wait_for_status(&feed, |status| status.last_error.is_some()).await;
     assert!(
         status
@@ -133,9 +135,10 @@ async fn missing_file_is_read_once_created() {
     );
     assert!(!status.synced);
     // An explicitly specified file is read regardless of its extension.
-    fs::write(&path, list(&[("a", "10.0.0.1")])).unwrap();
+    fs::write(&path, node_list_json(&[("a", "10.0.0.1")])).unwrap();
     wait_for_nodes(&mut feed, &["a=10.0.0.1"]).await;
-    replace(&path, &list(&[("a", "10.0.0.2")]));
+
+    replace_file(&path, &node_list_json(&[("a", "10.0.0.2")]));
     wait_for_nodes(&mut feed, &["a=10.0.0.2"]).await;
 }
 
@@ -143,9 +146,9 @@ async fn missing_file_is_read_once_created() {
 async fn unparsable_file_keeps_previous_objects() {
     let directory = TempDir::new().unwrap();
     let path_of = |name: &str| directory.path().join(name);
-    fs::write(path_of("a.yaml"), list(&[("a", "10.0.0.1")])).unwrap();
-    fs::write(path_of("b.yaml"), list(&[("b", "10.0.0.2")])).unwrap();
-    let mut feed = follow(directory.path());
+    fs::write(path_of("a.yaml"), node_list_json(&[("a", "10.0.0.1")])).unwrap();
+    fs::write(path_of("b.yaml"), node_list_json(&[("b", "10.0.0.2")])).unwrap();
+    let mut feed = watch(directory.path());
     wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
     for broken in [
         "",
@@ -161,8 +164,9 @@ async fn unparsable_file_keeps_previous_objects() {
         let failures = feed.status().nodes.failures;
         wait_for_status(&feed, reports_broken_file).await;
         // Changes in other files are still published.
+        // The failure count only serves to make the address differ in each iteration.
         let address = format!("10.0.1.{failures}");
-        replace(&path_of("b.yaml"), &list(&[("b", &address)]));
+        replace_file(&path_of("b.yaml"), &node_list_json(&[("b", &address)]));
         wait_for_nodes(&mut feed, &["a=10.0.0.1", &format!("b={address}")]).await;
     }
 }
@@ -171,18 +175,20 @@ async fn unparsable_file_keeps_previous_objects() {
 async fn first_sync_waits_for_every_file_to_parse() {
     let directory = TempDir::new().unwrap();
     let path_of = |name: &str| directory.path().join(name);
-    fs::write(path_of("a.yaml"), list(&[("a", "10.0.0.1")])).unwrap();
+    fs::write(path_of("a.yaml"), node_list_json(&[("a", "10.0.0.1")])).unwrap();
     fs::write(path_of("b.yaml"), "kind: [").unwrap();
-    let mut feed = follow(directory.path());
+    let mut feed = watch(directory.path());
     let status = wait_for_status(&feed, |status| status.last_error.is_some()).await;
     assert!(!status.synced);
     assert_eq!(feed.inventory(), None);
-    replace(&path_of("b.yaml"), &list(&[("b", "10.0.0.2")]));
+    replace_file(&path_of("b.yaml"), &node_list_json(&[("b", "10.0.0.2")]));
     wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
+
     // After the first sync, a broken file does not block updates.
     fs::write(path_of("c.yaml"), "kind: [").unwrap();
     wait_for_status(&feed, |status| !status.nodes.current).await;
-    replace(&path_of("a.yaml"), &list(&[("a", "10.0.0.9")]));
+
+    replace_file(&path_of("a.yaml"), &node_list_json(&[("a", "10.0.0.9")]));
     wait_for_nodes(&mut feed, &["a=10.0.0.9", "b=10.0.0.2"]).await;
 }
 
@@ -191,19 +197,30 @@ async fn nodes_are_kept_if_all_files_are_removed() {
     let directory = TempDir::new().unwrap();
     let manifests = directory.path().join("manifests");
     fs::create_dir(&manifests).unwrap();
-    fs::write(manifests.join("a.json"), list(&[("a", "10.0.0.1")])).unwrap();
-    let mut feed = follow(&manifests);
+    fs::write(
+        manifests.join("a.json"),
+        node_list_json(&[("a", "10.0.0.1")]),
+    )
+    .unwrap();
+    let mut feed = watch(&manifests);
     wait_for_nodes(&mut feed, &["a=10.0.0.1"]).await;
+
     fs::remove_file(manifests.join("a.json")).unwrap();
     let status = wait_for_status(&feed, |status| !status.nodes.current).await;
     assert!(status.last_error.unwrap().contains("no Node was found"));
     wait_for_nodes(&mut feed, &["a=10.0.0.1"]).await;
+
     fs::remove_dir(&manifests).unwrap();
     let failures = feed.status().nodes.failures;
     wait_for_status(&feed, |status| status.nodes.failures > failures).await;
     wait_for_nodes(&mut feed, &["a=10.0.0.1"]).await;
+
     fs::create_dir(&manifests).unwrap();
-    fs::write(manifests.join("b.json"), list(&[("b", "10.0.0.2")])).unwrap();
+    fs::write(
+        manifests.join("b.json"),
+        node_list_json(&[("b", "10.0.0.2")]),
+    )
+    .unwrap();
     wait_for_nodes(&mut feed, &["b=10.0.0.2"]).await;
     wait_for_status(&feed, |status| status.nodes.current).await;
 }
@@ -217,14 +234,15 @@ async fn symlink_swap_is_published_atomically() {
         fs::create_dir(path_of(version)).unwrap();
         for file in ["a", "b"] {
             let path = path_of(version).join(format!("{file}.json"));
-            fs::write(path, list(&[(file, address)])).unwrap();
+            fs::write(path, node_list_json(&[(file, address)])).unwrap();
         }
     }
     symlink("..1", path_of("..data")).unwrap();
     symlink("..data/a.json", path_of("a.json")).unwrap();
     symlink("..data/b.json", path_of("b.json")).unwrap();
-    let mut feed = follow(directory.path());
+    let mut feed = watch(directory.path());
     wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.1"]).await;
+
     symlink("..2", path_of("..data_tmp")).unwrap();
     fs::rename(path_of("..data_tmp"), path_of("..data")).unwrap();
     let next = timeout(DEADLINE, feed.changed()).await.unwrap().unwrap();
@@ -237,11 +255,12 @@ async fn change_to_symlink_target_is_detected() {
     let directory = TempDir::new().unwrap();
     let elsewhere = TempDir::new().unwrap();
     let target = elsewhere.path().join("nodes.json");
-    fs::write(&target, list(&[("a", "10.0.0.1")])).unwrap();
+    fs::write(&target, node_list_json(&[("a", "10.0.0.1")])).unwrap();
     symlink(&target, directory.path().join("nodes.json")).unwrap();
-    let mut feed = follow(directory.path());
+    let mut feed = watch(directory.path());
     wait_for_nodes(&mut feed, &["a=10.0.0.1"]).await;
-    replace(&target, &list(&[("a", "10.0.0.2")]));
+
+    replace_file(&target, &node_list_json(&[("a", "10.0.0.2")]));
     wait_for_nodes(&mut feed, &["a=10.0.0.2"]).await;
 }
 
@@ -251,15 +270,15 @@ async fn only_the_unnamed_or_duplicate_object_is_skipped() {
     let path_of = |name: &str| directory.path().join(name);
     fs::write(
         path_of("a.json"),
-        list(&[("a", "10.0.0.1"), ("", "10.0.0.7")]),
+        node_list_json(&[("a", "10.0.0.1"), ("", "10.0.0.7")]),
     )
     .unwrap();
     fs::write(
         path_of("b.json"),
-        list(&[("b", "10.0.0.2"), ("a", "10.0.0.3")]),
+        node_list_json(&[("b", "10.0.0.2"), ("a", "10.0.0.3")]),
     )
     .unwrap();
-    let mut feed = follow(directory.path());
+    let mut feed = watch(directory.path());
     wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
     let status = wait_for_status(&feed, |status| status.nodes.bad_objects == 2).await;
     let error = status.last_error.unwrap();
@@ -280,7 +299,7 @@ fn special_file_is_rejected() {
 
 /// Loads `path` and returns the node names and warnings. The path is stripped from the warnings.
 async fn read_once(path: &Path) -> (Vec<String>, Vec<String>) {
-    let mut feed = follow(path);
+    let mut feed = watch(path);
     let inventory = timeout(DEADLINE, feed.changed()).await.unwrap().unwrap();
     let names = inventory.nodes.keys().map(ToString::to_string).collect();
     let warnings = feed
@@ -324,7 +343,9 @@ async fn extensions_ignore_case_and_other_files_are_reported() {
         "worker-3.example.com",
         ".worker-4.yaml",
     ] {
-        fs::write(directory.path().join(name), yaml("Node", &name[..8])).unwrap();
+        // Name each node after its file, without the extension.
+        let node_name = &name[.."worker-1".len()];
+        fs::write(directory.path().join(name), yaml("Node", node_name)).unwrap();
     }
     let (names, warnings) = read_once(directory.path()).await;
     assert_eq!(names, ["worker-1", "worker-2"]);
@@ -338,6 +359,7 @@ async fn extensions_ignore_case_and_other_files_are_reported() {
         fs::write(directory.path().join(number.to_string()), "").unwrap();
     }
     let (_, warnings) = read_once(directory.path()).await;
+    // Of the 101 skipped files, the first 20 are listed individually.
     assert_eq!(warnings[20..], ["81 more files or objects are skipped"]);
 }
 
@@ -355,7 +377,7 @@ async fn bare_node_array_is_accepted() {
 async fn initial_parse_error_includes_line_number() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "kind: Node\nmetadata: a: b\n").unwrap();
-    let feed = follow(file.path());
+    let feed = watch(file.path());
     timeout(DEADLINE, feed.failed()).await.unwrap();
     let error = feed.status().last_error.unwrap();
     assert!(
@@ -368,7 +390,7 @@ async fn initial_parse_error_includes_line_number() {
 async fn no_nodes_error_explains_why_node_was_skipped() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, yaml("node", "worker-2")).unwrap();
-    let feed = follow(file.path());
+    let feed = watch(file.path());
     timeout(DEADLINE, feed.failed()).await.unwrap();
     let error = feed.status().last_error.unwrap();
     assert!(error.contains("no Node was found"), "{error}");

@@ -11,19 +11,22 @@ use crate::error::SourceError;
 /// Where to load the API client configuration from: either a kubeconfig or the pod's service
 /// account. It is reloaded for every new client, because tokens, CAs and addresses can change.
 #[derive(Clone, Debug)]
-pub(crate) struct Access {
+pub(crate) struct ClientFactory {
     kubeconfig: Option<PathBuf>,
     context: Option<String>,
 }
 
-impl Access {
+impl ClientFactory {
     pub(crate) fn new(
         kubeconfig: Option<PathBuf>,
         context: Option<String>,
     ) -> Result<Self, SourceError> {
         if let (None, Some(context)) = (&kubeconfig, &context) {
-            let what = format!("context {context:?} was given without a kubeconfig");
-            return Err(SourceError { what, source: None });
+            let message = format!("context {context:?} was given without a kubeconfig");
+            return Err(SourceError {
+                message,
+                source: None,
+            });
         }
         Ok(Self {
             kubeconfig,
@@ -48,7 +51,8 @@ impl Access {
     pub(super) fn client(&self) -> Result<Client, SourceError> {
         let mut config = self.config()?;
         kubeconfig::trim_token(&mut config.auth_info)?;
-        neighsteer_kubeclient::client(config, kubeconfig::warn).map_err(|error| {
+        neighsteer_kubeclient::client(config, kubeconfig::warn_once).map_err(|error| {
+            // Use the redacted message if there is one, as the original may contain secrets.
             let cause = neighsteer_kubeclient::redacted(&error)
                 .map_or_else(|| error.into(), BoxError::from);
             SourceError::new("the credentials or TLS settings cannot be used", cause)
@@ -59,8 +63,8 @@ impl Access {
         if let Some(path) = &self.kubeconfig {
             return kubeconfig::read(path, self.context.as_deref());
         }
-        let what = "this is not a pod with a service account, and no kubeconfig was given";
-        Config::incluster().map_err(|error| SourceError::new(what, error))
+        let message = "this is not a pod with a service account, and no kubeconfig was given";
+        Config::incluster().map_err(|error| SourceError::new(message, error))
     }
 }
 
@@ -76,8 +80,8 @@ mod tests {
         let fifo = directory.path().join("kubeconfig");
         mkfifo(&fifo, Mode::S_IRWXU).unwrap();
         for path in [fifo, PathBuf::from("/dev/zero")] {
-            let access = Access::new(Some(path), None).unwrap();
-            let error = access.url().unwrap_err().to_string();
+            let client_factory = ClientFactory::new(Some(path), None).unwrap();
+            let error = client_factory.url().unwrap_err().to_string();
             assert!(error.starts_with("cannot read the kubeconfig"), "{error}");
         }
     }

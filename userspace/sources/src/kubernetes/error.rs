@@ -7,16 +7,16 @@ use neighsteer_kubeclient::{TlsRefusal, redacted};
 
 /// An error from listing or watching objects, or from creating an event.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum RequestError {
     /// The client could not be created, or the response was missing, truncated or too slow. The
     /// client configuration is reloaded before the next attempt.
     #[error("{0}")]
-    Lost(String),
+    Transport(String),
     /// The response is malformed or implausible.
     #[error("{0}")]
-    Unusable(String),
+    InvalidResponse(String),
     /// The server returned an error status.
-    #[error("the API server says {status}: {message}")]
+    #[error("the API server returned {status}: {message}")]
     Refused {
         /// The HTTP status.
         status: u16,
@@ -27,47 +27,45 @@ pub(super) enum Failure {
     },
 }
 
-impl Failure {
-    pub(super) fn lost(what: &str, error: &(dyn Error + 'static)) -> Self {
+impl RequestError {
+    pub(super) fn transport(context: &str, error: &(dyn Error + 'static)) -> Self {
         let cause = redacted(error)
-            .or_else(|| TlsRefusal::of(error).map(|refusal| refusal.to_string()))
+            .or_else(|| TlsRefusal::from_error(error).map(|refusal| refusal.to_string()))
             .unwrap_or_else(|| with_causes(error));
-        Self::Lost(format!("{what}: {cause}"))
+        Self::Transport(format!("{context}: {cause}"))
     }
 
     pub(super) fn idle_timeout(after: Duration) -> Self {
         let seconds = after.as_secs_f32();
-        Self::Lost(format!("the API server has sent nothing for {seconds} s"))
+        Self::Transport(format!("the API server has sent nothing for {seconds} s"))
     }
 
-    pub(super) fn timed_out(what: &str, after: Duration) -> Self {
+    pub(super) fn timed_out(context: &str, after: Duration) -> Self {
         let seconds = after.as_secs_f32();
-        Self::Lost(format!("{what} has not ended within {seconds} s"))
+        Self::Transport(format!("{context} did not finish within {seconds} s"))
     }
 
-    pub(super) fn unusable(why: impl std::fmt::Display) -> Self {
-        Self::Unusable(format!(
-            "the answer of the API server cannot be used: {why}"
-        ))
+    pub(super) fn invalid_response(reason: impl std::fmt::Display) -> Self {
+        Self::InvalidResponse(format!("invalid response from the API server: {reason}"))
     }
 
     /// Returns the HTTP status if the server rejected the request.
     pub(super) const fn status(&self) -> Option<u16> {
         match self {
             Self::Refused { status, .. } => Some(*status),
-            Self::Lost(_) | Self::Unusable(_) => None,
+            Self::Transport(_) | Self::InvalidResponse(_) => None,
         }
     }
 }
 
-impl From<serde_json::Error> for Failure {
+impl From<serde_json::Error> for RequestError {
     fn from(error: serde_json::Error) -> Self {
-        Self::unusable(error)
+        Self::invalid_response(error)
     }
 }
 
-impl From<NoNodes> for Failure {
+impl From<NoNodes> for RequestError {
     fn from(error: NoNodes) -> Self {
-        Self::Unusable(error.to_string())
+        Self::InvalidResponse(error.to_string())
     }
 }

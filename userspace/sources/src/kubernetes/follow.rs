@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{access::Access, error::Failure, server::Server, timeouts::Timeouts};
+use super::{access::ClientFactory, error::RequestError, server::ApiClient, timeouts::Timeouts};
 use crate::{
     feed::{Object, Publisher},
     nodes::manifest::Kind,
@@ -28,6 +28,8 @@ use crate::{
 
 /// Watches that the server closes sooner than this are treated as failures.
 const SHORTEST_WATCH: Duration = Duration::from_secs(1);
+/// The upper limit for [`Timeouts::watch`].
+const MAX_WATCH_SECS: u32 = 290;
 /// After this many consecutive failures, discard the `resourceVersion` and relist.
 const RELIST_AFTER_FAILURES: u32 = 5;
 /// How many consecutive lists must be empty or return 403 or 404 before we drop the known
@@ -38,10 +40,10 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// Lists and watches the Kubernetes objects of type `T`.
 pub(super) struct Watcher<'a, T> {
-    access: &'a Access,
+    client_factory: &'a ClientFactory,
     timeouts: Timeouts,
     publisher: &'a Publisher,
-    server: Option<Server>,
+    client: Option<ApiClient>,
     /// The `resourceVersion` that the next watch starts from; `None` if a list is needed.
     resource_version: Option<String>,
     /// Whether a list has succeeded. Later lists bypass the server's cache, which may be stale.
@@ -104,12 +106,16 @@ impl<'a, T: Object> Watcher<'a, T> {
     const IS_OPTIONAL: bool = matches!(T::KIND, Kind::UplinkState);
 
     /// Lists and watches the objects, and publishes them. Never returns.
-    pub(super) async fn run(access: &'a Access, timeouts: Timeouts, publisher: &'a Publisher) {
+    pub(super) async fn run(
+        client_factory: &'a ClientFactory,
+        timeouts: Timeouts,
+        publisher: &'a Publisher,
+    ) {
         let mut watcher = Self {
-            access,
+            client_factory,
             timeouts,
             publisher,
-            server: None,
+            client: None,
             resource_version: None,
             was_listed: false,
             consecutive_absences: 0,
@@ -120,23 +126,26 @@ impl<'a, T: Object> Watcher<'a, T> {
         loop {
             let started_at = Instant::now();
             if let Err(failure) = watcher.list_or_watch().await {
-                sleep(watcher.recover(&failure, started_at)).await;
+                let retry_delay = watcher.recover(&failure, started_at);
+                sleep(retry_delay).await;
             }
         }
     }
 
-    /// Handles a failed attempt that started at `started_at`. Returns the retry delay. On
-    /// `Failure::Lost` or a 401, the API client is dropped so that its credentials are reloaded.
-    fn recover(&mut self, failure: &Failure, started_at: Instant) -> Duration {
+    /// Handles a failed attempt that started at `started_at`. Returns the retry delay. After a
+    /// transport error or a 401, the API client is dropped so that its credentials are reloaded.
+    fn recover(&mut self, failure: &RequestError, started_at: Instant) -> Duration {
+        // An attempt that lasted this long counts as a recovery, so the backoff starts over.
         if started_at.elapsed() >= self.timeouts.backoff.longest {
             self.consecutive_failures = 0;
         }
-        if matches!(failure, Failure::Lost(_)) || failure.status() == Some(401) {
-            self.server = None;
+        if matches!(failure, RequestError::Transport(_)) || failure.status() == Some(401) {
+            self.client = None;
         }
         // The server returns 403 for an unknown kind too.
         let is_absence = matches!(failure.status(), Some(403 | 404));
-        if Self::IS_OPTIONAL && self.resource_version.is_none() && is_absence {
+        let was_listing = self.resource_version.is_none();
+        if Self::IS_OPTIONAL && was_listing && is_absence {
             self.handle_absence(failure)
         } else {
             self.handle_failure(failure)
@@ -144,67 +153,75 @@ impl<'a, T: Object> Watcher<'a, T> {
     }
 
     /// Runs a single list or watch to completion.
-    async fn list_or_watch(&mut self) -> Result<(), Failure> {
-        let server = match &self.server {
-            Some(server) => server.clone(),
+    async fn list_or_watch(&mut self) -> Result<(), RequestError> {
+        let client = match &self.client {
+            Some(client) => client.clone(),
             None => {
-                let server = Server::connect(self.access, self.timeouts).await?;
-                self.server.insert(server).clone()
+                let client = ApiClient::connect(self.client_factory, self.timeouts).await?;
+                self.client.insert(client).clone()
             }
         };
         match self.resource_version.clone() {
             None => {
                 let list_timeout = self.timeouts.whole;
-                let result = timeout(list_timeout, self.list(&server)).await;
-                result.map_err(|_| Failure::timed_out("the API server's list", list_timeout))?
+                let result = timeout(list_timeout, self.list(&client)).await;
+                result
+                    .map_err(|_| RequestError::timed_out("the API server's list", list_timeout))?
             }
-            Some(version) => self.watch(&server, version).await,
+            Some(version) => self.watch(&client, version).await,
         }
     }
 
-    async fn list(&mut self, server: &Server) -> Result<(), Failure> {
+    async fn list(&mut self, client: &ApiClient) -> Result<(), RequestError> {
         // Let the server answer the first list from its cache, which is cheaper. Later lists must
         // be at least as recent as what we already have.
         let mut params = if self.was_listed {
-            ListParams::default().limit(self.timeouts.page)
+            let page_size = self.timeouts.page;
+            ListParams::default().limit(page_size)
         } else {
+            // Resource version "0" means that any version will do.
             ListParams::default().at("0")
         };
-        let mut all = BTreeMap::new();
+        let mut objects = BTreeMap::new();
         let version = loop {
             self.publisher
                 .update_status(T::KIND, |status| status.lists += 1);
-            let bytes = server.list(collection_path(T::KIND), &params).await?;
+            let bytes = client.list(collection_path(T::KIND), &params).await?;
             // A single page can hold 5,000 nodes and take seconds to parse, so avoid blocking other
             // tasks.
             let page = spawn_blocking(move || List::split(&bytes)).await;
-            let (metadata, items) = page.map_err(Failure::unusable)??;
+            let (metadata, items) = page.map_err(RequestError::invalid_response)??;
             let version = metadata
                 .resource_version
                 .filter(|version| !version.is_empty())
-                .ok_or_else(|| Failure::unusable("a list without resourceVersion"))?;
+                .ok_or_else(|| RequestError::invalid_response("a list without resourceVersion"))?;
             for item in items {
-                let object = serde_json::from_slice(&item).unwrap_or_default();
-                all.extend(self.parse_or_report(&object));
+                // Unparsable JSON becomes `null`, which is then reported as a bad object.
+                let json = serde_json::from_slice(&item).unwrap_or_default();
+                if let Some((name, object)) = self.parse_or_report(&json) {
+                    objects.insert(name, object);
+                }
                 yield_now().await;
             }
             params.continue_token = metadata.continue_.filter(|token| !token.is_empty());
             if params.continue_token.is_none() {
                 break version;
             }
+            // The API forbids a resource version together with a continue token.
             params.resource_version = None;
         };
 
+        // If all objects suddenly vanish, wait for further lists to confirm it.
         let known = self.publisher.object_count::<T>();
-        if Self::IS_OPTIONAL && all.is_empty() && known > 0 {
+        if Self::IS_OPTIONAL && objects.is_empty() && known > 0 {
             self.consecutive_absences += 1;
             if self.consecutive_absences < ABSENCE_THRESHOLD {
-                return Err(Failure::Unusable(format!(
+                return Err(RequestError::InvalidResponse(format!(
                     "the API server returned no objects, but {known} were known: listing again"
                 )));
             }
         }
-        self.publisher.replace::<T>(all)?;
+        self.publisher.replace::<T>(objects)?;
         self.consecutive_absences = 0;
         self.was_listed = true;
         self.resource_version = Some(version);
@@ -212,16 +229,20 @@ impl<'a, T: Object> Watcher<'a, T> {
         Ok(())
     }
 
-    async fn watch(&mut self, server: &Server, version: String) -> Result<(), Failure> {
+    async fn watch(&mut self, client: &ApiClient, version: String) -> Result<(), RequestError> {
         self.publisher
             .update_status(T::KIND, |status| status.watches += 1);
-        // 290 s is the documented maximum of `Timeouts::watch`.
-        let longest = self.timeouts.watch.as_secs().clamp(1, 290);
+
+        let max_seconds = self
+            .timeouts
+            .watch
+            .as_secs()
+            .clamp(1, MAX_WATCH_SECS.into());
         // Add jitter so that watches on different nodes don't all expire together.
-        let seconds = longest - fastrand::u64(0..=longest / 5);
-        let seconds = u32::try_from(seconds).unwrap_or(290);
+        let seconds = max_seconds - fastrand::u64(0..=max_seconds / 5);
+        let seconds = u32::try_from(seconds).unwrap_or(MAX_WATCH_SECS);
         let started_at = Instant::now();
-        let mut response = server
+        let mut response = client
             .watch(collection_path(T::KIND), &version, seconds)
             .await?;
         self.publisher.mark_current(T::KIND, None);
@@ -234,27 +255,30 @@ impl<'a, T: Object> Watcher<'a, T> {
         }
         // The server may close a watch at any time, but back off if it does so immediately.
         if started_at.elapsed() < SHORTEST_WATCH {
-            return Err(Failure::unusable("each watch is closed immediately"));
+            return Err(RequestError::invalid_response(
+                "each watch is closed immediately",
+            ));
         }
         self.consecutive_failures = 0;
         Ok(())
     }
 
-    fn apply_event(&mut self, Event { r#type, object }: Event) -> Result<(), Failure> {
+    fn apply_event(&mut self, Event { r#type, object }: Event) -> Result<(), RequestError> {
         if r#type == "ERROR" {
             let Status { code, message, .. } = serde_json::from_value(object)?;
-            return Err(Failure::Refused {
+            return Err(RequestError::Refused {
                 status: code,
                 message,
                 retry_after: None,
             });
         }
 
-        let text = |pointer| object.pointer(pointer).and_then(Value::as_str);
-        let version = text("/metadata/resourceVersion")
+        let string_at = |pointer| object.pointer(pointer).and_then(Value::as_str);
+        let version = string_at("/metadata/resourceVersion")
             .filter(|version| !version.is_empty())
-            .ok_or_else(|| Failure::unusable("an event without resourceVersion"))?;
+            .ok_or_else(|| RequestError::invalid_response("an event without resourceVersion"))?;
         match &*r#type {
+            // A bookmark only advances the resource version.
             "BOOKMARK" => {}
             "ADDED" | "MODIFIED" => {
                 if let Some((name, object)) = self.parse_or_report(&object) {
@@ -262,7 +286,7 @@ impl<'a, T: Object> Watcher<'a, T> {
                 }
             }
             "DELETED" => {
-                let name = Arc::from(text("/metadata/name").unwrap_or_default());
+                let name = Arc::from(string_at("/metadata/name").unwrap_or_default());
                 if let Err(error) = self.publisher.set_object::<T>(&name, None) {
                     // The last node appears to have been deleted. Relist rather than trust the
                     // watch.
@@ -270,7 +294,7 @@ impl<'a, T: Object> Watcher<'a, T> {
                     return Err(error.into());
                 }
             }
-            _ => return Err(Failure::unusable("an event of unknown type")),
+            _ => return Err(RequestError::invalid_response("an event of unknown type")),
         }
         self.resource_version = Some(version.to_owned());
         Ok(())
@@ -279,7 +303,7 @@ impl<'a, T: Object> Watcher<'a, T> {
     fn parse_or_report(&self, object: &Value) -> Option<(Arc<str>, T)> {
         let report = |error| {
             let kind = T::KIND;
-            let error = format!("a {kind} of the API server is left out: {error}");
+            let error = format!("a {kind} from the API server is left out: {error}");
             self.publisher.report_bad_object(kind, error);
         };
         T::read(object).map_err(report).ok()
@@ -287,7 +311,7 @@ impl<'a, T: Object> Watcher<'a, T> {
 
     /// Handles a 403 or 404 when listing an optional kind, and returns the retry delay. The kind is
     /// published as empty if no objects are known, or after [`ABSENCE_THRESHOLD`] such responses.
-    fn handle_absence(&mut self, failure: &Failure) -> Duration {
+    fn handle_absence(&mut self, failure: &RequestError) -> Duration {
         self.consecutive_absences = self.consecutive_absences.saturating_add(1);
         self.consecutive_failures = 0;
         let known = self.publisher.object_count::<T>();
@@ -298,15 +322,17 @@ impl<'a, T: Object> Watcher<'a, T> {
                 .mark_current(T::KIND, Some(failure.to_string()));
             self.outage = None;
         } else {
-            let text = format!("{failure} ({known} objects are known and kept)");
+            let text = format!("{failure} ({known} known objects are kept)");
             self.publisher.report_failure(&[T::KIND], text);
         }
-        self.timeouts.absent.mul_f64(1.0 - fastrand::f64() / 5.0)
+        let retry_interval = self.timeouts.absent;
+        // Subtract up to 20% as jitter.
+        retry_interval.mul_f64(1.0 - fastrand::f64() / 5.0)
     }
 
     /// Records a failure and returns the retry delay. Forces a relist after a 410 or
     /// `RELIST_AFTER_FAILURES` consecutive failures.
-    fn handle_failure(&mut self, failure: &Failure) -> Duration {
+    fn handle_failure(&mut self, failure: &RequestError) -> Duration {
         self.consecutive_failures = self.consecutive_failures.saturating_add(1);
         // 410 Gone means that our resource version is too old to resume from.
         let is_expired = failure.status() == Some(410);
@@ -323,12 +349,13 @@ impl<'a, T: Object> Watcher<'a, T> {
         }
 
         self.log_failure(failure);
+        let jitter = fastrand::f64();
         let wait = self
             .timeouts
             .backoff
-            .wait(self.consecutive_failures, fastrand::f64());
+            .wait(self.consecutive_failures, jitter);
         match failure {
-            Failure::Refused {
+            RequestError::Refused {
                 retry_after: Some(requested_delay),
                 ..
             } => wait.max(MAX_RETRY_AFTER.min(*requested_delay)),
@@ -338,9 +365,10 @@ impl<'a, T: Object> Watcher<'a, T> {
 
     /// Records a failure in the feed's status and logs one warning per outage. For 429 and 503, the
     /// warning is deferred until the outage has lasted for [`Timeouts::busy`].
-    fn log_failure(&mut self, failure: &Failure) {
+    fn log_failure(&mut self, failure: &RequestError) {
         let kind = T::KIND;
         let mut error = failure.to_string();
+        // Start a new outage if the previous one is over.
         let is_stable =
             |recovered_at: Instant| recovered_at.elapsed() >= self.timeouts.backoff.longest;
         if let Some(outage) = &self.outage
@@ -357,8 +385,9 @@ impl<'a, T: Object> Watcher<'a, T> {
 
         let mut is_quiet = outage.warned;
         if matches!(failure.status(), Some(429 | 503)) {
-            error = format!("waiting for it: {error}");
-            is_quiet |= outage.started_at.elapsed() < self.timeouts.busy;
+            error = format!("waiting for the server: {error}");
+            let grace_period = self.timeouts.busy;
+            is_quiet |= outage.started_at.elapsed() < grace_period;
         }
         if is_quiet {
             tracing::debug!(%kind, error, "cannot watch objects");

@@ -15,12 +15,12 @@ use crate::{
 };
 
 /// The maximum kubeconfig size in bytes, with ample room for keys and certificates.
-const MAX_KUBECONFIG: u64 = 16 << 20;
+const MAX_KUBECONFIG_BYTES: u64 = 16 << 20;
 /// The maximum token file size in bytes. Servers wouldn't accept a longer header anyway.
-const MAX_TOKEN: u64 = 1 << 20;
+const MAX_TOKEN_BYTES: u64 = 1 << 20;
 
 /// Logs each distinct warning only once, since the kubeconfig is reloaded for every client.
-pub(super) fn warn(text: &'static str) {
+pub(super) fn warn_once(text: &'static str) {
     static LOGGED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     if LOGGED.lock().is_ok_and(|mut logged| logged.insert(text)) {
         tracing::warn!("{text}");
@@ -31,12 +31,12 @@ pub(super) fn warn(text: &'static str) {
 pub(super) fn read(path: &Path, context: Option<&str>) -> Result<Config, SourceError> {
     let name = path.display();
     // kube's own loader would block on a FIFO, or read from a device forever.
-    let text = plain_file::read_text(path, MAX_KUBECONFIG)
+    let text = plain_file::read_text(path, MAX_KUBECONFIG_BYTES)
         .map_err(|error| SourceError::new(format!("cannot read the kubeconfig {name}"), error))?;
-    let kubeconfig = neighsteer_kubeclient::parse(&text, path, warn);
+    let kubeconfig = neighsteer_kubeclient::parse(&text, path, warn_once);
     let config = kubeconfig.and_then(|mut kubeconfig| {
         kubeconfig.current_context = context.map(str::to_owned).or(kubeconfig.current_context);
-        neighsteer_kubeclient::config(kubeconfig, warn)
+        neighsteer_kubeclient::config(kubeconfig, warn_once)
     });
     config.map_err(|error| {
         let cause = match (&error, context) {
@@ -46,8 +46,8 @@ pub(super) fn read(path: &Path, context: Option<&str>) -> Result<Config, SourceE
             (ClientError::Kubeconfig(error), _) => describe(error),
             _ => error.to_string(),
         };
-        let what = format!("kubeconfig {name} does not lead to an API server");
-        SourceError::new(what, cause)
+        let message = format!("kubeconfig {name} does not specify a usable API server");
+        SourceError::new(message, cause)
     })
 }
 
@@ -58,7 +58,7 @@ pub(super) fn trim_token(user: &mut AuthInfo) -> Result<(), SourceError> {
         *token = token.expose_secret().trim().into();
     } else if let Some(path) = &user.token_file {
         let unreadable = |error| SourceError::new("cannot read the token file", error);
-        let bytes = plain_file::read(Path::new(path), MAX_TOKEN).map_err(unreadable)?;
+        let bytes = plain_file::read(Path::new(path), MAX_TOKEN_BYTES).map_err(unreadable)?;
         let text = text::decode(&bytes).map_err(|error| unreadable(error.into()))?;
         // Only inline the token if it needed cleaning up. kube rereads a token file every minute,
         // whereas an inlined token is only reloaded after a 401.

@@ -14,15 +14,15 @@ mod write_events;
 
 use super::feed::Publisher;
 use crate::nodes::{Node, UplinkState};
-use access::Access;
+use access::ClientFactory;
 use follow::Watcher;
 pub use timeouts::Timeouts;
 pub use write_events::{NodeEvent, Reporter};
 
 /// Watches Node and `UplinkState` objects and publishes them. Never returns.
-pub(super) async fn follow(access: Access, timeouts: Timeouts, publisher: Publisher) {
+pub(super) async fn watch(client_factory: ClientFactory, timeouts: Timeouts, publisher: Publisher) {
     tokio::join!(
-        Watcher::<Node>::run(&access, timeouts, &publisher),
-        Watcher::<UplinkState>::run(&access, timeouts, &publisher),
+        Watcher::<Node>::run(&client_factory, timeouts, &publisher),
+        Watcher::<UplinkState>::run(&client_factory, timeouts, &publisher),
     );
 }

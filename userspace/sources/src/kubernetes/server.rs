@@ -13,7 +13,7 @@ use kube::{
 use serde_json::Value;
 use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 
-use super::{access::Access, error::Failure, timeouts::Timeouts};
+use super::{access::ClientFactory, error::RequestError, timeouts::Timeouts};
 
 /// The maximum list response size in bytes, enough for about 10,000 of the largest Node objects.
 const MAX_LIST_LEN: usize = 128 << 20;
@@ -30,7 +30,7 @@ const TRUNCATED_RESPONSE: &str = "the response from the API server was truncated
 
 /// An API client and its timeouts.
 #[derive(Clone)]
-pub(super) struct Server {
+pub(super) struct ApiClient {
     pub(super) client: Client,
     pub(super) timeouts: Timeouts,
 }
@@ -41,44 +41,58 @@ pub(super) struct ResponseBody {
     buffer: BytesMut,
     /// How many bytes of `buffer` have already been searched for a newline.
     searched: usize,
+    /// The longest pause allowed between two chunks of the body.
     read_timeout: Duration,
 }
 
-impl Server {
+impl ApiClient {
     /// Creates a client from the current content of the kubeconfig or service account.
-    pub(super) async fn connect(access: &Access, timeouts: Timeouts) -> Result<Self, Failure> {
-        let access = access.clone();
+    pub(super) async fn connect(
+        client_factory: &ClientFactory,
+        timeouts: Timeouts,
+    ) -> Result<Self, RequestError> {
+        let client_factory = client_factory.clone();
         let create_client = async {
             let permit = CLIENT_THREADS.acquire().await;
             spawn_blocking(move || {
+                // The thread holds the permit until it finishes, even after a timeout.
                 let _permit = permit;
-                access.client()
+                client_factory.client()
             })
             .await
         };
-        let lost = |error: &(dyn std::error::Error + 'static)| {
-            Failure::lost("cannot create an API client", error)
+        let creation_error = |error: &(dyn std::error::Error + 'static)| {
+            RequestError::transport("cannot create an API client", error)
         };
-        let client = timeout(timeouts.whole, create_client)
+        let plugin_timeout = timeouts.whole;
+        let client = timeout(plugin_timeout, create_client)
             .await
-            .map_err(|_| Failure::timed_out("the kubeconfig's credential plugin", timeouts.whole))?
-            .map_err(|error| lost(&error))?
-            .map_err(|error| lost(&error))?;
+            .map_err(|_| {
+                RequestError::timed_out("the kubeconfig's credential plugin", plugin_timeout)
+            })?
+            .map_err(|join_error| creation_error(&join_error))?
+            .map_err(|config_error| creation_error(&config_error))?;
         Ok(Self { client, timeouts })
     }
 
     /// Creates an object.
-    pub(super) async fn create(&self, path: &str, object: &Value) -> Result<(), Failure> {
+    pub(super) async fn create(&self, path: &str, object: &Value) -> Result<(), RequestError> {
         let request = http::Request::post(path)
             .header("content-type", "application/json")
             .body(object.to_string().into_bytes());
-        let body = self.send(request.map_err(Failure::unusable)?).await?;
-        body.read_to_end(MAX_EVENT_LEN).await.map(drop)
+        let body = self
+            .send(request.map_err(RequestError::invalid_response)?)
+            .await?;
+        // The response repeats the created object, which we discard.
+        body.read_to_end(MAX_EVENT_LEN).await?;
+        Ok(())
     }
 
     /// Fetches a list, or one page of a list.
-    pub(super) async fn list(&self, path: &str, list: &ListParams) -> Result<Bytes, Failure> {
-        let request = Request::new(path).list(list).map_err(Failure::unusable)?;
+    pub(super) async fn list(&self, path: &str, list: &ListParams) -> Result<Bytes, RequestError> {
+        let request = Request::new(path)
+            .list(list)
+            .map_err(RequestError::invalid_response)?;
         self.send(request).await?.read_to_end(MAX_LIST_LEN).await
     }
 
@@ -88,21 +102,23 @@ impl Server {
         path: &str,
         version: &str,
         seconds: u32,
-    ) -> Result<ResponseBody, Failure> {
+    ) -> Result<ResponseBody, RequestError> {
         let watch = WatchParams::default().timeout(seconds);
         let request = Request::new(path).watch(&watch, version);
-        let mut body = self.send(request.map_err(Failure::unusable)?).await?;
+        let mut body = self
+            .send(request.map_err(RequestError::invalid_response)?)
+            .await?;
         // A watch may be idle until the server ends it, so extend the read timeout.
         body.read_timeout += Duration::from_secs(seconds.into());
         Ok(body)
     }
 
-    async fn send(&self, request: http::Request<Vec<u8>>) -> Result<ResponseBody, Failure> {
+    async fn send(&self, request: http::Request<Vec<u8>>) -> Result<ResponseBody, RequestError> {
         let response_timeout = self.timeouts.answer;
         let response = timeout(response_timeout, self.client.send(request.map(Body::from)))
             .await
-            .map_err(|_| Failure::idle_timeout(response_timeout))?
-            .map_err(|error| Failure::lost("the API server does not answer", &error))?;
+            .map_err(|_| RequestError::idle_timeout(response_timeout))?
+            .map_err(|error| RequestError::transport("the API server does not answer", &error))?;
 
         let status = response.status();
         let retry_after = response
@@ -125,7 +141,7 @@ impl Server {
             Ok(details) => details.message,
             Err(_) => status.canonical_reason().unwrap_or_default().to_owned(),
         };
-        Err(Failure::Refused {
+        Err(RequestError::Refused {
             status: status.as_u16(),
             message,
             retry_after: retry_after.map(Duration::from_secs),
@@ -135,7 +151,7 @@ impl Server {
 
 impl ResponseBody {
     /// Reads the next line, excluding the newline. Returns `None` at the end of the body.
-    pub(super) async fn next_line(&mut self) -> Result<Option<Bytes>, Failure> {
+    pub(super) async fn next_line(&mut self) -> Result<Option<Bytes>, RequestError> {
         loop {
             let unsearched = self.buffer.get(self.searched..).unwrap_or_default();
             if let Some(end) = unsearched.iter().position(|byte| *byte == b'\n') {
@@ -149,33 +165,35 @@ impl ResponseBody {
                 return if self.buffer.is_empty() {
                     Ok(None)
                 } else {
-                    Err(Failure::Lost(TRUNCATED_RESPONSE.to_owned()))
+                    Err(RequestError::Transport(TRUNCATED_RESPONSE.to_owned()))
                 };
             }
         }
     }
 
-    async fn read_to_end(mut self, max: usize) -> Result<Bytes, Failure> {
+    async fn read_to_end(mut self, max: usize) -> Result<Bytes, RequestError> {
         while self.read_chunk(max).await? {}
         Ok(self.buffer.freeze())
     }
 
     /// Appends the next chunk to the buffer, failing if it grows beyond `max` bytes. Returns
     /// `false` at the end of the body.
-    async fn read_chunk(&mut self, max: usize) -> Result<bool, Failure> {
+    async fn read_chunk(&mut self, max: usize) -> Result<bool, RequestError> {
         let frame = timeout(self.read_timeout, self.body.frame())
             .await
-            .map_err(|_| Failure::idle_timeout(self.read_timeout))?;
+            .map_err(|_| RequestError::idle_timeout(self.read_timeout))?;
         let Some(frame) = frame else {
             return Ok(false);
         };
-        let frame = frame.map_err(|error| Failure::lost(TRUNCATED_RESPONSE, &error))?;
+        let frame = frame.map_err(|error| RequestError::transport(TRUNCATED_RESPONSE, &error))?;
         // Trailers are ignored.
         self.buffer
             .extend_from_slice(&frame.into_data().unwrap_or_default());
         if self.buffer.len() > max {
-            let max = max >> 20;
-            return Err(Failure::unusable(format!("it is longer than {max} MiB")));
+            let max_mib = max >> 20;
+            return Err(RequestError::invalid_response(format!(
+                "it is longer than {max_mib} MiB"
+            )));
         }
         Ok(true)
     }

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use super::super::{SourceConfig, start};
 use crate::error::with_causes;
 
-fn kubeconfig(directory: &Path, config_yaml: &str) -> SourceConfig {
+fn write_kubeconfig(directory: &Path, config_yaml: &str) -> SourceConfig {
     let path = directory.join("kubeconfig");
     fs::write(&path, config_yaml).unwrap();
     SourceConfig::Kubernetes {
@@ -34,10 +34,13 @@ fn config_without_server_is_rejected() {
         "current-context: a",
         "apiVersion: v1\nkind: Config",
     ] {
-        let error = start(kubeconfig(directory.path(), config_yaml))
+        let error = start(write_kubeconfig(directory.path(), config_yaml))
             .unwrap_err()
             .to_string();
-        assert!(error.ends_with("does not lead to an API server"), "{error}");
+        assert!(
+            error.ends_with("does not specify a usable API server"),
+            "{error}"
+        );
     }
 }
 
@@ -47,15 +50,16 @@ fn context_must_exist_in_kubeconfig() {
     let config_yaml = "apiVersion: v1\nkind: Config\ncurrent-context: a\n\
         clusters: [{name: c, cluster: {server: 'https://127.0.0.1:1'}}]\n\
         contexts: [{name: a, context: {cluster: c, user: u}}]\nusers: []\n";
-    let SourceConfig::Kubernetes { kubeconfig, .. } = kubeconfig(directory.path(), config_yaml)
+    let SourceConfig::Kubernetes { kubeconfig, .. } =
+        write_kubeconfig(directory.path(), config_yaml)
     else {
         panic!("no kubeconfig");
     };
-    let other = SourceConfig::Kubernetes {
+    let unknown_context = SourceConfig::Kubernetes {
         kubeconfig,
         context: Some("b".to_owned()),
     };
-    let error = with_causes(&start(other).unwrap_err());
+    let error = with_causes(&start(unknown_context).unwrap_err());
     assert!(error.contains('b'), "{error}");
     let without_kubeconfig = SourceConfig::Kubernetes {
         kubeconfig: None,
@@ -89,18 +93,18 @@ fn config_yaml(cluster: &str, user: &str) -> String {
     )
 }
 
-fn access(directory: &Path, bytes: &[u8]) -> super::Access {
+fn client_factory(directory: &Path, bytes: &[u8]) -> super::ClientFactory {
     let path = directory.join("kubeconfig");
     fs::write(&path, bytes).unwrap();
-    super::Access::new(Some(path), None).unwrap()
+    super::ClientFactory::new(Some(path), None).unwrap()
 }
 
 #[tokio::test]
 async fn errors_never_leak_kubeconfig_contents() {
     let directory = TempDir::new().unwrap();
-    let user = |user| config_yaml("insecure-skip-tls-verify: true", user);
+    let config_with_user = |user| config_yaml("insecure-skip-tls-verify: true", user);
     let token = "token: made-up-secret";
-    let plugin = |script| {
+    let config_with_plugin = |script| {
         let exec = format!(
             "{{apiVersion: v1, command: sh, args: [-c, '{script}'], interactiveMode: Never}}"
         );
@@ -108,16 +112,19 @@ async fn errors_never_leak_kubeconfig_contents() {
     };
     for (config_yaml, cause) in [
         (
-            user("token: made-up-secret\n\tusername: x"),
+            config_with_user("token: made-up-secret\n\tusername: x"),
             "at line 9, column",
         ),
-        (user("exec: made-up-secret"), "at line 9, column"),
         (
-            user("tokenFile: made-up-secret"),
+            config_with_user("exec: made-up-secret"),
+            "at line 9, column",
+        ),
+        (
+            config_with_user("tokenFile: made-up-secret"),
             "cannot read the token file: No such file",
         ),
         (
-            user("token: \"made-up\\0secret\""),
+            config_with_user("token: \"made-up\\0secret\""),
             "an HTTP header cannot hold",
         ),
         (
@@ -137,16 +144,19 @@ async fn errors_never_leak_kubeconfig_contents() {
             "proxy's protocol",
         ),
         (
-            user(token).replace("context: c", "context: made-up-secret"),
+            config_with_user(token).replace("context: c", "context: made-up-secret"),
             "not among its contexts",
         ),
         (
-            plugin("echo made-up-secret; exit 3"),
+            config_with_plugin("echo made-up-secret; exit 3"),
             "plugin failed (exit status: 3)",
         ),
-        (plugin("echo made-up-secret"), "no usable credentials"),
+        (
+            config_with_plugin("echo made-up-secret"),
+            "no usable credentials",
+        ),
     ] {
-        let error = access(directory.path(), config_yaml.as_bytes())
+        let error = client_factory(directory.path(), config_yaml.as_bytes())
             .client()
             .err()
             .unwrap_or_else(|| panic!("{config_yaml}"));
@@ -173,6 +183,6 @@ fn utf16_kubeconfig_yields_url_without_password() {
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
         .collect();
-    let url = access(directory.path(), &bytes).url().unwrap();
+    let url = client_factory(directory.path(), &bytes).url().unwrap();
     assert_eq!(url, "https://127.0.0.1:1/");
 }

@@ -4,13 +4,13 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::{access::Access, server::Server, timeouts::Timeouts};
+use super::{access::ClientFactory, server::ApiClient, timeouts::Timeouts};
 
 /// The maximum number of queued events. Any excess is dropped, but still appears in the agent's log
 /// and in `neighsteer incidents`.
 const QUEUE_LEN: usize = 64;
 /// The API path for node events. Nodes aren't namespaced, so their events are stored in `default`.
-const EVENTS: &str = "/api/v1/namespaces/default/events";
+const EVENTS_PATH: &str = "/api/v1/namespaces/default/events";
 /// The longest message that the API accepts, in bytes.
 const MAX_MESSAGE_LEN: usize = 1024;
 
@@ -34,9 +34,9 @@ pub struct Reporter(mpsc::Sender<NodeEvent>);
 
 impl Reporter {
     /// Starts the background task. Must be called on a tokio runtime.
-    pub(crate) fn start(access: Access) -> Self {
+    pub(crate) fn start(client_factory: ClientFactory) -> Self {
         let (sender, events) = mpsc::channel(QUEUE_LEN);
-        tokio::spawn(send_all(access, events));
+        tokio::spawn(send_all(client_factory, events));
         Self(sender)
     }
 
@@ -45,33 +45,38 @@ impl Reporter {
     pub fn report(&self, event: NodeEvent) {
         match self.0.try_send(event) {
             Ok(()) => {}
-            Err(TrySendError::Full(_)) => tracing::debug!("an event about this node is lost"),
+            Err(TrySendError::Full(_)) => {
+                tracing::debug!("dropping a node event because the queue is full")
+            }
             Err(TrySendError::Closed(_)) => tracing::error!(
-                "events about this node are lost: their task has ended; restart the agent"
+                "dropping node events because their task has exited; restart the agent"
             ),
         }
     }
 }
 
-async fn send_all(access: Access, mut events: mpsc::Receiver<NodeEvent>) {
-    let mut server: Option<Server> = None;
+/// Sends the queued events one by one, and warns once per run of failures.
+async fn send_all(client_factory: ClientFactory, mut events: mpsc::Receiver<NodeEvent>) {
+    let mut client: Option<ApiClient> = None;
     let mut warned = false;
     while let Some(event) = events.recv().await {
         let send = async {
-            let server = match &mut server {
-                Some(server) => server,
-                none => none.insert(Server::connect(&access, Timeouts::default()).await?),
+            let client = match &mut client {
+                Some(client) => client,
+                empty_slot => empty_slot
+                    .insert(ApiClient::connect(&client_factory, Timeouts::default()).await?),
             };
             let object = event_object(&event, Timestamp::now());
-            server.create(EVENTS, &object).await
+            client.create(EVENTS_PATH, &object).await
         };
         match send.await {
             Ok(()) => warned = false,
             Err(error) => {
-                server = None;
+                // Create a new client for the next event, which reloads the credentials.
+                client = None;
                 if !warned {
                     warned = true;
-                    tracing::warn!(%error, "events about this node are not written: is the agent allowed to `create` events in the default namespace?");
+                    tracing::warn!(%error, "cannot create node events: is the agent allowed to `create` events in the default namespace?");
                 }
             }
         }

@@ -21,7 +21,7 @@ use super::{
 use crate::{exec, files, workspace::Workspace};
 
 /// Increment this to invalidate the systems that an older xtask has cached.
-const RECIPE: u32 = 1;
+const CACHE_VERSION: u32 = 1;
 /// The base system, apt, and the certificates for cargo's downloads.
 const PACKAGES: [&str; 5] = [
     "?essential",
@@ -86,28 +86,28 @@ impl fmt::Display for Release {
 /// # Errors
 /// Fails if the system cannot be created or the command fails inside it.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    let plain = plain(workspace, args.release)?;
+    let base_rootfs = minimal_rootfs(workspace, args.release)?;
     let folder = workspace.target.join("fresh");
     // Binaries built on one release may not run on the other.
     let clone = folder.join(format!("clone-{}", args.release));
-    let machine = folder.join("machine");
+    let rootfs = folder.join("machine");
     let _lock = files::lock(&folder.join("lock"))?;
-    files::remove(&machine)?;
+    files::remove_dir(&rootfs)?;
     if args.again {
         for download_dir in ["apt", "kernels", "trees"] {
-            files::remove(&clone.join("target").join(download_dir))?;
+            files::remove_dir(&clone.join("target").join(download_dir))?;
         }
     } else {
-        files::remove(&clone)?;
+        files::remove_dir(&clone)?;
     }
 
-    files::copy_folder(&plain, &machine)?;
+    files::copy_dir(&base_rootfs, &rootfs)?;
     // Networking needs the host's DNS configuration and CA certificates.
     for file in ["etc/resolv.conf", "etc/ssl/certs/ca-certificates.crt"] {
-        files::copy(&Path::new("/").join(file), &machine.join(file))?;
+        files::copy(&Path::new("/").join(file), &rootfs.join(file))?;
     }
     let sources = archive::sources(&args.release.to_string())?;
-    files::write(&machine.join("etc/apt/sources.list"), sources)?;
+    files::write(&rootfs.join("etc/apt/sources.list"), sources)?;
 
     let mut git = Command::new("git");
     if args.again {
@@ -116,7 +116,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         git.args(["clone", "--quiet"])
             .args([&workspace.root, &clone]);
     }
-    exec::stdout(&mut git)?;
+    exec::capture(&mut git)?;
 
     let home = PathBuf::from(env::var_os("HOME").context("HOME is not set")?);
     let cargo = env::var_os("CARGO_HOME").map_or_else(|| home.join(".cargo"), PathBuf::from);
@@ -127,7 +127,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         command
             .current_dir(&clone)
             .args(["--mount", "sh", "-c", ENTER_SCRIPT, "sh"])
-            .args([&machine, &clone, &cargo, &rustup])
+            .args([&rootfs, &clone, &cargo, &rustup])
             .arg("--")
             .env_clear()
             .envs(env::vars_os().filter(|(name, _)| name == "TERM" || name == "CI"))
@@ -139,8 +139,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     };
 
     if args.with_newer {
-        let text = "installing newer versions than ours";
-        exec::step(
+        let text = "installing newer versions of QEMU and Open vSwitch";
+        exec::run_step(
             text,
             command_in_rootfs().args(["sh", "-c", INSTALL_NEWER_SCRIPT]),
         )?;
@@ -150,43 +150,49 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         [] => command.args(["cargo", "xtask", "demo", "--udns", "5"]),
         user_command => command.args(user_command),
     };
-    exec::inherit(&mut command)?;
+    exec::run(&mut command)?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Returns a minimal Debian root file system, creating it if needed.
-pub(crate) fn plain(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
-    ensure_rootfs(workspace, release, "", "a plain", &PACKAGES)
+pub(crate) fn minimal_rootfs(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
+    let description = format!("a plain Debian ({release})");
+    ensure_rootfs(
+        workspace,
+        release,
+        &release.to_string(),
+        &description,
+        &PACKAGES,
+    )
 }
 
 /// Returns a Debian root file system with systemd, rpm and podman, creating it if needed.
-pub(crate) fn with_systemd(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
-    ensure_rootfs(workspace, release, "-systemd", "a", &WITH_SYSTEMD)
+pub(crate) fn systemd_rootfs(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
+    let name = format!("{release}-systemd");
+    let description = format!("a Debian ({name})");
+    ensure_rootfs(workspace, release, &name, &description, &WITH_SYSTEMD)
 }
 
 fn ensure_rootfs(
     workspace: &Workspace,
     release: Release,
-    dir_suffix: &str,
-    label_prefix: &str,
+    name: &str,
+    description: &str,
     packages: &[&str],
 ) -> anyhow::Result<PathBuf> {
     let cache = CachedFolder {
-        folder: workspace
-            .target
-            .join(format!("fresh/{release}{dir_suffix}")),
-        recipe: format!("{RECIPE} {}\n", packages.join(" ")),
+        folder: workspace.target.join(format!("fresh/{name}")),
+        cache_key: format!("{CACHE_VERSION} {}\n", packages.join(" ")),
     };
-    let what = format!("{label_prefix} Debian ({release}{dir_suffix})");
-    cache.ensure(workspace, &what, |root, step| {
+    cache.ensure(workspace, description, |root, step| {
         let suite = Suite::open(workspace, &release.to_string())?;
         let packages = suite.fetch(packages, &[], step)?;
         let mut install = Command::new("sh");
         install
             .args(["-c", INSTALL_SCRIPT, "sh"])
             .args([root, &packages]);
-        exec::with_progress(&mut install, step)?;
-        files::remove(&packages)
+        exec::run_with_progress(&mut install, step)?;
+        files::remove_dir(&packages)
     })?;
     Ok(cache.folder)
 }

@@ -4,7 +4,7 @@
 use std::thread;
 
 use neighsteer_tests::{
-    busy::{BusyNode, PODS, Phases},
+    busy::{BusyNode, InitialRows, PODS, Phases},
     demo::report_activity,
     lab::Lab,
     performance::{Figure, variant},
@@ -16,29 +16,27 @@ const LIVE_FLOWS: u32 = 2_000;
 /// Duration of each phase, covering three manager syncs.
 const PHASE_SECONDS: u32 = 45;
 
-pub(crate) fn lab(plan: &Plan) -> anyhow::Result<Lab> {
+pub(crate) fn start_lab(plan: &Plan) -> anyhow::Result<Lab> {
     // Use a high age threshold so that OVN's probes don't trigger extra revalidations.
     Ok(Lab::builder()
         .version(plan.ovn)
         .release(plan.ovnkube)
         .udns(5)
-        .pods(PODS)
-        .age_threshold(node::LONG_AGE_S)
+        .pods_on_networks(PODS)
+        .age_threshold(node::LONG_AGE_THRESHOLD_SECS)
         .start()?)
 }
 
 pub(crate) fn measure(lab: &Lab, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     // Wait for the new routers to finish their periodic announcements, which would skew the
     // baseline.
-    thread::sleep(node::ANNOUNCEMENTS);
+    thread::sleep(node::ANNOUNCEMENT_PERIOD);
     report_activity(variant::LEGACY);
-    let is_fanned_out = true;
-    let phases = BusyNode::new(lab, LIVE_FLOWS, is_fanned_out)?.measure(PHASE_SECONDS)?;
+    let phases = BusyNode::new(lab, LIVE_FLOWS, InitialRows::AllRouters)?.measure(PHASE_SECONDS)?;
     add_figures(variant::LEGACY, phases, figures);
 
     report_activity(variant::DEFAULT);
-    let is_fanned_out = false;
-    let busy = BusyNode::new(lab, LIVE_FLOWS, is_fanned_out)?;
+    let busy = BusyNode::new(lab, LIVE_FLOWS, InitialRows::SourceOnly)?;
     let _agent = node::start_agent(lab, &[])?;
     node::wait_for_shared_lookup(lab)?;
     add_figures(variant::DEFAULT, busy.measure(PHASE_SECONDS)?, figures);

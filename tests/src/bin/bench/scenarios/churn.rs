@@ -1,5 +1,8 @@
 //! Measures the latency of a pod's first ping while the manager repeatedly replaces the flows on
 //! the bridge.
+//!
+//! The manager is the lab's stand-in for ovnkube-node, which periodically rewrites the bridge's
+//! flow table.
 
 use std::time::{Duration, Instant};
 
@@ -10,8 +13,8 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    mirror::{Kind, Mirror},
-    node::AGE_S,
+    mirror::{Mirror, MirrorKind},
+    node::AGE_THRESHOLD_SECS,
     plan::Plan,
 };
 
@@ -30,12 +33,13 @@ struct Samples {
 }
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    let mut variants = [Kind::Reference, Kind::Default].map(|kind| (kind, Samples::default()));
+    let mut variants =
+        [MirrorKind::Reference, MirrorKind::Default].map(|kind| (kind, Samples::default()));
     // Interleave the mirrors to cancel out drift in machine speed.
     for number in 1..=plan.rounds {
         for (kind, samples) in &mut variants {
             report_activity(format_args!("{}, round {number}", kind.name()));
-            round(lab, *kind, samples)?;
+            measure_round(lab, *kind, samples)?;
         }
     }
 
@@ -54,8 +58,8 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
     Ok(())
 }
 
-fn round(lab: &Lab, kind: Kind, samples: &mut Samples) -> anyhow::Result<()> {
-    let mut mirror = Mirror::start(lab, kind, AGE_S)?;
+fn measure_round(lab: &Lab, kind: MirrorKind, samples: &mut Samples) -> anyhow::Result<()> {
+    let mut mirror = Mirror::start(lab, kind, AGE_THRESHOLD_SECS)?;
     let pod = Network(lab.state().udns);
     // Warm up first so that the measurement excludes the pod resolving its own gateway.
     lab.ping(pod, GATEWAY_IPV4.into(), TIMEOUT)?;

@@ -4,15 +4,18 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use neighsteer_tests::{
-    demo::{Addresses, arp_reply, known_neighbours, new_neighbours, report_activity},
+    demo::{
+        Addresses, measure_known_neighbours, measure_new_neighbours, report_activity,
+        trace_arp_reply,
+    },
     frames::who_has,
     lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, Trace, wait_until},
     performance::{Figure, variant},
 };
 
 use crate::{
-    mirror::{Kind, Mirror},
-    node::{self, AGE_S, LONG_AGE_S},
+    mirror::{Mirror, MirrorKind},
+    node::{self, AGE_THRESHOLD_SECS, LONG_AGE_THRESHOLD_SECS},
     plan::Plan,
 };
 
@@ -23,25 +26,25 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     // Each measurement waits for the daemons to go idle, so prevent row refreshes from keeping them
     // busy.
-    node::set_age_threshold(lab, LONG_AGE_S)?;
-    for kind in [Kind::Legacy, Kind::Default] {
-        let _mirror = Mirror::start(lab, kind, LONG_AGE_S)?;
-        round(lab, kind, figures)?;
+    node::set_age_threshold(lab, LONG_AGE_THRESHOLD_SECS)?;
+    for kind in [MirrorKind::Legacy, MirrorKind::Default] {
+        let _mirror = Mirror::start(lab, kind, LONG_AGE_THRESHOLD_SECS)?;
+        measure_round(lab, kind, figures)?;
     }
     lab.clear_mac_bindings()?;
-    node::set_age_threshold(lab, AGE_S)
+    node::set_age_threshold(lab, AGE_THRESHOLD_SECS)
 }
 
 /// Measures one variant. A single round is enough because resubmit counts are deterministic and CPU
 /// time is summed over 50 frames.
-fn round(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+fn measure_round(lab: &Lab, kind: MirrorKind, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let variant = kind.name();
     report_activity(variant);
-    let has_agent = kind == Kind::Default;
+    let has_agent = kind == MirrorKind::Default;
     // Each variant has its own run number, so that its neighbours are new to the node.
     let addresses = Addresses::for_run(if has_agent { 101 } else { 1 });
-    let trace = arp_reply(lab, &addresses)?;
-    let neighbours = new_neighbours(lab, &addresses)?;
+    let trace = trace_arp_reply(lab, &addresses)?;
+    let neighbours = measure_new_neighbours(lab, &addresses)?;
 
     let udns = lab.state().udns;
     let figure = |name, unit, value| Figure::new(name, variant, udns, unit, vec![value]);
@@ -55,7 +58,11 @@ fn round(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> anyhow::Result<()>
     figures.extend([
         figure("lookups", "", f64::from(u32::try_from(trace.lookups)?)).note(note),
         figure("routers", "%", router_fraction * 100.0),
-        figure("vswitchd-cpu", "s", known_neighbours(lab, &addresses)?),
+        figure(
+            "vswitchd-cpu",
+            "s",
+            measure_known_neighbours(lab, &addresses)?,
+        ),
     ]);
 
     let trace = service_request(lab, has_agent)?;
@@ -73,8 +80,8 @@ fn service_request(lab: &Lab, is_steered: bool) -> anyhow::Result<Trace> {
     let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, SERVICE);
     let trace = wait_until(TIMEOUT, "the agent's flow for a service", || {
         match lab.trace(&lab.uplink(), &request) {
-            Ok(trace) if is_steered && trace.entered > 1 => {
-                Err(format!("{} routers get the request", trace.entered))
+            Ok(trace) if is_steered && trace.br_int_copies > 1 => {
+                Err(format!("{} routers get the request", trace.br_int_copies))
             }
             result => Ok(result),
         }

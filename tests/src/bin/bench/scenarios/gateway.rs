@@ -27,8 +27,8 @@ use nix::{
 };
 
 use crate::{
-    mirror::{Kind, Mirror},
-    node::{self, AGE_S},
+    mirror::{Mirror, MirrorKind},
+    node::{self, AGE_THRESHOLD_SECS},
     plan::Plan,
 };
 
@@ -45,16 +45,17 @@ const WARM_UP: Duration = Duration::from_millis(300);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the pod's first packet, and for all routers to have a row.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
-/// The agent delays a neighbour's fourth move within a minute, so each round uses a fresh agent and
-/// stops at three.
-const MOVES_PER_ROUND: usize = 3;
-/// Cookie match for the agent's redirect flows.
+/// The agent delays a neighbour's fourth MAC change within a minute, so each round uses a fresh
+/// agent and stops at three.
+const FAILOVERS_PER_ROUND: usize = 3;
+/// Cookie match for the agent's redirect flows, which rewrite the old MAC to the new one until
+/// the routers' MAC bindings are updated.
 const REDIRECTS: &str = "cookie=0x6e65696772646972/-1";
-const KINDS: [Kind; 4] = [
-    Kind::Legacy,
-    Kind::Reference,
-    Kind::Default,
-    Kind::RowsAlone,
+const KINDS: [MirrorKind; 4] = [
+    MirrorKind::Legacy,
+    MirrorKind::Reference,
+    MirrorKind::Default,
+    MirrorKind::NoRedirect,
 ];
 
 /// The duration of each failover, or [`None`] if traffic never switched to the new MAC.
@@ -63,7 +64,7 @@ type Samples = Vec<Option<Duration>>;
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     for kind in KINDS {
         report_activity(kind.name());
-        let samples = round(lab, kind).context(kind.name())?;
+        let samples = measure_round(lab, kind).context(kind.name())?;
         figures.push(figure(kind.name(), lab.state().udns, &samples));
     }
     set_gateway_mac(lab, GATEWAY_MAC)?;
@@ -94,15 +95,15 @@ fn figure(variant: &str, udns: u16, samples: &Samples) -> Figure {
     figure
 }
 
-fn round(lab: &Lab, kind: Kind) -> anyhow::Result<Samples> {
+fn measure_round(lab: &Lab, kind: MirrorKind) -> anyhow::Result<Samples> {
     // Start with a MAC that has never been used for another address.
     let mut mac = random_mac();
     set_gateway_mac(lab, mac)?;
-    let mut mirror = Mirror::start(lab, kind, AGE_S)?;
+    let mut mirror = Mirror::start(lab, kind, AGE_THRESHOLD_SECS)?;
     insert_rows(lab, mac)?;
     let mut samples = Samples::new();
-    for _ in 0..MOVES_PER_ROUND {
-        if kind == Kind::Legacy && !samples.is_empty() {
+    for _ in 0..FAILOVERS_PER_ROUND {
+        if kind == MirrorKind::Legacy && !samples.is_empty() {
             // The announcement may have reached the pod's router, and missed others.
             lab.clear_mac_bindings()?;
             insert_rows(lab, mac)?;
@@ -112,6 +113,7 @@ fn round(lab: &Lab, kind: Kind) -> anyhow::Result<Samples> {
         wait_for_no_redirect(lab)?;
         lab.sync()?;
         wait_until_idle(lab)?;
+        // Let OVN's rate limit recover, so that it does not drop the announcement.
         control_plane::wait_for_refill();
 
         let old = std::mem::replace(&mut mac, random_mac());
@@ -195,8 +197,11 @@ fn steady_since(
     loop {
         match recv(wire.as_raw_fd(), &mut frame, MsgFlags::empty()) {
             Ok(34) if frame[12..14] == ETHERTYPE_IPV4 && frame[30..] == DESTINATION.octets() => {
-                streak_start =
-                    (frame[..6] == mac.0).then(|| streak_start.unwrap_or_else(Instant::now));
+                if frame[..6] != mac.0 {
+                    streak_start = None;
+                } else if streak_start.is_none() {
+                    streak_start = Some(Instant::now());
+                }
             }
             Ok(_) | Err(Errno::EAGAIN | Errno::EINTR) => {}
             Err(error) => return Err(error).context("cannot read the gateway's interface"),
@@ -235,8 +240,8 @@ fn wait_for_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
                 .mac_bindings(GATEWAY_IPV4.into())
                 .map_err(|error| error.to_string())?;
             match rows.iter().filter(|row| row.mac == mac).count() {
-                matches_found if matches_found >= routers => Ok(()),
-                matches_found => Err(format!("{matches_found} of {routers}")),
+                count if count >= routers => Ok(()),
+                count => Err(format!("{count} of {routers}")),
             }
         },
     )?;

@@ -17,8 +17,8 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    mirror::{Kind, Mirror},
-    node::{self, AGE_S, DAEMONS},
+    mirror::{Mirror, MirrorKind},
+    node::{self, AGE_THRESHOLD_SECS, DAEMONS},
     plan::Plan,
 };
 
@@ -26,8 +26,9 @@ use crate::{
 const PODS: usize = 5;
 /// Number of connections per pool.
 const POOL_SIZE: usize = 20;
-/// Number of hosts targeted by a connection pool. Another `PINGS` hosts are used for first pings.
+/// Number of hosts targeted by a connection pool.
 const POOLS: u16 = 20;
+/// Number of further hosts, each the target of one first ping.
 const PINGS: u16 = 10;
 /// Interval between opening pools. It leaves time for a retry so that every variant runs for the
 /// same duration.
@@ -40,7 +41,7 @@ const USE_SECONDS: u8 = 8;
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    let quiet_at = Instant::now() + node::ANNOUNCEMENTS;
+    let announcements_end = Instant::now() + node::ANNOUNCEMENT_PERIOD;
     let hosts: Vec<_> = (0..lab.state().udns.max(POOLS + PINGS))
         .map(host_address)
         .collect();
@@ -56,9 +57,13 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
     let ping_pairs: Vec<_> = pairs.take(PINGS.into()).collect();
 
     // The daemons never release memory, so start with the mirror that needs the least.
-    for kind in [Kind::Asked, Kind::Default, Kind::Reference] {
+    for kind in [
+        MirrorKind::OnDemand,
+        MirrorKind::Default,
+        MirrorKind::Reference,
+    ] {
         report_activity(kind.name());
-        let mirror = Mirror::start(lab, kind, AGE_S)?;
+        let mirror = Mirror::start(lab, kind, AGE_THRESHOLD_SECS)?;
         let mut round = Round {
             lab,
             kind,
@@ -66,15 +71,15 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
             figures,
         };
         round.prepare(&pods)?;
-        thread::sleep(quiet_at.saturating_duration_since(Instant::now()));
-        if kind == Kind::Reference {
+        thread::sleep(announcements_end.saturating_duration_since(Instant::now()));
+        if kind == MirrorKind::Reference {
             // Learn only the ping targets. Learning every host would make this mirror write 250,000
             // rows on the largest node.
-            learn(lab, ping_pairs.iter().map(|(_, host)| *host).collect())?;
+            populate_source(lab, ping_pairs.iter().map(|(_, host)| *host).collect())?;
         } else {
             round.learn_and_use_hosts(&hosts, &pool_pairs)?;
         }
-        if kind != Kind::Asked {
+        if kind != MirrorKind::OnDemand {
             round.measure_first_pings(&ping_pairs)?;
         }
     }
@@ -95,8 +100,9 @@ fn host_address(number: u16) -> IpAddr {
     }
 }
 
-/// Sends a reply from each host, retrying until the source has learnt them all.
-fn learn(lab: &Lab, mut hosts: Vec<IpAddr>) -> anyhow::Result<()> {
+/// Sends a reply from each host, retrying until the source (the default network's router) has
+/// learnt them all.
+fn populate_source(lab: &Lab, mut hosts: Vec<IpAddr>) -> anyhow::Result<()> {
     let source = Network::DEFAULT.external_port();
     for _ in 0..3 {
         let replies: Vec<_> = hosts.iter().map(|host| reply(GATEWAY_MAC, *host)).collect();
@@ -121,9 +127,10 @@ fn learn(lab: &Lab, mut hosts: Vec<IpAddr>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The measurements for one kind of mirror.
 struct Round<'a> {
     lab: &'a Lab,
-    kind: Kind,
+    kind: MirrorKind,
     mirror: Mirror<'a>,
     figures: &'a mut Vec<Figure>,
 }
@@ -139,27 +146,28 @@ impl Round<'_> {
         Ok(wait_until_idle(self.lab)?)
     }
 
+    /// Makes the source learn `hosts`, connects each pod/host pair, and records the daemons' costs.
     fn learn_and_use_hosts(
         &mut self,
         hosts: &[IpAddr],
         pairs: &[(Network, IpAddr)],
     ) -> anyhow::Result<()> {
         let lab = self.lab;
-        let before = DAEMONS.map(|(_, daemon)| lab.cpu(daemon));
-        learn(lab, hosts.to_vec())?;
-        self.count_rows("hosts known")?;
+        let cpu_before = DAEMONS.map(|(_, daemon)| lab.cpu(daemon));
+        populate_source(lab, hosts.to_vec())?;
+        self.record_row_count("hosts known")?;
         self.measure_pools(pairs)?;
         for _ in 0..USE_SECONDS {
             lab.connect_pairs(pairs, TIMEOUT)?;
             thread::sleep(Duration::from_secs(1));
         }
         self.mirror.settle()?;
-        self.count_rows("pairs in use")?;
+        self.record_row_count("pairs in use")?;
 
         let mut total_seconds = 0.0;
         let mut total_megabytes = 0.0;
-        for ((name, daemon), before) in DAEMONS.into_iter().zip(before) {
-            let seconds = lab.cpu(daemon)?.saturating_sub(before?).as_secs_f64();
+        for ((name, daemon), cpu_before) in DAEMONS.into_iter().zip(cpu_before) {
+            let seconds = lab.cpu(daemon)?.saturating_sub(cpu_before?).as_secs_f64();
             let megabytes = node::resident_mb(lab.pid(daemon)?)?;
             self.record("hosts-cpu", name, "s", vec![seconds]);
             self.record("hosts-memory", name, "MB", vec![megabytes]);
@@ -182,6 +190,7 @@ impl Round<'_> {
                 );
                 thread::sleep(POOL_INTERVAL.saturating_sub(start.elapsed()));
             }
+            // A connection that timed out (`None`) or took `TCP_RETRY` had to resend its SYN.
             let retries = times
                 .iter()
                 .filter(|time| time.is_none_or(|time| time >= TCP_RETRY));
@@ -213,14 +222,14 @@ impl Round<'_> {
         Ok(())
     }
 
-    fn count_rows(&mut self, phase: &str) -> anyhow::Result<()> {
+    fn record_row_count(&mut self, phase: &str) -> anyhow::Result<()> {
         let rows = u32::try_from(self.lab.all_mac_bindings()?.len())?;
         self.record("hosts-rows", phase, "rows", vec![rows.into()]);
         Ok(())
     }
 
-    fn record(&mut self, chart: &str, x: &str, unit: &str, samples: Vec<f64>) {
+    fn record(&mut self, chart: &str, x_label: &str, unit: &str, samples: Vec<f64>) {
         self.figures
-            .push(Figure::new(chart, self.kind.name(), x, unit, samples));
+            .push(Figure::new(chart, self.kind.name(), x_label, unit, samples));
     }
 }

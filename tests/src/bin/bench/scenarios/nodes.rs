@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const UNMANAGED_IP: &str = "169.254.0.99";
 
 /// Starts a separate lab, because static bindings would remain on a shared one.
-pub(crate) fn lab(ovn: OvnVersion, ovnkube: Release, followers: u16) -> anyhow::Result<Lab> {
+pub(crate) fn start_lab(ovn: OvnVersion, ovnkube: Release, followers: u16) -> anyhow::Result<Lab> {
     Ok(Lab::builder()
         .udns(followers)
         .release(ovnkube)
@@ -61,6 +61,7 @@ pub(crate) fn measure(
                 .chain(["--node-bindings=static"]),
         )
     };
+    // The agent writes no static bindings until the host's neighbour table confirms a node's MAC.
     let (mac, ipv4, ipv6) = node_addresses(0);
     lab.add_host_neighbours(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
     let mut agent = start_agent()?;
@@ -78,6 +79,7 @@ pub(crate) fn measure(
             return Err(error.into());
         }
     }
+    // The time until OVN has applied the rows.
     add_figure("static-followed", "s", start.elapsed().as_secs_f64());
 
     report_activity("restarting the agent");
@@ -119,19 +121,20 @@ fn node_list(nodes: u16) -> Value {
 
 /// Waits until the agent is idle and has this many static bindings.
 fn wait_for_static_rows(lab: &Lab, agent: &mut AgentProcess, rows: u32) -> anyhow::Result<()> {
+    // The wait yields `Some(exit status)` if the agent dies, and `None` on success.
     let exit = wait_until(TIMEOUT, format!("{rows} static bindings"), || {
         if let Ok(Some(exit)) = agent.try_wait() {
             return Ok(Some(exit));
         }
         thread::sleep(POLL_INTERVAL);
         let status = lab.status().map_err(|error| error.to_string())?;
-        let statics = &status["nodes"]["static_rows"];
+        let static_rows = &status["nodes"]["static_rows"];
         let is_ready = status["settled"] == true && status["nodes"]["lock"] == "held";
-        let is_idle = statics["waiting"] == false && statics["in_flight"] == 0;
-        if is_ready && is_idle && statics["synced"] == true && statics["ours"] == rows {
+        let is_idle = static_rows["waiting"] == false && static_rows["in_flight"] == 0;
+        if is_ready && is_idle && static_rows["synced"] == true && static_rows["ours"] == rows {
             Ok(None)
         } else {
-            Err(statics.to_string())
+            Err(static_rows.to_string())
         }
     })?;
     match exit {
@@ -143,7 +146,7 @@ fn wait_for_static_rows(lab: &Lab, agent: &mut AgentProcess, rows: u32) -> anyho
 /// Inserts a row and increments `nb_cfg` in one transaction, so that one iteration of northd is
 /// measured.
 fn add_one_row(lab: &Lab) -> anyhow::Result<()> {
-    let sequence = |column: &str| {
+    let read_sequence_number = |column: &str| {
         let rows = lab.with_database(Daemon::Northbound, |northbound| {
             northbound.select("NB_Global", json!([]), &[column])
         })?;
@@ -159,12 +162,16 @@ fn add_one_row(lab: &Lab) -> anyhow::Result<()> {
                 "mutations": [["nb_cfg", "+=", 1]]}),
         ])
     })?;
-    let target = sequence("nb_cfg")?;
-    wait_until(TIMEOUT, "OVN to apply one more row", || {
-        match sequence("hv_cfg").map_err(|error| error.to_string())? {
+
+    // `hv_cfg` catches up with `nb_cfg` once ovn-controller has applied the change.
+    let target = read_sequence_number("nb_cfg")?;
+    wait_until(
+        TIMEOUT,
+        "OVN to apply one more row",
+        || match read_sequence_number("hv_cfg").map_err(|error| error.to_string())? {
             current if current >= target => Ok(()),
             current => Err(format!("hv_cfg is {current:?}, not {target:?}")),
-        }
-    })?;
+        },
+    )?;
     Ok(())
 }

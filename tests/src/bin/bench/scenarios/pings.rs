@@ -22,8 +22,8 @@ use nix::{
 };
 
 use crate::{
-    mirror::{Kind, Mirror},
-    node::{self, AGE_S, REFRESH_INTERVAL},
+    mirror::{Mirror, MirrorKind},
+    node::{self, AGE_THRESHOLD_SECS, REFRESH_INTERVAL},
     plan::Plan,
 };
 
@@ -35,29 +35,35 @@ const NEIGHBOURS: u8 = 50;
 const METERED_PACE: Duration = Duration::from_millis(50);
 /// Bursts are capped because each one adds 50 neighbours, potentially with a row on every router.
 const MAX_BURSTS_PER_ROUND: u16 = 3;
-const KINDS: [Kind; 3] = [Kind::None, Kind::Reference, Kind::Default];
+const KINDS: [MirrorKind; 3] = [
+    MirrorKind::SteeringOnly,
+    MirrorKind::Reference,
+    MirrorKind::Default,
+];
 /// Chart name for the simultaneous connection measurements.
 const TOGETHER: &str = "together";
 
 /// Background load applied while the pod pings.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Load {
-    Nothing,
+    Idle,
+    /// Replies from many new neighbours at once, just before each ping.
     Burst,
+    /// Steady replies and row refreshes for known neighbours.
     Refreshes,
 }
 
 impl Load {
     fn name(self) -> &'static str {
         match self {
-            Self::Nothing => "nothing",
+            Self::Idle => "nothing",
             Self::Burst => "burst",
             Self::Refreshes => "refreshes",
         }
     }
 }
 
-struct Pings<'a> {
+struct PingBenchmark<'a> {
     lab: &'a Lab,
     load: Load,
     /// Number of addresses allocated so far. Each ping targets a previously unresolved address.
@@ -68,13 +74,13 @@ struct Pings<'a> {
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let udns = lab.state().udns;
-    let mut loads = vec![Load::Nothing];
+    let mut loads = vec![Load::Idle];
     if plan.has_load_at(udns) {
         loads.extend([Load::Burst, Load::Refreshes]);
     }
 
     for load in loads {
-        let mut pings = Pings {
+        let mut benchmark = PingBenchmark {
             lab,
             load,
             hosts_allocated: 0,
@@ -85,30 +91,26 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             Load::Burst => count.min(MAX_BURSTS_PER_ROUND),
             _ => count,
         };
-        let rounds = if load == Load::Nothing {
-            plan.rounds
-        } else {
-            1
-        };
+        let rounds = if load == Load::Idle { plan.rounds } else { 1 };
         // Interleave the mirrors to cancel out drift in machine speed.
         for round in 1..=rounds {
             for kind in KINDS {
                 let mirror = kind.name();
                 let load = load.name();
                 report_activity(format_args!("{mirror}, load: {load}, round {round}"));
-                pings.round(kind, count)?;
+                benchmark.measure_round(kind, count)?;
             }
-            if load == Load::Nothing {
+            if load == Load::Idle {
                 report_activity(format_args!(
                     "{}, {TOGETHER}, round {round}",
                     variant::OVN_ALONE
                 ));
                 // Without a mirror, UDN routers depend on the fan-out flows to receive replies.
-                let fan_out = &mut Mirror::start(lab, Kind::Legacy, AGE_S)?;
-                pings.measure_simultaneous(variant::OVN_ALONE, fan_out, count)?;
+                let fan_out = &mut Mirror::start(lab, MirrorKind::Legacy, AGE_THRESHOLD_SECS)?;
+                benchmark.measure_simultaneous(variant::OVN_ALONE, fan_out, count)?;
             }
         }
-        for ((chart, variant), samples) in pings.samples {
+        for ((chart, variant), samples) in benchmark.samples {
             figures.push(figure(&chart, variant, udns, &samples));
         }
     }
@@ -137,12 +139,14 @@ fn figure(chart: &str, variant: &str, udns: u16, samples: &[Option<Duration>]) -
     figure
 }
 
-impl Pings<'_> {
-    fn round(&mut self, kind: Kind, count: u16) -> anyhow::Result<()> {
+impl PingBenchmark<'_> {
+    fn measure_round(&mut self, kind: MirrorKind, count: u16) -> anyhow::Result<()> {
         let lab = self.lab;
-        let mirror = &mut Mirror::start(lab, kind, AGE_S)?;
+        let mirror = &mut Mirror::start(lab, kind, AGE_THRESHOLD_SECS)?;
+        // A pod is identified by its network. Without a mirror, steering lets only the default
+        // network resolve neighbours.
         let pod = match kind {
-            Kind::None => Network::DEFAULT,
+            MirrorKind::SteeringOnly => Network::DEFAULT,
             _ => Network(lab.state().udns),
         };
         // Warm up first so that the measurement excludes the pod resolving its own gateway.
@@ -159,7 +163,7 @@ impl Pings<'_> {
             );
         }
         self.measure_pings(kind, pod, mirror, count)?;
-        if self.load == Load::Nothing && kind != Kind::None {
+        if self.load == Load::Idle && kind != MirrorKind::SteeringOnly {
             self.measure_simultaneous(kind.name(), mirror, count)?;
         }
         Ok(())
@@ -189,12 +193,14 @@ impl Pings<'_> {
 
     fn measure_pings(
         &mut self,
-        kind: Kind,
+        kind: MirrorKind,
         pod: Network,
         mirror: &mut Mirror<'_>,
         count: u16,
     ) -> anyhow::Result<()> {
-        let is_paired = kind == Kind::Default;
+        // The "paired" chart compares each UDN ping with one from the default network just before
+        // it, which needs no mirror.
+        let is_paired = kind == MirrorKind::Default;
         for _ in 0..count {
             if is_paired {
                 let time = self.ping_new(Network::DEFAULT, mirror)?;
@@ -205,7 +211,7 @@ impl Pings<'_> {
             if is_paired {
                 self.record("paired", kind.name(), time);
             }
-            if kind != Kind::None && self.load != Load::Burst {
+            if kind != MirrorKind::SteeringOnly && self.load != Load::Burst {
                 let time = self.ping_known(pod, mirror)?;
                 self.record("known", kind.name(), time);
             }
@@ -227,12 +233,13 @@ impl Pings<'_> {
         } else {
             None
         };
-        let signal = |signal| match pid_to_pause {
+        let signal_mirror = |signal| match pid_to_pause {
             Some(pid) => kill(pid, signal),
             None => Ok(()),
         };
 
-        signal(Signal::SIGSTOP)?;
+        signal_mirror(Signal::SIGSTOP)?;
+        // A closure, so that the mirror is resumed even if the ping fails.
         let ping = || {
             if self.load == Load::Burst {
                 // Derive the burst's addresses from the target, so that each burst is new.
@@ -241,8 +248,9 @@ impl Pings<'_> {
                     self.lab,
                     |number| {
                         let mac = Mac([0x02, 0xdd, high, low, 1, number]);
-                        let number = number + 100 * (low % 2);
-                        (mac, Ipv4Addr::new(172, 18, 128 + low / 2, number))
+                        // Two consecutive bursts share a /24, 100 addresses apart.
+                        let last_octet = number + 100 * (low % 2);
+                        (mac, Ipv4Addr::new(172, 18, 128 + low / 2, last_octet))
                     },
                     Duration::ZERO,
                 )?;
@@ -256,7 +264,7 @@ impl Pings<'_> {
             anyhow::Ok(self.lab.ping(pod, host.into(), PING_TIMEOUT)?)
         };
         let time = ping();
-        signal(Signal::SIGCONT)?;
+        signal_mirror(Signal::SIGCONT)?;
         self.lab.remove_external_host(host.into())?;
         time
     }
@@ -296,7 +304,7 @@ impl Pings<'_> {
         match self.load {
             // The daemons never go idle under this load.
             Load::Refreshes => self.lab.sync()?,
-            Load::Nothing => wait_until_idle(self.lab)?,
+            Load::Idle => wait_until_idle(self.lab)?,
             Load::Burst => {
                 wait_until_idle(self.lab)?;
                 control_plane::wait_for_refill();
@@ -335,6 +343,8 @@ fn refresh(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
         }
         let (mac, ip) = refreshed_neighbour(number);
         lab.send_from_outside(&[reply((mac, ip))], Duration::ZERO)?;
+        // Each neighbour has one tick per second, so refreshing on every Nth tick averages one
+        // refresh per neighbour every N seconds.
         if tick % REFRESH_INTERVAL.as_secs() == 0 {
             node::refresh_source(lab, ip)?;
         }

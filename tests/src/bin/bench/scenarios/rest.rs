@@ -15,7 +15,10 @@ use neighsteer_tests::{
     performance::{Figure, variant},
 };
 
-use crate::{node, plan::Plan};
+use crate::{
+    node,
+    plan::{IdleLab, Plan},
+};
 
 /// Sampling interval for thread CPU time. The kernel updates the counter at least this often.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
@@ -33,9 +36,9 @@ pub(crate) struct Case {
 
 /// Starts all labs. They can run concurrently because they are nearly idle and only CPU time is
 /// measured.
-pub(crate) fn cases(plan: &Plan) -> anyhow::Result<Vec<Case>> {
+pub(crate) fn start_cases(plan: &Plan) -> anyhow::Result<Vec<Case>> {
     let mut cases = Vec::new();
-    for &(udns, services) in &plan.rest {
+    for &IdleLab { udns, services } in &plan.rest {
         let name = match services {
             0 => udns.to_string(),
             _ => format!("{udns} with services"),
@@ -63,13 +66,13 @@ pub(crate) fn measure(
     plan: &Plan,
     figures: &mut Vec<Figure>,
 ) -> anyhow::Result<()> {
-    let start = |agent: fn(&Lab) -> anyhow::Result<AgentProcess>| {
+    let start_agents = |start_agent: fn(&Lab) -> anyhow::Result<AgentProcess>| {
         cases
             .iter()
-            .map(|case| agent(&case.lab))
+            .map(|case| start_agent(&case.lab))
             .collect::<anyhow::Result<Vec<_>>>()
     };
-    let observers = start(node::spawn_observer)?;
+    let observers = start_agents(node::spawn_observer)?;
     thread::sleep(SETTLE_TIME);
     figures.extend(measure_window(
         cases,
@@ -77,7 +80,8 @@ pub(crate) fn measure(
         observers,
         plan.rest_window,
     )?);
-    // Observers don't modify the bridge, so the same labs can provide the baseline.
+    // Observers don't modify the bridge, so the same labs can provide the baseline, which has
+    // no agents.
     figures.extend(measure_window(
         cases,
         variant::LEGACY,
@@ -85,7 +89,7 @@ pub(crate) fn measure(
         plan.rest_window / 2,
     )?);
 
-    let steering = start(|lab| node::start_agent(lab, &[]))?;
+    let steering = start_agents(|lab| node::start_agent(lab, &[]))?;
     thread::sleep(WARM_UP);
     figures.extend(measure_window(
         cases,
@@ -104,6 +108,7 @@ fn measure_window(
     length: Duration,
 ) -> anyhow::Result<Vec<Figure>> {
     report_activity(variant);
+    // For each lab: ovs-vswitchd's main thread, and the CPU time of the whole process so far.
     let mut switches = Vec::new();
     for Case { lab, .. } in cases {
         switches.push((
@@ -111,13 +116,13 @@ fn measure_window(
             lab.cpu(Daemon::Vswitchd)?,
         ));
     }
-    let agents_before: Vec<_> = agents.iter().map(AgentProcess::cpu).collect();
+    let agent_cpu_before: Vec<_> = agents.iter().map(AgentProcess::cpu).collect();
 
     let start = Instant::now();
     while start.elapsed() < length {
         thread::sleep(SAMPLE_INTERVAL);
-        for (main, _) in &mut switches {
-            main.sample()?;
+        for (main_thread, _) in &mut switches {
+            main_thread.sample()?;
         }
     }
 
@@ -128,26 +133,26 @@ fn measure_window(
         Figure::new(chart, variant, &*case.name, unit, vec![value])
     };
     let mut figures = Vec::new();
-    for (case, (main, before)) in cases.iter().zip(switches) {
-        let total = cpu_percent(before, case.lab.cpu(Daemon::Vswitchd)?);
+    for (case, (main_thread, process_cpu_before)) in cases.iter().zip(switches) {
+        let total = cpu_percent(process_cpu_before, case.lab.cpu(Daemon::Vswitchd)?);
         figures.extend([
             figure(case, "rest-vswitchd", "% of a core", total),
             figure(
                 case,
                 "rest-main",
                 "% of a core",
-                cpu_percent(main.initial_cpu, main.latest_cpu),
+                cpu_percent(main_thread.initial_cpu, main_thread.latest_cpu),
             ),
             figure(
                 case,
                 "rest-stall",
                 "ms",
-                main.longest_stall.as_secs_f64() * 1e3,
+                main_thread.longest_stall.as_secs_f64() * 1e3,
             ),
         ]);
     }
 
-    for ((case, agent), before) in cases.iter().zip(&mut agents).zip(agents_before) {
+    for ((case, agent), before) in cases.iter().zip(&mut agents).zip(agent_cpu_before) {
         ensure!(
             agent.try_wait()?.is_none(),
             "the agent has exited: {}",
@@ -185,7 +190,7 @@ struct MainThread {
 
 impl MainThread {
     fn new(pid: u32) -> anyhow::Result<Self> {
-        let initial_cpu = run_time(pid)?;
+        let initial_cpu = thread_cpu_time(pid)?;
         Ok(Self {
             pid,
             initial_cpu,
@@ -196,7 +201,7 @@ impl MainThread {
     }
 
     fn sample(&mut self) -> anyhow::Result<()> {
-        let now = run_time(self.pid)?;
+        let now = thread_cpu_time(self.pid)?;
         if now == self.latest_cpu {
             self.cpu_when_idle = now;
         }
@@ -208,7 +213,7 @@ impl MainThread {
     }
 }
 
-fn run_time(thread: u32) -> anyhow::Result<Duration> {
+fn thread_cpu_time(thread: u32) -> anyhow::Result<Duration> {
     let file = format!("/proc/{thread}/schedstat");
     let text = fs::read_to_string(&file).with_context(|| format!("cannot read {file}"))?;
     let nanoseconds = text.split(' ').next().unwrap_or_default().parse();

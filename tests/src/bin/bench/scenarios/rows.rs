@@ -16,8 +16,8 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    mirror::{Kind, Mirror},
-    node::{self, AGE_S, DAEMONS, REFRESH_INTERVAL},
+    mirror::{Mirror, MirrorKind},
+    node::{self, AGE_THRESHOLD_SECS, DAEMONS, REFRESH_INTERVAL},
     plan::{Plan, active_udns},
 };
 
@@ -28,41 +28,51 @@ const SEND_INTERVAL: Duration = Duration::from_secs(2);
 const DISCARD_PORT: u16 = 9;
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    let age = AGE_S / plan.speedup;
-    node::set_age_threshold(lab, age)?;
+    let age_threshold = AGE_THRESHOLD_SECS / plan.speedup;
+    node::set_age_threshold(lab, age_threshold)?;
     for &neighbours in plan.neighbours {
         for number in 1..=neighbours {
-            lab.add_external_host(neighbour(number).into())?;
+            lab.add_external_host(neighbour_ip(number).into())?;
         }
 
         // The daemons never release memory, so start with the mirror that needs the least.
-        for kind in [Kind::Asked, Kind::Default, Kind::Reference] {
+        for kind in [
+            MirrorKind::OnDemand,
+            MirrorKind::Default,
+            MirrorKind::Reference,
+        ] {
             report_activity(format_args!("{}, {neighbours} neighbours", kind.name()));
-            let mut mirror = Mirror::start(lab, kind, age)?;
+            let mut mirror = Mirror::start(lab, kind, age_threshold)?;
             wait_until_idle(lab)?;
             let values = node::under_load(
-                |stop| load(lab, plan, neighbours, stop),
-                || sample(lab, plan, &mut mirror),
+                |stop| generate_load(lab, plan, neighbours, stop),
+                || measure_window(lab, plan, &mut mirror),
             )?;
-            let size = u32::from(lab.state().udns) * u32::from(neighbours);
+            let router_neighbour_pairs = u32::from(lab.state().udns) * u32::from(neighbours);
             figures.extend(values.into_iter().map(|(name, unit, value)| {
-                Figure::new(&name, kind.name(), size, unit, vec![value])
+                Figure::new(
+                    &name,
+                    kind.name(),
+                    router_neighbour_pairs,
+                    unit,
+                    vec![value],
+                )
             }));
         }
 
         for number in 1..=neighbours {
-            lab.remove_external_host(neighbour(number).into())?;
+            lab.remove_external_host(neighbour_ip(number).into())?;
         }
     }
-    node::set_age_threshold(lab, AGE_S)
+    node::set_age_threshold(lab, AGE_THRESHOLD_SECS)
 }
 
-fn neighbour(number: u8) -> Ipv4Addr {
+fn neighbour_ip(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(172, 18, 18, number)
 }
 
 /// Measures for one window and returns a `(chart, unit, value)` tuple for each metric.
-fn sample(
+fn measure_window(
     lab: &Lab,
     plan: &Plan,
     mirror: &mut Mirror<'_>,
@@ -72,12 +82,12 @@ fn sample(
         processes.push((name, lab.pid(daemon)?));
     }
 
-    // Wait one cooldown period for the refresh rate to reach a steady state.
-    thread::sleep(Duration::from_secs(u64::from(AGE_S) / 2) / plan.speedup);
+    // Wait half the age threshold for the refresh rate to reach a steady state.
+    thread::sleep(Duration::from_secs(u64::from(AGE_THRESHOLD_SECS) / 2) / plan.speedup);
     let cpu_before: Vec<_> = processes.iter().map(|(_, pid)| cpu_time(*pid)).collect();
-    let written_before = mirror.written()?;
+    let written_before = mirror.rows_written()?;
     thread::sleep(plan.window);
-    let written = f64::from(u32::try_from(mirror.written()? - written_before)?);
+    let written = f64::from(u32::try_from(mirror.rows_written()? - written_before)?);
 
     // The equivalent time on a real node, where ageing is not accelerated.
     let node_seconds = plan.window.as_secs_f64() * f64::from(plan.speedup);
@@ -106,8 +116,14 @@ fn sample(
     Ok(values)
 }
 
-/// Sends from the active pods, and refreshes the source's rows as often as OVN would.
-fn load(lab: &Lab, plan: &Plan, neighbours: u8, stop: &Receiver<()>) -> anyhow::Result<()> {
+/// Sends from the active pods, and refreshes the default network's MAC bindings as often as OVN
+/// would.
+fn generate_load(
+    lab: &Lab,
+    plan: &Plan,
+    neighbours: u8,
+    stop: &Receiver<()>,
+) -> anyhow::Result<()> {
     let refresh_interval = REFRESH_INTERVAL / plan.speedup / u32::from(neighbours);
     let active = active_udns(lab.state().udns);
     // Stagger the networks, because OVN's meter only lets 25 simultaneous requests through.
@@ -121,8 +137,9 @@ fn load(lab: &Lab, plan: &Plan, neighbours: u8, stop: &Receiver<()>) -> anyhow::
         }
         while refresh_at <= Instant::now() {
             refresh_at += refresh_interval;
+            // Cycle through the neighbours, which are numbered from 1.
             number = number % neighbours + 1;
-            node::refresh_source(lab, neighbour(number))?;
+            node::refresh_source(lab, neighbour_ip(number))?;
         }
     }
     Ok(())
@@ -132,7 +149,7 @@ fn send_to_all(lab: &Lab, network: Network, neighbours: u8) -> anyhow::Result<()
     lab.pod_netns(network).enter(|| {
         let socket = UdpSocket::bind("0.0.0.0:0")?;
         for number in 1..=neighbours {
-            socket.send_to(&[0], (neighbour(number), DISCARD_PORT))?;
+            socket.send_to(&[0], (neighbour_ip(number), DISCARD_PORT))?;
         }
         anyhow::Ok(())
     })?

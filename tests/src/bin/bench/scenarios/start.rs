@@ -19,7 +19,7 @@ use neighsteer_tests::{
 use serde_json::json;
 
 use crate::{
-    node::{self, LONG_AGE_S},
+    node::{self, LONG_AGE_THRESHOLD_SECS},
     plan::Plan,
     reference::Reference,
 };
@@ -31,9 +31,9 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const FRAME_INTERVAL: Duration = Duration::from_millis(2);
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    node::set_age_threshold(lab, LONG_AGE_S)?;
+    node::set_age_threshold(lab, LONG_AGE_THRESHOLD_SECS)?;
     measure_without_and_with_rows(lab, plan, &lab.pins(), figures)?;
-    node::set_age_threshold(lab, node::AGE_S)
+    node::set_age_threshold(lab, node::AGE_THRESHOLD_SECS)
 }
 
 fn measure_without_and_with_rows(
@@ -49,19 +49,20 @@ fn measure_without_and_with_rows(
     report_activity("writing rows");
     insert_source_rows(lab, neighbours)?;
     // Fill the table using the reference mirror, since the agent only copies rows that pods use.
-    Reference::start(lab, LONG_AGE_S)?.settle()?;
+    Reference::start(lab, LONG_AGE_THRESHOLD_SECS)?.settle()?;
     let rows = usize::from(neighbours) * usize::from(routers);
     figures.extend(measure_starts(lab, plan, pins, rows)?);
     Ok(())
 }
 
+/// Inserts `count` MAC bindings on the source, which is the default network's gateway router.
 fn insert_source_rows(lab: &Lab, count: u16) -> anyhow::Result<()> {
     let port = Network::DEFAULT.external_port();
-    let rows = lab.with_database(Daemon::Southbound, |southbound| {
+    let port_bindings = lab.with_database(Daemon::Southbound, |southbound| {
         let filter = json!([["logical_port", "==", port]]);
         southbound.select("Port_Binding", filter, &["datapath"])
     })?;
-    let datapath = &rows.first().context("the source has no port")?["datapath"];
+    let datapath = &port_bindings.first().context("the source has no port")?["datapath"];
     let inserts = (0..count).map(|number| {
         let [high, low] = number.to_be_bytes();
         json!({"op": "insert", "table": "MAC_Binding", "row": {
@@ -76,19 +77,23 @@ fn insert_source_rows(lab: &Lab, count: u16) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Times several starts with `rows` rows in `MAC_Binding`. `pins` is the agent's bpffs directory.
 fn measure_starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::Result<Vec<Figure>> {
+    // One list for each of `variant::START_PHASES`.
     let mut samples = [const { Vec::new() }; 3];
     for round in 1..=plan.rounds.max(3) {
         report_activity(format_args!("{rows} rows, start {round}"));
         lab.set_flows(FlowSet::Base)?;
+        // Remove the previous agent's eBPF program and counters, if any.
         let _ = neighsteer::datapath::detach(&lab.uplink(), pins);
         wait_until_idle(lab)?;
-        for (samples, time) in samples.iter_mut().zip(start(lab, pins, rows)?) {
-            samples.push(time.as_secs_f64() * 1e3);
+        for (phase_samples, time) in samples.iter_mut().zip(measure_one_start(lab, pins, rows)?) {
+            phase_samples.push(time.as_secs_f64() * 1e3);
         }
     }
     let variant = match rows {
         0 => variant::NO_ROWS.to_owned(),
+        // Round to the nearest thousand.
         1_000.. => format!("{},000 rows", (rows + 500) / 1_000),
         _ => format!("{rows} rows"),
     };
@@ -100,7 +105,7 @@ fn measure_starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::R
 
 /// Starts an agent while the gateway sends frames. Returns the time until the first counted frame,
 /// steering and convergence, in that order.
-fn start(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
+fn measure_one_start(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
     let frame = [arp_announcement(GATEWAY_MAC, GATEWAY_IPV4)];
     node::under_load(
         |stop| {
@@ -109,11 +114,11 @@ fn start(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
             }
             Ok(())
         },
-        || time_phases(lab, pins, rows),
+        || time_startup_phases(lab, pins, rows),
     )
 }
 
-fn time_phases(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
+fn time_startup_phases(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
     let start = Instant::now();
     let mut agent = node::spawn_agent(lab, &[])?;
     let uplink = lab.uplink();

@@ -54,9 +54,9 @@ fn transit_switch(network: Network, nodes: u16) -> Vec<Value> {
     operations
 }
 
-fn cpu_ms_per_pod(lab: &Lab, agent: u32, size: u16) -> anyhow::Result<f64> {
+fn cpu_ms_per_pod(lab: &Lab, agent_pid: u32, size: u16) -> anyhow::Result<f64> {
     let network = Network(1);
-    let before = cpu_when_idle(agent)?;
+    let before = cpu_when_idle(agent_pid)?;
     for pod in 0..PODS {
         let port = json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": "pod",
             "row": {"name": format!("{}lab_pod-{size}-{pod}", network.prefix())}});
@@ -65,15 +65,15 @@ fn cpu_ms_per_pod(lab: &Lab, agent: u32, size: u16) -> anyhow::Result<f64> {
         transact(lab, vec![port, join])?;
         thread::sleep(PACE);
     }
-    let cpu_delta = cpu_when_idle(agent)?.saturating_sub(before);
+    let cpu_delta = cpu_when_idle(agent_pid)?.saturating_sub(before);
     Ok(cpu_delta.as_secs_f64() * 1e3 / f64::from(PODS))
 }
 
-fn cpu_when_idle(agent: u32) -> anyhow::Result<Duration> {
+fn cpu_when_idle(agent_pid: u32) -> anyhow::Result<Duration> {
     Ok(wait_until(TIMEOUT, "the agent to be idle", || {
-        let before = cpu_time(agent)?;
+        let before = cpu_time(agent_pid)?;
         thread::sleep(IDLE_WINDOW);
-        let cpu_delta = cpu_time(agent)?.saturating_sub(before);
+        let cpu_delta = cpu_time(agent_pid)?.saturating_sub(before);
         ensure!(
             cpu_delta <= IDLE_WINDOW / 20,
             "{cpu_delta:?} in {IDLE_WINDOW:?}"

@@ -4,27 +4,27 @@
 use neighsteer::mirror::ClockState;
 use neighsteer_tests::{mirroring::follower_port, southbound::now};
 
-use super::{HOUR, MirrorOnServer, delete, follower_rows, relearn};
+use super::{HOUR_MS, MirrorHarness, delete_binding, follower_rows, update_source_mac};
 
 const FOLLOWERS: usize = 5;
-const MINUTE: i64 = 60_000;
+const MINUTE_MS: i64 = 60_000;
 
 #[tokio::test]
 async fn fast_clock_is_reported_and_writes_no_future_timestamps() {
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    mirror.learn(&["10.0.0.1"]).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
+    mirror.source_learns(&["10.0.0.1"]).await;
     mirror.converge().await;
-    mirror.step_clock(HOUR);
-    mirror.learn(&["10.0.0.2"]).await;
-    let is_ahead = |mirror: &MirrorOnServer| match mirror.status().clock {
-        ClockState::Ahead(ms) => (ms - HOUR).abs() < MINUTE,
+    mirror.step_clock(HOUR_MS);
+    mirror.source_learns(&["10.0.0.2"]).await;
+    let is_ahead = |mirror: &MirrorHarness| match mirror.status().clock {
+        ClockState::Ahead(ms) => (ms - HOUR_MS).abs() < MINUTE_MS,
         _ => false,
     };
     mirror
         .run_until("clock skew to be reported", is_ahead)
         .await;
     // The source's row looks expired until the clock is corrected.
-    mirror.step_clock(-HOUR);
+    mirror.step_clock(-HOUR_MS);
     let rows = mirror.converge().await;
     for row in follower_rows(&rows, FOLLOWERS, "10.0.0.2") {
         assert!(row.timestamp <= now(), "{row:?}");
@@ -33,13 +33,13 @@ async fn fast_clock_is_reported_and_writes_no_future_timestamps() {
 
 #[tokio::test]
 async fn slow_clock_does_not_shorten_row_lifetime() {
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    mirror.learn(&["10.0.0.1"]).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
+    mirror.source_learns(&["10.0.0.1"]).await;
     mirror.converge().await;
-    mirror.step_clock(-HOUR);
-    mirror.learn(&["10.0.0.2"]).await;
+    mirror.step_clock(-HOUR_MS);
+    mirror.source_learns(&["10.0.0.2"]).await;
     mirror
-        .write(&[relearn("10.0.0.1", "02:00:00:00:00:77")])
+        .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:77")])
         .await;
     let rows = mirror.converge().await;
 
@@ -54,22 +54,25 @@ async fn slow_clock_does_not_shorten_row_lifetime() {
         }
     }
     let behind =
-        matches!(mirror.status().clock, ClockState::Behind(ms) if (ms - HOUR).abs() < MINUTE);
+        matches!(mirror.status().clock, ClockState::Behind(ms) if (ms - HOUR_MS).abs() < MINUTE_MS);
     assert!(behind, "{:?}", mirror.status().clock);
 }
 
 #[tokio::test]
 async fn clock_steps_do_not_rewrite_unchanged_rows() {
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
+    mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
     let written = mirror.status().counters.writes.total();
 
-    for (step, ms) in [MINUTE, -MINUTE - HOUR, HOUR].into_iter().enumerate() {
+    for (step, ms) in [MINUTE_MS, -MINUTE_MS - HOUR_MS, HOUR_MS]
+        .into_iter()
+        .enumerate()
+    {
         mirror.step_clock(ms);
         let mac = format!("02:00:00:00:00:7{step}");
         let start_ms = now();
-        mirror.write(&[relearn("10.0.0.1", &mac)]).await;
+        mirror.write(&[update_source_mac("10.0.0.1", &mac)]).await;
         let rows = mirror.converge().await;
         let changed = follower_rows(&rows, FOLLOWERS, "10.0.0.1");
         assert_eq!(changed.len(), FOLLOWERS);
@@ -91,30 +94,38 @@ async fn clock_steps_do_not_rewrite_unchanged_rows() {
 
 #[tokio::test]
 async fn agent_catches_up_after_rows_expire_during_downtime() {
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    mirror.learn(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
+    mirror
+        .source_learns(&["10.0.0.1", "10.0.0.2", "10.0.0.3"])
+        .await;
     mirror.converge().await;
     // While the agent is down, the followers' rows expire. One neighbour is removed, one changes
     // its MAC, and one is added.
     let mut offline_changes: Vec<_> = ["10.0.0.1", "10.0.0.2"]
         .into_iter()
-        .flat_map(|ip| (1..=FOLLOWERS).map(move |number| delete(&follower_port(number), ip)))
+        .flat_map(|ip| {
+            (1..=FOLLOWERS).map(move |number| delete_binding(&follower_port(number), ip))
+        })
         .collect();
-    offline_changes.push(delete("rtoe-GR_node", "10.0.0.1"));
-    offline_changes.push(relearn("10.0.0.3", "02:00:00:00:00:33"));
+    offline_changes.push(delete_binding("rtoe-GR_node", "10.0.0.1"));
+    offline_changes.push(update_source_mac("10.0.0.3", "02:00:00:00:00:33"));
     mirror.write(&offline_changes).await;
-    mirror.learn(&["10.0.0.4"]).await;
+    mirror.source_learns(&["10.0.0.4"]).await;
     mirror.restart_mirror().await;
     let rows = mirror.converge().await;
 
     for (ip, expected) in [
         ("10.0.0.1", 0),
-        ("10.0.0.2", 5),
-        ("10.0.0.3", 5),
-        ("10.0.0.4", 5),
+        ("10.0.0.2", FOLLOWERS),
+        ("10.0.0.3", FOLLOWERS),
+        ("10.0.0.4", FOLLOWERS),
     ] {
         assert_eq!(follower_rows(&rows, FOLLOWERS, ip).len(), expected, "{ip}");
     }
     let writes = mirror.status().counters.writes.total();
-    assert_eq!(writes, 15, "only rows that differ are written");
+    assert_eq!(
+        writes,
+        3 * FOLLOWERS as u64,
+        "only rows that differ are written"
+    );
 }

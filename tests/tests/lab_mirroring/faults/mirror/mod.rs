@@ -31,22 +31,23 @@ use neighsteer::{
 };
 use neighsteer_tests::{
     database::DatabaseServer,
-    mirroring::{Mirroring, SOURCE, Turn, follower_port, group},
+    mirroring::{LoopEvent, Mirroring, SOURCE, follower_port, group},
     southbound::{self, now},
 };
 
 use crate::faults::on_server::{self, Component, Subject};
 
 /// MAC binding age threshold, in seconds.
-pub const AGE: &str = "300";
+pub const AGE_THRESHOLD: &str = "300";
 /// One hour in milliseconds.
-pub const HOUR: i64 = 3_600_000;
+pub const HOUR_MS: i64 = 3_600_000;
 
 /// Returns settings with short retry delays, to keep the tests fast.
 pub fn settings() -> Settings {
     Settings {
         correction_ms: 200,
         retry: Retry::new(100, 1_000),
+        // The backoff for mirroring a flapping MAC.
         moving: Retry::new(100, 1_000),
         compare_ms: 1_000,
         ..Settings::default()
@@ -58,51 +59,53 @@ pub struct Mirror {
     /// Router datapaths. The source is at index 0, and the rest are followers.
     pub datapaths: Vec<Uuid>,
     pub group: BridgeGroup,
+    /// The running mirror and its database connection.
     pub mirroring: Mirroring,
     pub settings: Settings,
     /// Offset added to the node's clock, in milliseconds.
     clock_offset_ms: Arc<AtomicI64>,
 }
 
-pub type MirrorOnServer<S = DatabaseServer> = on_server::OnServer<Mirror, S>;
+pub type MirrorHarness<S = DatabaseServer> = on_server::Harness<Mirror, S>;
 
-impl MirrorOnServer {
+impl MirrorHarness {
     /// Starts a server and a mirror with `followers` followers.
     pub async fn start(followers: usize) -> Self {
         let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
         let remotes = vec![server.remote()];
-        MirrorOnServer::with_server(server, remotes, followers).await
+        MirrorHarness::with_server(server, remotes, followers).await
     }
 
     /// Replaces the mirror with a fresh one to simulate an agent crash.
     pub async fn restart_mirror(&mut self) {
-        self.mirroring = self.another_mirror(None).await;
+        self.mirroring = self.start_second_mirror(None).await;
     }
 }
 
-impl<S> MirrorOnServer<S> {
+impl<S> MirrorHarness<S> {
     pub async fn with_server(server: S, remotes: Vec<Remote>, followers: usize) -> Self {
-        let writer = Mirror::writer(remotes[0].clone()).await;
+        let writer = Mirror::connect_client(remotes[0].clone()).await;
         let datapaths = southbound::datapaths(&writer, followers + 1).await.unwrap();
-        let group = group(&datapaths, AGE).unwrap();
+        let group = group(&datapaths, AGE_THRESHOLD).unwrap();
         let clock_offset_ms = Arc::default();
         let settings = settings();
         let mirror = Mirror {
-            mirroring: mirroring(None, remotes.clone(), &group, &clock_offset_ms, settings).await,
+            mirroring: start_mirroring(None, remotes.clone(), &group, &clock_offset_ms, settings)
+                .await,
             datapaths,
             group,
             settings,
             clock_offset_ms,
         };
-        let mut mirror = Self::new(server, remotes, writer, mirror);
-        mirror.converge().await;
-        mirror
+        let mut harness = Self::new(server, remotes, writer, mirror);
+        harness.converge().await;
+        harness
     }
 
-    /// Starts a second mirror for the same routers.
-    pub async fn another_mirror(&self, lock: Option<&str>) -> Mirroring {
-        let remotes = self.readers.clone();
-        mirroring(
+    /// Starts a second mirror for the same routers. `lock` names the OVSDB lock it needs, if any.
+    pub async fn start_second_mirror(&self, lock: Option<&str>) -> Mirroring {
+        let remotes = self.remotes.clone();
+        start_mirroring(
             lock,
             remotes,
             &self.group,
@@ -113,13 +116,13 @@ impl<S> MirrorOnServer<S> {
     }
 
     /// Simulates the source learning `ips` by inserting a freshly timestamped row for each.
-    pub async fn learn(&self, ips: &[&str]) {
+    pub async fn source_learns(&self, ips: &[&str]) {
         let datapath = self.datapaths[0];
-        let rows: Vec<Operation> = ips
+        let inserts: Vec<Operation> = ips
             .iter()
             .map(|ip| southbound::insert(SOURCE, datapath, ip, now()))
             .collect();
-        self.write(&rows).await;
+        self.write(&inserts).await;
     }
 }
 
@@ -141,8 +144,8 @@ impl Mirror {
 
 impl Component for Mirroring {
     async fn step(&mut self) -> Option<Arc<SessionError>> {
-        match self.turn().await.unwrap() {
-            Turn::Disconnected(error) => Some(error),
+        match self.handle_next_event().await.unwrap() {
+            LoopEvent::Disconnected(error) => Some(error),
             _ => None,
         }
     }
@@ -156,15 +159,15 @@ impl Subject for Mirror {
     const DATABASE: &'static str = "OVN_Southbound";
     const TABLE: &'static str = MAC_BINDING;
 
-    fn table() -> TableRequest {
+    fn table_request() -> TableRequest {
         TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS)
     }
 
-    fn read(uuid: Uuid, row: &Row) -> BindingRow {
+    fn parse_row(uuid: Uuid, row: &Row) -> BindingRow {
         BindingRow::parse(uuid, row).unwrap()
     }
 
-    async fn writer(remote: Remote) -> Client {
+    async fn connect_client(remote: Remote) -> Client {
         southbound::writer(remote).await.unwrap()
     }
 
@@ -178,12 +181,12 @@ impl Subject for Mirror {
     }
 
     fn missing_writes(&self, rows: &[BindingRow]) -> Vec<RowOperation> {
-        let members = GroupMembers::of(&self.group, Arc::default());
+        let members = GroupMembers::for_group(&self.group, Arc::default());
         let clock = Clock::shifted(Arc::clone(&self.clock_offset_ms));
         recompute(rows, &members, &self.settings, clock.now())
     }
 
-    fn check(&self, rows: &[BindingRow]) {
+    fn assert_invariants(&self, rows: &[BindingRow]) {
         let mut source_macs = BTreeMap::new();
         for row in rows.iter().filter(|row| &*row.port == SOURCE) {
             source_macs.insert(row.ip, row.mac);
@@ -208,7 +211,7 @@ impl Subject for Mirror {
     }
 }
 
-async fn mirroring(
+async fn start_mirroring(
     lock: Option<&str>,
     remotes: Vec<Remote>,
     group: &BridgeGroup,
@@ -216,7 +219,7 @@ async fn mirroring(
     settings: Settings,
 ) -> Mirroring {
     let clock = Clock::shifted(Arc::clone(clock_offset_ms));
-    let adjust = |options| Options {
+    let adjust_options = |options| Options {
         transact_timeout: Duration::from_secs(30),
         leader_only: true,
         probe_interval: Some(Duration::from_secs(2)),
@@ -226,13 +229,13 @@ async fn mirroring(
         },
         ..options
     };
-    Mirroring::start(lock, remotes, group, clock, settings, adjust)
+    Mirroring::start(lock, remotes, group, clock, settings, adjust_options)
         .await
         .unwrap()
 }
 
 /// Builds an operation that deletes the binding for `ip` on `port`.
-pub fn delete(port: &str, ip: &str) -> Operation {
+pub fn delete_binding(port: &str, ip: &str) -> Operation {
     Operation::delete(MAC_BINDING)
         .filter(Clause::equal("logical_port", port))
         .filter(Clause::equal("ip", ip))
@@ -241,7 +244,7 @@ pub fn delete(port: &str, ip: &str) -> Operation {
 
 /// Builds an operation that sets a new MAC on the source's row for `ip` and refreshes its
 /// timestamp.
-pub fn relearn(ip: &str, mac: &str) -> Operation {
+pub fn update_source_mac(ip: &str, mac: &str) -> Operation {
     Operation::update(MAC_BINDING)
         .filter(Clause::equal("logical_port", SOURCE))
         .filter(Clause::equal("ip", ip))

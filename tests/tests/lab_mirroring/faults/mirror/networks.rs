@@ -3,12 +3,12 @@
 
 use neighsteer_tests::{cable::Cable, database::DatabaseServer};
 
-use super::{MirrorOnServer, follower_rows, relearn};
+use super::{MirrorHarness, follower_rows, update_source_mac};
 
 const FOLLOWERS: usize = 20;
 
 /// Runs `test` in the client's network namespace, with the server at the other end of a `Cable`.
-fn run_across_cable(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
+fn run_across_cable(test: impl AsyncFnOnce(MirrorHarness, &Cable) + Send) {
     let cable = Cable::new().unwrap();
     let server = DatabaseServer::builder(DatabaseServer::SOUTHBOUND)
         .inside(&cable.server, cable.address())
@@ -21,11 +21,11 @@ fn run_across_cable(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
         runtime.unwrap().block_on(async {
             let local = vec![server.remote()];
             let tcp = server.tcp_remote();
-            let mut mirror = MirrorOnServer::with_server(server, local, FOLLOWERS).await;
+            let mut mirror = MirrorHarness::with_server(server, local, FOLLOWERS).await;
             // The test uses the server's Unix socket. Only the mirror connects over the cable.
-            let readers = std::mem::replace(&mut mirror.readers, vec![tcp]);
-            mirror.mirroring = mirror.another_mirror(None).await;
-            mirror.readers = readers;
+            let remotes = std::mem::replace(&mut mirror.remotes, vec![tcp]);
+            mirror.mirroring = mirror.start_second_mirror(None).await;
+            mirror.remotes = remotes;
             test(mirror, &cable).await;
         });
     };
@@ -35,14 +35,14 @@ fn run_across_cable(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
 #[test]
 fn changes_during_network_outage_are_mirrored_afterwards() {
     run_across_cable(async |mut mirror, cable| {
-        mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
+        mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
         mirror.converge().await;
 
         cable.cut().unwrap();
         mirror
-            .write(&[relearn("10.0.0.1", "02:00:00:00:00:11")])
+            .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:11")])
             .await;
-        mirror.learn(&["10.0.0.3"]).await;
+        mirror.source_learns(&["10.0.0.3"]).await;
         mirror
             .run_until("the probe to time out", |mirror| mirror.disconnects > 0)
             .await;
@@ -62,7 +62,7 @@ fn connection_resets_do_not_lose_writes() {
         for round in 0..3 {
             let ips: Vec<String> = (0..20).map(|ip| format!("10.0.{round}.{ip}")).collect();
             let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
-            mirror.learn(&ips).await;
+            mirror.source_learns(&ips).await;
             let disconnects_before = mirror.disconnects;
             cable.reset().unwrap();
             mirror

@@ -11,16 +11,16 @@ use neighsteer_tests::{
     southbound::{self, NEIGHBOUR_MAC, now},
 };
 
-use super::{MirrorOnServer, delete, follower_rows, relearn};
+use super::{MirrorHarness, delete_binding, follower_rows, update_source_mac};
 
 #[tokio::test]
 async fn deleted_follower_rows_are_restored() {
     const FOLLOWERS: usize = 20;
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    mirror.learn(&["10.0.0.1"]).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
+    mirror.source_learns(&["10.0.0.1"]).await;
     mirror.converge().await;
     let deletions: Vec<_> = (1..=FOLLOWERS)
-        .map(|number| delete(&follower_port(number), "10.0.0.1"))
+        .map(|number| delete_binding(&follower_port(number), "10.0.0.1"))
         .collect();
     mirror.write(&deletions).await;
     let rows = mirror.converge().await;
@@ -30,17 +30,18 @@ async fn deleted_follower_rows_are_restored() {
 #[tokio::test]
 async fn deleted_datapath_does_not_block_other_followers() {
     const FOLLOWERS: usize = 30;
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
+    const DELETED_FOLLOWER: usize = 7;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
     // Simulate northd deleting a router's datapath along with its port. The agent has not seen the
     // update yet.
-    let deleted_uuid = mirror.datapaths[7];
-    let datapath = Operation::delete("Datapath_Binding")
+    let deleted_uuid = mirror.datapaths[DELETED_FOLLOWER];
+    let delete_datapath = Operation::delete("Datapath_Binding")
         .by_uuid(deleted_uuid)
         .into();
-    mirror.write(&[datapath]).await;
-    mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
+    mirror.write(&[delete_datapath]).await;
+    mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
     let has_refusals =
-        |mirror: &MirrorOnServer| mirror.status().counters.errors.missing_reference >= 2;
+        |mirror: &MirrorHarness| mirror.status().counters.errors.missing_reference >= 2;
     mirror
         .run_until("the invalid rows to be rejected", has_refusals)
         .await;
@@ -59,7 +60,7 @@ async fn deleted_datapath_does_not_block_other_followers() {
     }
 
     // Once the update arrives, there is nothing left to write.
-    let port = follower_port(7);
+    let port = follower_port(DELETED_FOLLOWER);
     mirror
         .group
         .followers
@@ -71,9 +72,9 @@ async fn deleted_datapath_does_not_block_other_followers() {
 #[tokio::test]
 async fn concurrent_inserts_are_tolerated() {
     const FOLLOWERS: usize = 10;
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
     // Another client inserts the same rows concurrently, half of them with a wrong MAC.
-    let writer = mirror.writer.clone();
+    let writer = mirror.client.clone();
     let datapaths = mirror.datapaths.clone();
     let race = tokio::spawn(async move {
         for (number, datapath) in datapaths.iter().enumerate().skip(1) {
@@ -96,7 +97,7 @@ async fn concurrent_inserts_are_tolerated() {
             }
         }
     });
-    mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
+    mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
     race.await.unwrap();
     mirror.converge().await;
@@ -114,8 +115,10 @@ fn insert_row(port: &str, datapath: Uuid, ip: &str, mac: &str, timestamp: i64) -
 
 /// Returns a random operation on a row belonging to the source, a follower or an unrelated router.
 fn random_operation(random: &mut fastrand::Rng, datapaths: &[Uuid]) -> Operation {
+    // Half of the operations target the source, which is member 0.
     let member = random.usize(..datapaths.len());
     let member = if random.bool() { 0 } else { member };
+    // One in twenty targets an unrelated router.
     let port = match (member, random.u8(..20)) {
         (_, 0) => "rtoe-GR_elsewhere".to_owned(),
         (0, _) => SOURCE.to_owned(),
@@ -137,7 +140,7 @@ fn random_operation(random: &mut fastrand::Rng, datapaths: &[Uuid]) -> Operation
         2 => update.set("mac", mac).set("timestamp", timestamp).into(),
         3 => update.set("timestamp", timestamp).into(),
         4 => update.set("mac", "no MAC at all").into(),
-        _ => delete(&port, &ip),
+        _ => delete_binding(&port, &ip),
     }
 }
 
@@ -162,14 +165,17 @@ async fn run_random_operations(
 #[tokio::test]
 async fn mirror_converges_after_random_concurrent_writes() {
     const OPERATIONS: usize = 10_000;
-    let mut mirror = MirrorOnServer::start(20).await;
+    const FOLLOWERS: usize = 20;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
     let seed = neighsteer_tests::seed::seed();
+    // The mirror must never touch this row, which belongs to a router outside the group.
+    let foreign_timestamp = 1;
     let foreign_row = insert_row(
         "rtoe-GR_away",
         mirror.datapaths[0],
         "10.9.9.9",
         NEIGHBOUR_MAC,
-        1,
+        foreign_timestamp,
     );
     mirror.write(&[foreign_row]).await;
     let client = southbound::writer(mirror.server.remote()).await.unwrap();
@@ -185,8 +191,8 @@ async fn mirror_converges_after_random_concurrent_writes() {
     }
     println!("{} of {OPERATIONS} refused", other_client.await.unwrap());
     // Source rows with a malformed MAC are never mirrored, so remove them before checking.
-    let sources = mirror.rows().await;
-    let delete_malformed: Vec<_> = sources
+    let rows = mirror.rows().await;
+    let delete_malformed: Vec<_> = rows
         .iter()
         .filter(|row| &*row.port == SOURCE && row.mac.is_none())
         .map(|row| Operation::delete(MAC_BINDING).by_uuid(row.uuid).into())
@@ -197,19 +203,19 @@ async fn mirror_converges_after_random_concurrent_writes() {
 
     // Each spelling of an address has its own source row, and the newer one wins. Remove the
     // duplicates before checking.
-    mirror.write(&[delete(SOURCE, "FD00:0:0::1")]).await;
-    let duplicates: Vec<_> = (1..=20)
-        .map(|number| delete(&follower_port(number), "FD00:0:0::1"))
+    mirror.write(&[delete_binding(SOURCE, "FD00:0:0::1")]).await;
+    let delete_duplicates: Vec<_> = (1..=FOLLOWERS)
+        .map(|number| delete_binding(&follower_port(number), "FD00:0:0::1"))
         .collect();
-    mirror.write(&duplicates).await;
+    mirror.write(&delete_duplicates).await;
     mirror
-        .write(&[relearn("10.0.0.1", "02:00:00:00:00:77")])
+        .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:77")])
         .await;
     let rows = mirror.converge().await;
     let foreign_row = rows
         .iter()
         .find(|row| &*row.port == "rtoe-GR_away")
         .unwrap();
-    assert_eq!(foreign_row.timestamp, 1);
+    assert_eq!(foreign_row.timestamp, foreign_timestamp);
     println!("{:?}", mirror.status().counters);
 }

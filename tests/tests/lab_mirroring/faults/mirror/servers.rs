@@ -9,17 +9,17 @@ use neighsteer_tests::{
     southbound,
 };
 
-use super::{MirrorOnServer, delete, follower_rows, relearn};
+use super::{MirrorHarness, delete_binding, follower_rows, update_source_mac};
 
 const FOLLOWERS: usize = 50;
 
 #[tokio::test]
 async fn only_missing_rows_are_written_after_server_crash() {
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
     for round in 0..5 {
         let ips: Vec<String> = (0..20).map(|ip| format!("10.0.{round}.{ip}")).collect();
         let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
-        mirror.learn(&ips).await;
+        mirror.source_learns(&ips).await;
         // Kill the server at a different point of the burst in each round.
         mirror.run_for(Duration::from_millis(7 * round)).await;
         mirror.server.kill().unwrap();
@@ -29,20 +29,21 @@ async fn only_missing_rows_are_written_after_server_crash() {
                 mirror.disconnects > disconnects_before
             })
             .await;
-        mirror.start_again().await;
+        mirror.restart_server().await;
         let rows = mirror.converge().await;
         let expected = (round as usize + 1) * 20 * FOLLOWERS;
         let mirrored = rows.iter().filter(|row| &*row.port != SOURCE).count();
         assert_eq!(mirrored, expected);
     }
 
+    // Crash once more, this time with no rows missing.
     let written = mirror.status().counters.writes.total();
     let before = mirror.rows().await;
     mirror.server.kill().unwrap();
     mirror
         .run_until("lost connection", |mirror| !mirror.status().synced)
         .await;
-    mirror.start_again().await;
+    mirror.restart_server().await;
     let after = mirror.converge().await;
     assert_eq!(
         mirror.status().counters.writes.total(),
@@ -54,23 +55,23 @@ async fn only_missing_rows_are_written_after_server_crash() {
 
 #[tokio::test]
 async fn latest_state_is_written_after_server_hang() {
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
+    mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
     // The mirror may or may not receive this change before the server hangs.
     mirror
-        .write(&[relearn("10.0.0.1", "02:00:00:00:00:11")])
+        .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:11")])
         .await;
     mirror.server.pause().unwrap();
     let disconnects_before = mirror.disconnects;
     mirror
-        .run_until("the probe to time out", |mirror| {
+        .run_until("the inactivity probe to time out", |mirror| {
             mirror.disconnects > disconnects_before
         })
         .await;
     mirror.server.resume().unwrap();
     mirror
-        .write(&[relearn("10.0.0.1", "02:00:00:00:00:12")])
+        .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:12")])
         .await;
     let rows = mirror.converge().await;
     for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {
@@ -80,21 +81,21 @@ async fn latest_state_is_written_after_server_hang() {
 
 #[tokio::test]
 async fn stale_writes_do_not_undo_changes_after_reconnect() {
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
+    mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
     mirror
-        .write(&[relearn("10.0.0.1", "02:00:00:00:00:21")])
+        .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:21")])
         .await;
     mirror.server.kill().unwrap();
     mirror
         .run_until("lost connection", |mirror| mirror.disconnects > 0)
         .await;
     // Before the mirror runs again, the source's MAC changes and a follower's row is deleted.
-    mirror.start_again().await;
-    let deletion = delete(&follower_port(3), "10.0.0.2");
+    mirror.restart_server().await;
+    let deletion = delete_binding(&follower_port(3), "10.0.0.2");
     mirror
-        .write(&[relearn("10.0.0.1", "02:00:00:00:00:22"), deletion])
+        .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:22"), deletion])
         .await;
     let rows = mirror.converge().await;
     for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {
@@ -105,8 +106,8 @@ async fn stale_writes_do_not_undo_changes_after_reconnect() {
 
 #[tokio::test]
 async fn mirror_survives_schema_conversion() {
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    mirror.learn(&["10.0.0.1"]).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
+    mirror.source_learns(&["10.0.0.1"]).await;
     mirror.converge().await;
 
     let schema = std::fs::read_to_string(DatabaseServer::SOUTHBOUND).unwrap();
@@ -126,28 +127,29 @@ async fn mirror_survives_schema_conversion() {
         .unwrap();
     assert!(output.status.success(), "{output:?}");
 
-    let is_disconnected = |mirror: &MirrorOnServer| mirror.disconnects > 0;
+    let is_disconnected = |mirror: &MirrorHarness| mirror.disconnects > 0;
     mirror
         .run_until("the monitor to be cancelled", is_disconnected)
         .await;
-    mirror.writer = southbound::writer(mirror.server.remote()).await.unwrap();
-    mirror.learn(&["10.0.0.2"]).await;
+    mirror.client = southbound::writer(mirror.server.remote()).await.unwrap();
+    mirror.source_learns(&["10.0.0.2"]).await;
     let rows = mirror.converge().await;
     assert_eq!(follower_rows(&rows, FOLLOWERS, "10.0.0.2").len(), FOLLOWERS);
 }
 
 #[tokio::test]
 async fn follower_added_during_outage_is_populated_after_restart() {
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
     let ips: Vec<String> = (0..30).map(|ip| format!("10.0.0.{ip}")).collect();
     let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
-    mirror.learn(&ips).await;
+    mirror.source_learns(&ips).await;
     mirror.converge().await;
 
+    // Remove the last follower and its rows, so that it can rejoin as a new one.
     let followers = mirror.group.followers.clone();
     let deletions: Vec<Operation> = ips
         .iter()
-        .map(|ip| delete(&follower_port(FOLLOWERS), ip))
+        .map(|ip| delete_binding(&follower_port(FOLLOWERS), ip))
         .collect();
     mirror.group.followers.pop();
     mirror.regroup();
@@ -161,7 +163,7 @@ async fn follower_added_during_outage_is_populated_after_restart() {
     mirror.group.followers = followers;
     mirror.regroup();
     mirror.run_for(Duration::from_millis(200)).await;
-    mirror.start_again().await;
+    mirror.restart_server().await;
     let rows = mirror.converge().await;
     for ip in ips {
         assert_eq!(follower_rows(&rows, FOLLOWERS, ip).len(), FOLLOWERS);

@@ -4,7 +4,7 @@
 use neighsteer::ovsdb::LockState;
 use neighsteer_tests::mirroring::{BRIDGE, Mirroring};
 
-use super::{MirrorOnServer, follower_rows, relearn};
+use super::{MirrorHarness, follower_rows, update_source_mac};
 use crate::faults::on_server::run_in_background;
 
 const FOLLOWERS: usize = 30;
@@ -16,15 +16,15 @@ fn rows_written(mirroring: &Mirroring) -> u64 {
 
 #[tokio::test]
 async fn standby_agent_takes_over_when_lock_holder_exits() {
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    mirror.mirroring = mirror.another_mirror(Some(LOCK)).await;
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
+    mirror.mirroring = mirror.start_second_mirror(Some(LOCK)).await;
     mirror
         .run_until("lock", |mirror| {
             mirror.mirroring.mirrors.lock_state() == Some(LockState::Held)
         })
         .await;
-    let (stop, second) = run_in_background(mirror.another_mirror(Some(LOCK)).await);
-    mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
+    let (stop, second) = run_in_background(mirror.start_second_mirror(Some(LOCK)).await);
+    mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
     stop.send(()).unwrap();
     let second = second.await.unwrap();
@@ -34,10 +34,10 @@ async fn standby_agent_takes_over_when_lock_holder_exits() {
 
     // The first agent is killed while it has writes pending.
     mirror
-        .write(&[relearn("10.0.0.1", "02:00:00:00:00:11")])
+        .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:11")])
         .await;
     mirror.mirroring = second;
-    mirror.learn(&["10.0.0.3"]).await;
+    mirror.source_learns(&["10.0.0.3"]).await;
     mirror
         .run_until("lock", |mirror| {
             mirror.mirroring.mirrors.lock_state() == Some(LockState::Held)
@@ -53,13 +53,13 @@ async fn standby_agent_takes_over_when_lock_holder_exits() {
 
 #[tokio::test]
 async fn uncoordinated_agents_converge_on_same_rows() {
-    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    let (stop, second) = run_in_background(mirror.another_mirror(None).await);
+    let mut mirror = MirrorHarness::start(FOLLOWERS).await;
+    let (stop, second) = run_in_background(mirror.start_second_mirror(None).await);
     for round in 0..10 {
         let ips = [format!("10.0.1.{round}"), format!("10.0.2.{round}")];
-        mirror.learn(&[&ips[0], &ips[1]]).await;
+        mirror.source_learns(&[&ips[0], &ips[1]]).await;
         let mac = format!("02:00:00:00:02:{round:02x}");
-        mirror.write(&[relearn(&ips[0], &mac)]).await;
+        mirror.write(&[update_source_mac(&ips[0], &mac)]).await;
     }
     let rows = mirror.converge().await;
     stop.send(()).unwrap();
@@ -68,7 +68,7 @@ async fn uncoordinated_agents_converge_on_same_rows() {
 
     // Once the rows are correct, neither agent writes again.
     let written = mirror.status().counters.writes.total();
-    let (stop, second) = run_in_background(mirror.another_mirror(None).await);
+    let (stop, second) = run_in_background(mirror.start_second_mirror(None).await);
     let two_intervals = std::time::Duration::from_millis(2 * mirror.settings.compare_ms + 100);
     mirror.run_for(two_intervals).await;
     stop.send(()).unwrap();

@@ -4,15 +4,15 @@
 use neighsteer::ovsdb::LockState;
 use neighsteer_tests::{cluster::Cluster, database::DatabaseServer};
 
-use super::{Statics, StaticsOnServer, mac, node_ip, settings};
-use crate::faults::on_server::{cluster, run_in_background};
+use super::{MacVersion, Statics, StaticsHarness, node_ip, node_mac, settings};
+use crate::faults::on_server::{run_in_background, start_cluster};
 
 const FOLLOWERS: usize = 20;
 const NODES: u16 = 50;
 
-async fn start() -> StaticsOnServer<Cluster> {
-    let (cluster, remotes) = cluster::<Statics>(DatabaseServer::NORTHBOUND);
-    StaticsOnServer::with_server(cluster, remotes, FOLLOWERS, NODES, settings()).await
+async fn start() -> StaticsHarness<Cluster> {
+    let (cluster, remotes) = start_cluster::<Statics>(DatabaseServer::NORTHBOUND);
+    StaticsHarness::with_server(cluster, remotes, FOLLOWERS, NODES, settings()).await
 }
 
 #[tokio::test]
@@ -21,7 +21,7 @@ async fn lock_holder_finishes_writes_after_leader_is_killed() {
     agent.plan();
     agent.run_until_committed(2).await;
     let state = tempfile::tempdir().unwrap();
-    let (stop, second) = run_in_background(agent.another_writer(&state).await);
+    let (stop, second) = run_in_background(agent.start_second_writer(&state).await);
     let leader = agent.server.leader().unwrap();
     agent.server.members[leader].kill().unwrap();
     agent
@@ -37,20 +37,20 @@ async fn lock_holder_finishes_writes_after_leader_is_killed() {
     stop.send(()).unwrap();
     let mut second = second.await.unwrap();
     if agent.lock_state() == LockState::Waiting {
-        std::mem::swap(&mut agent.statics, &mut second);
+        std::mem::swap(&mut agent.writer, &mut second);
     }
 
     agent
         .run_until("lock", |agent| agent.lock_state() == LockState::Held)
         .await;
     agent.reconnect_to_leader().await;
-    agent.set_mac(1, 1);
+    agent.set_node_mac(1, MacVersion(1));
     agent.converge().await;
     assert_ne!(second.rows.lock_state(), LockState::Held);
 
     // The lock holder exits. The other agent only has to write later changes.
-    agent.statics = second;
-    agent.nodes.insert(node_ip(2), mac(2, 2));
+    agent.writer = second;
+    agent.nodes.insert(node_ip(2), node_mac(2, MacVersion(2)));
     agent.plan();
     agent
         .run_until("lock", |agent| agent.lock_state() == LockState::Held)
@@ -70,7 +70,7 @@ async fn leadership_transfer_does_not_lose_or_duplicate_rows() {
         let committed = agent.status().counters.transactions;
         agent.run_until_committed(committed + 1).await;
         let disconnects_before = agent.disconnects;
-        agent.server.transfer().unwrap();
+        agent.server.transfer_leadership().unwrap();
         agent
             .run_until("lost connection", |agent| {
                 agent.disconnects > disconnects_before
@@ -82,7 +82,7 @@ async fn leadership_transfer_does_not_lose_or_duplicate_rows() {
                 agent.status().synced
             })
             .await;
-        agent.set_mac(1, round);
+        agent.set_node_mac(1, MacVersion(round));
     }
     agent.converge().await;
 }

@@ -1,37 +1,48 @@
 //! Tests that static binding changes are batched into as few transactions as possible. This matters
 //! because every transaction triggers a full recompute in northd.
+//!
+//! The writer collects changes for a short period, called a window, and then commits the net
+//! result.
 
 use neighsteer::{agent::databases::STATIC_MAC_BINDING, statics::RowWrite, writer::RowChange as _};
 use neighsteer_tests::static_rows::StaticWriter;
 
-use super::{LOCK, StaticsOnServer, changes, long_windows, mac, node_ip, settings};
+use super::{
+    LOCK, MacVersion, StaticsHarness, changes, long_window_settings, node_ip, node_mac, settings,
+};
 
 #[tokio::test]
 async fn flaps_within_one_window_write_only_the_net_change() {
     const FOLLOWERS: usize = 20;
-    let mut agent = StaticsOnServer::start_with(FOLLOWERS, 10, long_windows()).await;
+    const NODES: u16 = 10;
+    let mut agent = StaticsHarness::start_with(FOLLOWERS, NODES, long_window_settings()).await;
     agent.plan();
     agent.converge_and_check_history().await;
-    let committed = agent.history().static_row_transactions().len();
+    let commits_before = agent.history().static_row_transactions().len();
     let before = agent.status().counters;
 
+    // An even number of flaps ends on the original MAC.
     for flap in 0..50 {
-        agent.set_mac(1, 1 - flap % 2);
-        agent.statics.rows.pump();
+        agent.set_node_mac(1, MacVersion(1 - flap % 2));
+        agent.writer.rows.send_due_writes();
     }
     agent.converge_and_check_history().await;
-    assert_eq!(agent.history().static_row_transactions().len(), committed);
+    assert_eq!(
+        agent.history().static_row_transactions().len(),
+        commits_before
+    );
     assert_eq!(agent.status().counters.transactions, before.transactions);
     assert!(agent.status().counters.windows > before.windows);
 
+    // An odd number ends on the other MAC.
     for flap in 0..51 {
-        agent.set_mac(1, 1 - flap % 2);
-        agent.statics.rows.pump();
+        agent.set_node_mac(1, MacVersion(1 - flap % 2));
+        agent.writer.rows.send_due_writes();
     }
     agent.converge_and_check_history().await;
     let history = agent.history();
     let transactions = history.static_row_transactions();
-    assert_eq!(transactions.len(), committed + 1);
+    assert_eq!(transactions.len(), commits_before + 1);
 
     let last = transactions.last().unwrap();
     // Each row is deleted and reinserted.
@@ -44,22 +55,24 @@ async fn flaps_within_one_window_write_only_the_net_change() {
 
 #[tokio::test]
 async fn continuous_flapping_commits_at_most_once_per_window() {
-    let mut agent = StaticsOnServer::start(20, 10).await;
+    const FOLLOWERS: usize = 20;
+    const NODES: u16 = 10;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.converge_and_check_history().await;
-    let committed = agent.history().static_row_transactions().len();
+    let commits_before = agent.history().static_row_transactions().len();
     let before = agent.status().counters;
     let mut version = 0;
     while agent.status().counters.windows < before.windows + 4 {
         // Always use a new MAC, so that each window has something to write.
         version = version % 250 + 1;
-        agent.set_mac(1, version);
+        agent.set_node_mac(1, MacVersion(version));
         agent.run_for(std::time::Duration::from_millis(10)).await;
     }
     agent.converge_and_check_history().await;
     let windows = agent.status().counters.windows - before.windows;
     let transactions = agent.status().counters.transactions - before.transactions;
-    let in_history = agent.history().static_row_transactions().len() - committed;
+    let in_history = agent.history().static_row_transactions().len() - commits_before;
     assert_eq!(in_history as u64, transactions);
     assert!(
         (1..=windows).contains(&transactions),
@@ -76,41 +89,48 @@ async fn existing_correct_rows_are_never_rewritten() {
         ..settings()
     };
 
-    let mut agent = StaticsOnServer::start_with(FOLLOWERS, NODES, settings).await;
+    let mut agent = StaticsHarness::start_with(FOLLOWERS, NODES, settings).await;
     for gateway in &agent.gateways {
-        let rows = agent
+        let inserts = agent
             .nodes
             .iter()
             .map(|(ip, mac)| RowWrite::Insert { mac: *mac }.operation(&gateway.port, *ip));
-        agent.write(&rows.collect::<Vec<_>>()).await;
+        agent.write(&inserts.collect::<Vec<_>>()).await;
     }
 
-    let committed = agent.history().static_row_transactions().len();
+    let commits_before = agent.history().static_row_transactions().len();
     agent.plan();
     agent.converge_and_check_history().await;
     assert_eq!(agent.status().counters.transactions, 0);
-    assert_eq!(agent.history().static_row_transactions().len(), committed);
+    assert_eq!(
+        agent.history().static_row_transactions().len(),
+        commits_before
+    );
 
-    agent.set_mac(7, 1);
+    agent.set_node_mac(7, MacVersion(1));
     agent.converge_and_check_history().await;
     let history = agent.history();
     let transactions = history.static_row_transactions();
-    assert_eq!(transactions.len(), committed + 1);
+    assert_eq!(transactions.len(), commits_before + 1);
     let last = transactions.last().unwrap();
+    // The history records a deleted row as null.
     let (deleted, inserted): (Vec<_>, Vec<_>) =
         changes(last, STATIC_MAC_BINDING).partition(|(_, row)| row.is_null());
     assert_eq!((deleted.len(), inserted.len()), (FOLLOWERS, FOLLOWERS));
 
     for (_, row) in inserted {
         assert_eq!(row["ip"], node_ip(7).to_string());
-        assert_eq!(row["mac"], mac(7, 1).to_string().to_uppercase());
+        assert_eq!(
+            row["mac"],
+            node_mac(7, MacVersion(1)).to_string().to_uppercase()
+        );
     }
 
     // A node is removed while the agent restarts. Only that node's rows change.
     agent.nodes.remove(&node_ip(8));
-    agent.statics = StaticWriter::start(
+    agent.writer = StaticWriter::start(
         LOCK,
-        agent.readers.clone(),
+        agent.remotes.clone(),
         agent.state.path(),
         agent.settings.clone(),
     )
@@ -120,7 +140,7 @@ async fn existing_correct_rows_are_never_rewritten() {
     agent.converge_and_check_history().await;
     assert_eq!(
         agent.history().static_row_transactions().len(),
-        committed + 2
+        commits_before + 2
     );
     assert_eq!(agent.status().counters.writes.total(), FOLLOWERS as u64);
 }

@@ -10,14 +10,16 @@ use neighsteer::{
 };
 use neighsteer_tests::northbound::{self, Gateway};
 
-use super::{StaticsOnServer, mac, node_ip};
+use super::{MacVersion, StaticsHarness, node_ip, node_mac};
 
 const FOLLOWERS: usize = 12;
 const NODES: u16 = 40;
+/// The number of rows that OVN-Kubernetes itself writes on each router.
+const MASQUERADE_ROWS: usize = 4;
 
 #[tokio::test]
 async fn router_deleted_before_commit_is_skipped() {
-    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.delete_router(3).await;
     agent.delete_router(7).await;
@@ -31,32 +33,32 @@ async fn router_deleted_before_commit_is_skipped() {
     assert!(status.counters.errors.guard_failed >= 2, "{status:?}");
 
     for gateway in [3, 7] {
-        agent.report_router_loss(gateway);
+        agent.notify_router_deleted(gateway);
     }
     agent.converge_and_check_history().await;
     for gateway in [3, 7] {
         let port = Arc::clone(&agent.gateways[gateway].port);
         // Only OVN-Kubernetes' four masquerade rows were ever inserted.
-        assert_eq!(agent.history().inserted_for(&port), 4);
-        assert!(!agent.statics.rows.remembered().contains(&port));
+        assert_eq!(agent.history().insert_count(&port), MASQUERADE_ROWS);
+        assert!(!agent.writer.rows.remembered_ports().contains(&port));
     }
 }
 
 #[tokio::test]
 async fn rows_are_removed_promptly_when_router_is_deleted() {
-    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     agent.plan();
     // Every transaction includes rows for all routers.
     agent.run_until_committed(2).await;
     agent.delete_router(5).await;
-    let was_refused = |agent: &StaticsOnServer| agent.status().counters.errors.guard_failed > 0;
+    let was_refused = |agent: &StaticsHarness| agent.status().counters.errors.guard_failed > 0;
     agent.run_until("a guard failure", was_refused).await;
-    agent.report_router_loss(5);
+    agent.notify_router_deleted(5);
     let rows = agent.converge().await;
     let port = Arc::clone(&agent.gateways[5].port);
     assert_eq!(agent.rows_on_port(&rows, &port), Vec::<&_>::new());
     assert!(
-        agent.history().inserted_for(&port) > 4,
+        agent.history().insert_count(&port) > MASQUERADE_ROWS,
         "expected the agent to have inserted rows for this port"
     );
     assert!(agent.status().counters.urgent_transactions > 0);
@@ -65,7 +67,7 @@ async fn rows_are_removed_promptly_when_router_is_deleted() {
 
 #[tokio::test]
 async fn recreated_router_is_populated_after_replanning() {
-    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.delete_router(2).await;
     let recreated = Gateway {
@@ -74,7 +76,8 @@ async fn recreated_router_is_populated_after_replanning() {
         port: Arc::clone(&agent.gateways[2].port),
     };
     agent.write(&northbound::add(&recreated)).await;
-    let was_refused = |agent: &StaticsOnServer| agent.status().barred_ports == 1;
+    // After a guard fails, the writer bars (skips) the port until it is replanned.
+    let was_refused = |agent: &StaticsHarness| agent.status().barred_ports == 1;
     agent.run_until("a guard failure", was_refused).await;
     agent.targets[2].port_row = Some(recreated.port_row);
     agent.gateways[2] = recreated;
@@ -84,13 +87,15 @@ async fn recreated_router_is_populated_after_replanning() {
 
 #[tokio::test]
 async fn batch_aborts_if_port_is_deleted_recreated_or_renamed() {
-    let agent = StaticsOnServer::start(2, 1).await;
-    let batch = |gateways: &[&Gateway], port_row: Option<Uuid>| Batch {
+    let followers = 2;
+    let nodes = 1;
+    let agent = StaticsHarness::start(followers, nodes).await;
+    let batch = |gateways: &[&Gateway]| Batch {
         id: BatchId(0),
         guards: gateways
             .iter()
             .map(|gateway| Guard {
-                port_row: port_row.unwrap_or(gateway.port_row),
+                port_row: gateway.port_row,
                 port: Arc::clone(&gateway.port),
             })
             .collect(),
@@ -99,29 +104,32 @@ async fn batch_aborts_if_port_is_deleted_recreated_or_renamed() {
             .map(|gateway| RowOperation {
                 port: Arc::clone(&gateway.port),
                 ip: node_ip(1),
-                write: RowWrite::Insert { mac: mac(1, 0) },
+                write: RowWrite::Insert {
+                    mac: node_mac(1, MacVersion(0)),
+                },
                 reason: Reason::Missing,
             })
             .collect(),
     };
-    let refused_at = async |batch: Batch| match agent.writer.transact(&batch.transaction()).await {
-        Err(TransactError::Aborted(aborted)) => {
-            let Aborted { operations, commit } = &aborted;
-            assert_eq!(
-                (operations.len(), commit.is_none()),
-                (2 * batch.guards.len(), true)
-            );
-            let (position, error) = aborted.cause().unwrap();
-            assert_eq!(error.kind, ErrorKind::TimedOut);
-            position.unwrap()
-        }
-        other => panic!("{other:?}"),
-    };
+    let failed_guard_index =
+        async |batch: Batch| match agent.client.transact(&batch.transaction()).await {
+            Err(TransactError::Aborted(aborted)) => {
+                let Aborted { operations, commit } = &aborted;
+                // Each router has one guard and one insert.
+                assert_eq!(operations.len(), 2 * batch.guards.len());
+                assert!(commit.is_none());
+                let (position, error) = aborted.cause().unwrap();
+                // A guard is an OVSDB `wait` operation, which fails by timing out.
+                assert_eq!(error.kind, ErrorKind::TimedOut);
+                position.unwrap()
+            }
+            other => panic!("{other:?}"),
+        };
     let before = agent.rows().await;
     let first = &agent.gateways[0];
     let second = &agent.gateways[1];
     agent.delete_router(1).await;
-    assert_eq!(refused_at(batch(&[first, second], None)).await, 1);
+    assert_eq!(failed_guard_index(batch(&[first, second])).await, 1);
 
     // The port is recreated with the same name and a new UUID.
     let recreated = Gateway {
@@ -130,16 +138,16 @@ async fn batch_aborts_if_port_is_deleted_recreated_or_renamed() {
         port: Arc::clone(&second.port),
     };
     agent.write(&northbound::add(&recreated)).await;
-    assert_eq!(refused_at(batch(&[first, second], None)).await, 1);
+    assert_eq!(failed_guard_index(batch(&[first, second])).await, 1);
 
     // The port is renamed.
     let rename = Operation::update("Logical_Router_Port").by_uuid(first.port_row);
     agent
         .write(&[rename.set("name", "rtoe-GR_renamed").into()])
         .await;
-    assert_eq!(refused_at(batch(&[first, &recreated], None)).await, 0);
+    assert_eq!(failed_guard_index(batch(&[first, &recreated])).await, 0);
     assert_eq!(agent.rows().await.len(), before.len());
     // A guard that matches the port lets the insert through.
-    agent.write(&batch(&[&recreated], None).transaction()).await;
+    agent.write(&batch(&[&recreated]).transaction()).await;
     assert_eq!(agent.rows().await.len(), before.len() + 1);
 }

@@ -39,7 +39,7 @@ impl History {
     }
 
     /// Counts the static bindings that were ever inserted for `port`.
-    pub fn inserted_for(&self, port: &str) -> usize {
+    pub fn insert_count(&self, port: &str) -> usize {
         self.0
             .iter()
             .flat_map(|transaction| changes(transaction, STATIC_MAC_BINDING))
@@ -48,7 +48,7 @@ impl History {
     }
 
     /// Asserts that rows were only ever inserted for gateway router ports that existed at the time.
-    pub fn check_ports(&self, gateways: &[Gateway]) {
+    pub fn assert_ports_existed(&self, gateways: &[Gateway]) {
         let mut port_names: BTreeMap<&str, &str> = BTreeMap::new();
         for transaction in &self.0 {
             for (uuid, row) in changes(transaction, "Logical_Router_Port") {

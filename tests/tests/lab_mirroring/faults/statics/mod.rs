@@ -22,7 +22,7 @@ use neighsteer::{
     ovsdb::{Client, LockState, Remote, Row, SessionError, TableRequest, Uuid},
     statics::{
         BridgeBindings, Mode, Owner, RowOperation, Settings, StaticRow, Status, Target, Treatment,
-        Wanted, WantedBindings, recompute,
+        WantedBinding, WantedBindings, recompute,
     },
     writer::Retry,
 };
@@ -45,9 +45,11 @@ const FOREIGN_PORTS: [&str; 2] = ["rtoe-GR_net1_elsewhere", "rtos-node"];
 /// Returns settings with small transactions and short retry delays, to keep the tests fast.
 pub fn settings() -> Settings {
     Settings {
+        // The batching window, and its upper limit.
         gather_ms: 100,
         most_gather_ms: 500,
         chunk_rows: 100,
+        // How long to wait for a committed write to show up in the monitor.
         unseen_ms: 1_000,
         retry: Retry::new(100, 500),
         ..Settings::default()
@@ -56,7 +58,7 @@ pub fn settings() -> Settings {
 
 /// Returns settings with a batching window long enough to span several test steps, even on a busy
 /// machine.
-pub fn long_windows() -> Settings {
+pub fn long_window_settings() -> Settings {
     Settings {
         gather_ms: 2_000,
         most_gather_ms: 10_000,
@@ -74,8 +76,12 @@ pub fn node_ip(node: u16) -> IpAddr {
     }
 }
 
+/// Selects one of a node's possible MACs. Every node starts with version 0.
+#[derive(Clone, Copy)]
+pub struct MacVersion(pub u8);
+
 /// Returns a MAC that is unique for each `node` and `version`.
-pub fn mac(node: u16, version: u8) -> Mac {
+pub fn node_mac(node: u16, MacVersion(version): MacVersion) -> Mac {
     let [high, low] = node.to_be_bytes();
     Mac([2, 0, 0, version, high, low])
 }
@@ -83,20 +89,21 @@ pub fn mac(node: u16, version: u8) -> Mac {
 /// The writer under test, with its inputs.
 pub struct Statics {
     pub gateways: Vec<Gateway>,
+    /// The router ports as the writer knows them, in the same order as `gateways`.
     pub targets: Vec<Target>,
     pub nodes: BTreeMap<IpAddr, Mac>,
     pub mode: Mode,
     pub settings: Settings,
-    pub statics: StaticWriter,
+    pub writer: StaticWriter,
     /// The state directory where the writer records its ports.
     pub state: TempDir,
     /// The initial foreign rows, which must not change.
     foreign: BTreeMap<Uuid, StaticRow>,
 }
 
-pub type StaticsOnServer<S = DatabaseServer> = on_server::OnServer<Statics, S>;
+pub type StaticsHarness<S = DatabaseServer> = on_server::Harness<Statics, S>;
 
-impl StaticsOnServer {
+impl StaticsHarness {
     /// Starts a server with `followers` routers, and a writer that has no plan yet.
     pub async fn start(followers: usize, nodes: u16) -> Self {
         Self::start_with(followers, nodes, settings()).await
@@ -105,7 +112,7 @@ impl StaticsOnServer {
     pub async fn start_with(followers: usize, nodes: u16, settings: Settings) -> Self {
         let server = DatabaseServer::start(DatabaseServer::NORTHBOUND).unwrap();
         let remotes = vec![server.remote()];
-        StaticsOnServer::with_server(server, remotes, followers, nodes, settings).await
+        StaticsHarness::with_server(server, remotes, followers, nodes, settings).await
     }
 
     /// Returns all committed transactions.
@@ -116,11 +123,11 @@ impl StaticsOnServer {
     /// Waits for convergence, then checks that no row was ever inserted for a missing port.
     pub async fn converge_and_check_history(&mut self) {
         self.converge().await;
-        self.history().check_ports(&self.gateways);
+        self.history().assert_ports_existed(&self.gateways);
     }
 }
 
-impl<S> StaticsOnServer<S> {
+impl<S> StaticsHarness<S> {
     pub async fn with_server(
         server: S,
         remotes: Vec<Remote>,
@@ -128,10 +135,10 @@ impl<S> StaticsOnServer<S> {
         nodes: u16,
         settings: Settings,
     ) -> Self {
-        let writer = Statics::writer(remotes[0].clone()).await;
-        let gateways = northbound::gateways(&writer, followers).await.unwrap();
+        let client = Statics::connect_client(remotes[0].clone()).await;
+        let gateways = northbound::gateways(&client, followers).await.unwrap();
         let state = tempfile::tempdir().unwrap();
-        let statics = StaticWriter::start(LOCK, remotes.clone(), state.path(), settings.clone());
+        let writer = StaticWriter::start(LOCK, remotes.clone(), state.path(), settings.clone());
         let target = |gateway: &Gateway| Target {
             port: Arc::clone(&gateway.port),
             port_row: Some(gateway.port_row),
@@ -142,15 +149,15 @@ impl<S> StaticsOnServer<S> {
             targets: gateways.iter().map(target).collect(),
             gateways,
             nodes: (1..=nodes)
-                .map(|node| (node_ip(node), mac(node, 0)))
+                .map(|node| (node_ip(node), node_mac(node, MacVersion(0))))
                 .collect(),
             mode: Mode::Write,
             settings,
-            statics: statics.await.unwrap(),
+            writer: writer.await.unwrap(),
             state,
             foreign: BTreeMap::new(),
         };
-        let mut agent = Self::new(server, remotes, writer, statics);
+        let mut agent = Self::new(server, remotes, client, statics);
         agent.write_foreign_rows().await;
         agent
     }
@@ -182,10 +189,10 @@ impl<S> StaticsOnServer<S> {
     }
 
     /// Starts a second writer for the same chassis.
-    pub async fn another_writer(&self, state: &TempDir) -> StaticWriter {
+    pub async fn start_second_writer(&self, state: &TempDir) -> StaticWriter {
         let mut second_writer = StaticWriter::start(
             LOCK,
-            self.readers.clone(),
+            self.remotes.clone(),
             state.path(),
             self.settings.clone(),
         )
@@ -206,10 +213,10 @@ impl<S> StaticsOnServer<S> {
     /// Waits until a transaction is due. The writer is not polled once it has a deadline, so it
     /// will not see later updates.
     pub async fn wait_until_due(&mut self) {
-        let due = |agent: &Self| agent.statics.rows.next_deadline();
-        self.run_until("deadline", |agent| due(agent).is_some())
+        let next_deadline = |agent: &Self| agent.writer.rows.next_deadline();
+        self.run_until("deadline", |agent| next_deadline(agent).is_some())
             .await;
-        tokio::time::sleep_until(due(self).unwrap().into()).await;
+        tokio::time::sleep_until(next_deadline(self).unwrap().into()).await;
     }
 
     /// Runs the agent's loop until it has committed `transactions` transactions in total.
@@ -228,8 +235,9 @@ impl Statics {
             bindings: self
                 .nodes
                 .iter()
-                .map(|(ip, mac)| (*ip, Wanted::Binding(*mac)))
+                .map(|(ip, mac)| (*ip, WantedBinding::Binding(*mac)))
                 .collect(),
+            // This node's own addresses.
             own: BTreeSet::new(),
         };
         WantedBindings {
@@ -240,23 +248,24 @@ impl Statics {
 
     /// Passes the current desired state to the writer.
     pub fn plan(&mut self) {
-        let remembered = self.statics.rows.remembered();
+        // Keep a deleted port only while the writer still has it on record.
+        let remembered = self.writer.rows.remembered_ports();
         let mut targets = self.targets.clone();
         targets.retain(|target| {
             target.treatment != Treatment::Gone || remembered.contains(&target.port)
         });
         let wanted = self.wanted();
-        self.statics.rows.plan(targets, Some(&wanted), self.mode);
+        self.writer.rows.plan(targets, Some(&wanted), self.mode);
     }
 
     /// Changes a node's MAC and replans.
-    pub fn set_mac(&mut self, node: u16, version: u8) {
-        self.nodes.insert(node_ip(node), mac(node, version));
+    pub fn set_node_mac(&mut self, node: u16, version: MacVersion) {
+        self.nodes.insert(node_ip(node), node_mac(node, version));
         self.plan();
     }
 
     /// Notifies the writer that a gateway router has been deleted.
-    pub fn report_router_loss(&mut self, gateway: usize) {
+    pub fn notify_router_deleted(&mut self, gateway: usize) {
         let target = &mut self.targets[gateway];
         target.port_row = None;
         target.bridge = None;
@@ -265,11 +274,11 @@ impl Statics {
     }
 
     pub fn status(&self) -> Status {
-        self.statics.rows.status()
+        self.writer.rows.status()
     }
 
     pub fn lock_state(&self) -> LockState {
-        self.statics.rows.lock_state()
+        self.writer.rows.lock_state()
     }
 
     /// Returns the rows on `port`, excluding the initial foreign rows.
@@ -283,7 +292,7 @@ impl Statics {
 
 impl Component for StaticWriter {
     async fn step(&mut self) -> Option<Arc<SessionError>> {
-        self.turn().await.unwrap()
+        self.handle_next_event().await.unwrap()
     }
 }
 
@@ -295,24 +304,24 @@ impl Subject for Statics {
     const DATABASE: &'static str = "OVN_Northbound";
     const TABLE: &'static str = STATIC_MAC_BINDING;
 
-    fn table() -> TableRequest {
+    fn table_request() -> TableRequest {
         TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS)
     }
 
-    fn read(uuid: Uuid, row: &Row) -> StaticRow {
+    fn parse_row(uuid: Uuid, row: &Row) -> StaticRow {
         StaticRow::parse(uuid, row).unwrap()
     }
 
-    async fn writer(remote: Remote) -> Client {
+    async fn connect_client(remote: Remote) -> Client {
         northbound::writer(remote).await.unwrap()
     }
 
     fn component(&mut self) -> &mut StaticWriter {
-        &mut self.statics
+        &mut self.writer
     }
 
     fn is_idle(&self) -> bool {
-        self.statics.rows.is_idle()
+        self.writer.rows.is_idle()
     }
 
     fn missing_writes(&self, rows: &[StaticRow]) -> Vec<RowOperation> {
@@ -321,17 +330,17 @@ impl Subject for Statics {
         recompute(rows, &self.targets, Some(&wanted), self.mode, masquerade)
     }
 
-    fn check(&self, rows: &[StaticRow]) {
-        let (theirs, ours): (Vec<_>, Vec<_>) = rows
+    fn assert_invariants(&self, rows: &[StaticRow]) {
+        let (initial_rows, added_rows): (Vec<_>, Vec<_>) = rows
             .iter()
             .cloned()
             .partition(|row| self.foreign.contains_key(&row.uuid));
         assert_eq!(
-            theirs.len(),
+            initial_rows.len(),
             self.foreign.len(),
             "a foreign row was deleted"
         );
-        for row in theirs {
+        for row in initial_rows {
             assert_eq!(self.foreign[&row.uuid], row);
         }
 
@@ -348,13 +357,16 @@ impl Subject for Statics {
         }
 
         let mut found = BTreeSet::new();
-        for row in &ours {
+        for row in &added_rows {
             // Rows written by the test's client are preserved and take precedence over ours.
             if row.owner == Owner::Foreign {
                 expected.retain(|(port, ip, _)| (port, Some(*ip)) != (&row.port, row.ip));
             }
         }
-        for row in ours.into_iter().filter(|row| row.owner == Owner::Ours) {
+        for row in added_rows
+            .into_iter()
+            .filter(|row| row.owner == Owner::Ours)
+        {
             assert!(row.override_dynamic_mac, "{row:?}");
             let binding = (row.port, row.ip.unwrap(), row.mac.unwrap());
             assert!(

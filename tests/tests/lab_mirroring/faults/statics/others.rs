@@ -10,7 +10,7 @@ use neighsteer::{
 };
 use neighsteer_tests::{mirroring::follower_port, northbound};
 
-use super::{StaticsOnServer, long_windows, mac, node_ip};
+use super::{MacVersion, StaticsHarness, long_window_settings, node_ip, node_mac};
 
 const FOREIGN_MAC: &str = "02:66:66:66:66:66";
 
@@ -18,19 +18,19 @@ const FOREIGN_MAC: &str = "02:66:66:66:66:66";
 async fn conflicting_insert_affects_only_one_row() {
     const FOLLOWERS: usize = 5;
     const NODES: u16 = 40;
-    let mut agent = StaticsOnServer::start_with(FOLLOWERS, NODES, long_windows()).await;
+    let mut agent = StaticsHarness::start_with(FOLLOWERS, NODES, long_window_settings()).await;
     agent.plan();
 
     // Make sure the writer builds its transaction before it sees the conflicting insert.
     agent.wait_until_due().await;
     let port = &agent.gateways[2].port;
     let ip = node_ip(2).to_string();
-    let theirs = northbound::insert(port, &ip, FOREIGN_MAC, false);
-    let results = agent.write(&[theirs]).await;
+    let foreign_insert = northbound::insert(port, &ip, FOREIGN_MAC, false);
+    let results = agent.write(&[foreign_insert]).await;
     let [OperationResult::Inserted(uuid)] = results[..] else {
         panic!("{results:?}");
     };
-    agent.statics.rows.pump();
+    agent.writer.rows.send_due_writes();
     assert_eq!(agent.status().in_flight, 1);
 
     agent
@@ -39,9 +39,10 @@ async fn conflicting_insert_affects_only_one_row() {
         })
         .await;
     let rows = agent.converge().await;
-    let theirs = rows.iter().find(|row| row.uuid == uuid).unwrap();
-    assert_eq!(theirs.mac, FOREIGN_MAC.parse().ok());
-    assert_eq!(agent.status().in_the_way, 1);
+    let foreign_row = rows.iter().find(|row| row.uuid == uuid).unwrap();
+    assert_eq!(foreign_row.mac, FOREIGN_MAC.parse().ok());
+    let conflicting_rows = agent.status().in_the_way;
+    assert_eq!(conflicting_rows, 1);
 
     let counters = agent.status().counters;
     assert_eq!(counters.errors.duplicate_index, 1);
@@ -56,22 +57,25 @@ async fn conflicting_insert_affects_only_one_row() {
 
 #[tokio::test]
 async fn row_taken_over_just_before_deletion_is_kept() {
-    let mut agent = StaticsOnServer::start(2, 10).await;
+    const FOLLOWERS: usize = 2;
+    const NODES: u16 = 10;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.converge_and_check_history().await;
     // Take the row over as OVN-Kubernetes does: in place, with the same MAC in lower case.
     let takeover = Operation::update(STATIC_MAC_BINDING)
         .filter(Clause::equal("ip", &*node_ip(10).to_string()))
-        .set("mac", mac(10, 0).to_string());
+        .set("mac", node_mac(10, MacVersion(0)).to_string());
     agent.write(&[takeover.into()]).await;
     agent.mode = Mode::Withdraw;
     agent.plan();
-    agent.statics.rows.pump();
+    agent.writer.rows.send_due_writes();
     assert_eq!(agent.status().in_flight, 1);
     let rows = agent.converge().await;
     let remaining = rows.iter().filter(|row| row.ip == Some(node_ip(10)));
-    assert_eq!(remaining.count(), 2);
-    assert_eq!(agent.status().counters.errors.rows_missed, 2);
+    assert_eq!(remaining.count(), FOLLOWERS);
+    // The writer's deletions no longer matched these rows.
+    assert_eq!(agent.status().counters.errors.rows_missed, FOLLOWERS as u64);
 }
 
 /// Returns a random operation on one of our ports. The address may belong to a current or former
@@ -88,8 +92,8 @@ fn random_operation(random: &mut fastrand::Rng, followers: usize, nodes: u16) ->
     }
 
     let mac = match random.u8(..4) {
-        0 => mac(node, 0).to_string(),
-        1 => mac(node, 0).to_string().to_uppercase(),
+        0 => node_mac(node, MacVersion(0)).to_string(),
+        1 => node_mac(node, MacVersion(0)).to_string().to_uppercase(),
         2 => "no MAC at all".to_owned(),
         _ => FOREIGN_MAC.to_owned(),
     };
@@ -131,7 +135,7 @@ async fn writer_converges_after_random_writes_and_mode_changes() {
     const OPERATIONS: usize = 10_000;
     const FOLLOWERS: usize = 10;
     const NODES: u16 = 20;
-    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     let seed = neighsteer_tests::seed::seed();
     let client = northbound::writer(agent.server.remote()).await.unwrap();
     let other_client = tokio::spawn(run_random_operations(
@@ -159,7 +163,9 @@ async fn writer_converges_after_random_writes_and_mode_changes() {
 
 #[tokio::test]
 async fn last_mode_wins_when_mode_changes_during_writes() {
-    let mut agent = StaticsOnServer::start(10, 60).await;
+    const FOLLOWERS: usize = 10;
+    const NODES: u16 = 60;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     for mode in [
         Mode::Write,
         Mode::Retain,
@@ -183,12 +189,12 @@ async fn last_mode_wins_when_mode_changes_during_writes() {
         .filter(Clause::equal("logical_port", &*follower_port(1)))
         .filter(Clause::equal("ip", &*node_ip(1).to_string()));
     agent.write(&[deletion.into()]).await;
-    agent.nodes.insert(node_ip(2), mac(2, 1));
+    agent.nodes.insert(node_ip(2), node_mac(2, MacVersion(1)));
     agent.plan();
     let inserted = agent.status().counters.writes.inserted;
     agent
         .run_until("correction", |agent| {
-            agent.status().counters.writes.updated == 10
+            agent.status().counters.writes.updated == FOLLOWERS as u64
         })
         .await;
     assert_eq!(agent.status().counters.writes.inserted, inserted);

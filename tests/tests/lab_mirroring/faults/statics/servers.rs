@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{StaticsOnServer, node_ip};
+use super::{MacVersion, StaticsHarness, node_ip};
 
 const FOLLOWERS: usize = 20;
 const NODES: u16 = 100;
@@ -11,7 +11,7 @@ const CHUNKS: u64 = 20;
 
 #[tokio::test]
 async fn only_missing_rows_are_written_after_server_crash() {
-    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     agent.plan();
     let mut committed = 0;
     // Kill the server at a different point of the plan in each round.
@@ -27,7 +27,7 @@ async fn only_missing_rows_are_written_after_server_crash() {
             })
             .await;
         committed = agent.status().counters.transactions;
-        agent.start_again().await;
+        agent.restart_server().await;
     }
 
     agent.converge().await;
@@ -36,7 +36,7 @@ async fn only_missing_rows_are_written_after_server_crash() {
     agent
         .run_until("lost connection", |agent| !agent.status().synced)
         .await;
-    agent.start_again().await;
+    agent.restart_server().await;
     agent
         .run_until("connection", |agent| agent.status().synced)
         .await;
@@ -50,7 +50,7 @@ async fn only_missing_rows_are_written_after_server_crash() {
 
 #[tokio::test]
 async fn latest_state_is_written_after_server_hang() {
-    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.run_until_committed(CHUNKS / 4).await;
     agent.server.pause().unwrap();
@@ -58,8 +58,8 @@ async fn latest_state_is_written_after_server_hang() {
         .run_until("the probe to time out", |agent| agent.disconnects > 0)
         .await;
     // Change a node whose rows are written and a node whose rows are pending. Remove a third.
-    agent.set_mac(2, 1);
-    agent.set_mac(NODES - 1, 1);
+    agent.set_node_mac(2, MacVersion(1));
+    agent.set_node_mac(NODES - 1, MacVersion(1));
     agent.nodes.remove(&node_ip(4));
     agent.plan();
     agent.server.resume().unwrap();
@@ -68,7 +68,7 @@ async fn latest_state_is_written_after_server_hang() {
 
 #[tokio::test]
 async fn only_net_changes_are_written_after_outage() {
-    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.converge().await;
     let before = agent.status().counters.writes;
@@ -79,17 +79,17 @@ async fn only_net_changes_are_written_after_outage() {
         .await;
 
     for node in 1..=10 {
-        agent.set_mac(node, 1);
+        agent.set_node_mac(node, MacVersion(1));
         agent.run_for(Duration::from_millis(5)).await;
     }
     for node in 3..=10 {
         // Restore the original MAC.
-        agent.set_mac(node, 0);
+        agent.set_node_mac(node, MacVersion(0));
     }
 
     agent.nodes.remove(&node_ip(50));
-    agent.set_mac(NODES + 1, 0);
-    agent.start_again().await;
+    agent.set_node_mac(NODES + 1, MacVersion(0));
+    agent.restart_server().await;
     agent
         .run_until("connection", |agent| agent.status().synced)
         .await;
@@ -107,7 +107,7 @@ async fn only_net_changes_are_written_after_outage() {
 
 #[tokio::test]
 async fn follower_rejoining_during_server_hang_is_not_rewritten() {
-    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.converge().await;
     let before = agent.status().counters;

@@ -1,16 +1,21 @@
 //! Tests that the writer works without a state directory. It can do so because ownership is marked
 //! in the rows themselves.
 
-use super::StaticsOnServer;
+use super::StaticsHarness;
 
 #[tokio::test]
 async fn writer_works_without_state_directory() {
-    let mut agent = StaticsOnServer::start(5, 20).await;
+    const FOLLOWERS: usize = 5;
+    const NODES: u16 = 20;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     std::fs::remove_dir_all(agent.state.path()).unwrap();
     agent.plan();
     agent.converge_and_check_history().await;
     agent.delete_router(0).await;
-    agent.report_router_loss(0);
+    agent.notify_router_deleted(0);
     agent.converge_and_check_history().await;
-    assert_eq!(agent.status().counters.writes.deleted_urgently, 20);
+    assert_eq!(
+        agent.status().counters.writes.deleted_urgently,
+        u64::from(NODES)
+    );
 }

@@ -3,7 +3,7 @@
 
 use neighsteer::ovsdb::LockState;
 
-use super::{LOCK, StaticsOnServer};
+use super::{LOCK, MacVersion, StaticsHarness};
 use crate::faults::on_server::run_in_background;
 
 const FOLLOWERS: usize = 10;
@@ -11,22 +11,22 @@ const NODES: u16 = 60;
 
 #[tokio::test]
 async fn standby_agent_takes_over_without_rewriting_rows() {
-    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent
         .run_until("lock", |agent| agent.lock_state() == LockState::Held)
         .await;
     let state = tempfile::tempdir().unwrap();
-    let (stop, second) = run_in_background(agent.another_writer(&state).await);
+    let (stop, second) = run_in_background(agent.start_second_writer(&state).await);
     agent.converge().await;
-    agent.set_mac(1, 1);
+    agent.set_node_mac(1, MacVersion(1));
     agent.converge().await;
     stop.send(()).unwrap();
     let second = second.await.unwrap();
     assert_eq!(second.rows.lock_state(), LockState::Waiting);
     assert_eq!(second.rows.status().counters.writes.total(), 0);
 
-    agent.statics = second;
+    agent.writer = second;
     agent.plan();
     agent
         .run_until("lock", |agent| agent.lock_state() == LockState::Held)
@@ -37,14 +37,14 @@ async fn standby_agent_takes_over_without_rewriting_rows() {
     assert_eq!(agent.history().static_row_transactions().len(), committed);
 
     // The second agent writes later changes.
-    agent.set_mac(2, 1);
+    agent.set_node_mac(2, MacVersion(1));
     agent.converge_and_check_history().await;
     assert_eq!(agent.status().counters.writes.total(), FOLLOWERS as u64);
 }
 
 #[tokio::test]
 async fn agent_stops_writing_while_lock_is_stolen() {
-    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.run_until_committed(1).await;
     let mut thief = std::process::Command::new("ovsdb-client")
@@ -60,7 +60,7 @@ async fn agent_stops_writing_while_lock_is_stolen() {
             agent.lock_state() == LockState::Stolen
         })
         .await;
-    agent.set_mac(1, 1);
+    agent.set_node_mac(1, MacVersion(1));
     let committed = agent.history().static_row_transactions().len();
     agent
         .run_for(std::time::Duration::from_millis(

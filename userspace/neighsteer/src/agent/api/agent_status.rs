@@ -2,6 +2,9 @@
 //!
 //! The CLI may be older or newer than the agent, so missing fields use their defaults and unknown
 //! fields and enum values are tolerated.
+//!
+//! A `Word` is a `&'static str`, which the `word` helpers deserialise. The `retired` serialisers
+//! add obsolete fields that remain subset of the JSON format.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,7 +22,7 @@ use crate::{
             node_ips::{NodeBindings, NodeBindingsStatus},
             redirector::Redirector,
             resolvers,
-            scan_limits::Scans,
+            scan_limits::ScanLimiter,
         },
         config::Config,
         ebpf::drop_support::why_cannot_drop,
@@ -119,7 +122,7 @@ pub(crate) struct AgentStatus {
         skip_serializing_if = "Option::is_none"
     )]
     pub(crate) need: ByBridge<Need<String>>,
-    /// Whether our flows survive a sync by the bridge's manager.
+    /// Whether our flows survive a sync by ovnkube-node, which replaces the bridge's flows.
     #[serde(
         deserialize_with = "or_default",
         skip_serializing_if = "Option::is_none"
@@ -153,6 +156,7 @@ impl AgentStatus {
     /// Builds the status for a DPU host, where the agent only runs the eBPF program.
     pub(crate) fn for_dpu_host(config: &Config, datapath: Vec<DatapathStatus>) -> Self {
         Self {
+            // A DPU host has neither an OVN model nor Node objects to take the name from.
             node: node_name(config, None, None),
             settled: true,
             datapath,
@@ -161,13 +165,14 @@ impl AgentStatus {
     }
 
     /// Builds the status for a node running OVS and OVN.
-    pub(crate) fn from_parts(parts: Parts<'_>) -> Self {
-        let config = parts.config;
-        let topology = parts.model.topology();
-        let mirrors = parts.mirrors;
-        let settled = parts.desired.iter().all(|(bridge, desired)| {
-            parts.steering.get(bridge).is_some_and(|steering| {
-                steering.converged && steering.done.as_ref() == Some(desired)
+    pub(crate) fn from_inputs(inputs: StatusInputs<'_>) -> Self {
+        let config = inputs.config;
+        let topology = inputs.model.topology();
+        let mirrors = inputs.mirrors;
+        let settled = inputs.desired.iter().all(|(bridge, desired)| {
+            inputs.steering.get(bridge).is_some_and(|steering| {
+                let applied_plan = steering.done.as_ref();
+                steering.converged && applied_plan == Some(desired)
             })
         });
         // Idle bridges without gateway routers, such as br-int, are not listed.
@@ -179,23 +184,23 @@ impl AgentStatus {
                     .any(|skipped| *skipped.object == *bridge)
         };
         Self {
-            node: node_name(config, Some(parts.model), parts.nodes),
-            ovn_version: parts
+            node: node_name(config, Some(inputs.model), inputs.nodes),
+            ovn_version: inputs
                 .northd_version
                 .and_then(|version| version.trim().split('-').next())
                 .map(str::to_owned),
-            paused: parts.paused,
+            paused: inputs.paused,
             settled,
             steering_gate: config.gates.steering(),
-            databases: parts.databases.clone(),
+            databases: inputs.databases.clone(),
             groups: topology
                 .groups
                 .iter()
                 .map(|group| GroupStatus::new(group, why_cannot_drop(group, config)))
                 .collect(),
             skipped: topology.skipped.clone(),
-            datapath: parts.datapath,
-            steering: parts
+            datapath: inputs.datapath,
+            steering: inputs
                 .steering
                 .values()
                 .filter(|steering| !steering.is_idle() || has_routers(&steering.bridge))
@@ -204,18 +209,21 @@ impl AgentStatus {
             bad_bindings: mirrors.map_or(0, |mirrors| mirrors.bad_rows),
             mirror_lock: mirrors.and_then(Mirrors::lock_state),
             mirror: mirrors.map(Mirrors::status).unwrap_or_default(),
-            redirects: parts.redirector.status(),
-            limited_routers: parts.scans.limited(),
-            scan_limits_pending: parts.scans.is_pending(),
-            nodes: parts.nodes.map(NodeBindings::status),
-            incidents: parts.incidents.open().cloned().collect(),
+            redirects: inputs.redirector.status(),
+            limited_routers: inputs.scans.limited_routers(),
+            scan_limits_pending: inputs.scans.is_pending(),
+            nodes: inputs.nodes.map(NodeBindings::status),
+            incidents: inputs.incidents.open().cloned().collect(),
             ..Self::new(config.connection.host.mode)
         }
     }
 
     /// Returns the failures observed on `bridge`, which the CLI factors into its verdict.
     pub(crate) fn observed(&self, bridge: &str) -> Observed {
-        let need = self.need.as_ref().and_then(|all| all.get(bridge));
+        let need = self
+            .need
+            .as_ref()
+            .and_then(|by_bridge| by_bridge.get(bridge));
         need.map(|need| need.observed).unwrap_or_default()
     }
 
@@ -226,7 +234,7 @@ impl AgentStatus {
 }
 
 /// The agent state needed to build an [`AgentStatus`].
-pub(crate) struct Parts<'a> {
+pub(crate) struct StatusInputs<'a> {
     pub(crate) config: &'a Config,
     pub(crate) model: &'a Model,
     /// The `northd_internal_version` option from the OVN databases.
@@ -239,7 +247,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) mirrors: Option<&'a Mirrors>,
     pub(crate) nodes: Option<&'a NodeBindings>,
     pub(crate) redirector: &'a Redirector,
-    pub(crate) scans: &'a Scans,
+    pub(crate) scans: &'a ScanLimiter,
     pub(crate) incidents: &'a Incidents,
 }
 
@@ -351,8 +359,8 @@ impl GroupStatus {
             bridge: group.bridge.to_string(),
             bridge_mac: group.bridge_mac,
             mac_trouble: group
-                .mac_trouble()
-                .map(|(found, advice)| format!("{found}; to do: {advice}")),
+                .describe_mac_mismatch()
+                .map(|(problem, advice)| format!("{problem}; to do: {advice}")),
             host: group
                 .host
                 .representor()
@@ -398,6 +406,7 @@ mod tests {
 
     #[test]
     fn unknown_fields_and_variants_are_tolerated() {
+        // "new" stands for a field or value that only a future version knows.
         let status = parse_status(&json!({
             "version": "9.0.0", "mode": "new", "new": 1, "paused": true, "mirror_lock": "new",
             "databases": { "New": { "connected": true, "reconnects": { "new": 2 } } },
@@ -424,21 +433,21 @@ mod tests {
 
     #[test]
     fn status_contains_all_plugin_fields() {
-        fn assert_subset(part: &Value, whole: &Value) {
-            match part {
+        fn assert_subset(subset: &Value, superset: &Value) {
+            match subset {
                 Value::Object(fields) => {
                     for (name, field) in fields {
-                        assert_subset(field, whole.get(name).expect(name));
+                        assert_subset(field, superset.get(name).expect(name));
                     }
                 }
                 Value::Array(items) => {
                     for (index, item) in items.iter().enumerate() {
-                        assert_subset(item, &whole[index]);
+                        assert_subset(item, &superset[index]);
                     }
                 }
                 // The plugin reduces this list to its length.
-                _ if let Some(items) = whole.as_array() => assert_eq!(*part, items.len()),
-                _ => assert_eq!(part, whole),
+                _ if let Some(items) = superset.as_array() => assert_eq!(*subset, items.len()),
+                _ => assert_eq!(subset, superset),
             }
         }
         let status = parse_status(&json!({

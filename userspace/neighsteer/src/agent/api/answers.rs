@@ -3,14 +3,14 @@
 
 use std::{fmt::Display, sync::Arc};
 
-use neighsteer_contract::{First, audit, neighbors, status, why};
+use neighsteer_contract::{TruncatedList, audit, neighbors, status, why};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::{
     audit::BridgeAudit,
     diagnosis::{
-        incidents::{Listed, Role},
+        incidents::{ListedNeighbour, Role},
         why::{Check, Outcome},
     },
     mirror::ModeStatus,
@@ -31,13 +31,14 @@ pub(crate) fn mirror_mode<T: From<String>>(mode: &ModeStatus) -> status::MirrorM
 }
 
 pub(crate) fn neighbor(
-    original: Listed,
+    original: ListedNeighbour,
     routers_not_read: usize,
     record: neighbors::Record,
 ) -> Neighbor {
     let claims = original.claims.into_iter().map(|claim| neighbors::Claim {
         mac: claim.mac,
         port: claim.port,
+        // How often this MAC sent a request, a reply or an announcement.
         asked: claim.asked,
         answered: claim.answered,
         announced: claim.announced,
@@ -55,10 +56,12 @@ pub(crate) fn neighbor(
         }),
         claims: claims.collect(),
         is_disputed: original.is_disputed,
+        // The MAC according to the source router, the host kernel and the Node object.
         source: original.source,
         host: original.host,
         node: original.node,
         port: original.port,
+        // How many gateway routers have the MAC of the last frame, and how many have another.
         routers: original.routers,
         others: original.others,
         asked_by: original.asked_by,
@@ -86,8 +89,10 @@ pub(crate) fn bridge_audit<F: Display>(
         lookups: lookups.collect(),
         resolver_lease,
         verdict: Some(verdict),
-        descriptions: Some(First::whole(findings.iter().map(F::to_string))),
-        findings: First::whole(findings),
+        descriptions: Some(TruncatedList::untruncated(
+            findings.iter().map(F::to_string),
+        )),
+        findings: TruncatedList::untruncated(findings),
     }
 }
 
@@ -95,6 +100,7 @@ pub(crate) fn why_step(check: &Check) -> why::Step<String> {
     why::Step {
         part: variant_name(check.part),
         outcome: Some(why_outcome(check.outcome)),
+        // Older clients read this field instead of `outcome`.
         is_right: match check.outcome {
             Outcome::Note | Outcome::Ok => Some(true),
             Outcome::Wrong => Some(false),
@@ -139,10 +145,11 @@ mod tests {
             "claims": [{"mac": mac(1), "port": "eth1", "asked": 1, "answered": 2, "announced": 3, "first_ms": 4, "last_ms": 5}],
             "source": mac(2), "host": mac(3), "node": mac(4), "port": "eth2", "routers": 6, "others": 8, "asked_by": ["blue"],
         });
+        let routers_not_read = 0;
         let entry = neighbor(
-            Listed::deserialize(&original).unwrap(),
-            0,
-            Default::default(),
+            ListedNeighbour::deserialize(&original).unwrap(),
+            routers_not_read,
+            neighbors::Record::default(),
         );
         let mut json = to_value(entry).unwrap();
         json.as_object_mut()
@@ -154,7 +161,7 @@ mod tests {
             Part::Route.ok("a".into()),
             Part::Probe.note("b".into()),
             Part::Wire.unknown("c".into(), "d"),
-            Part::Flows.wrong("e".into(), "f"),
+            Part::Flows.failed("e".into(), "f"),
         ] {
             assert_eq!(
                 to_value(why_step(&check)).unwrap(),

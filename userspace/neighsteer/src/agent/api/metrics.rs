@@ -138,7 +138,7 @@ const SHARED_LOOKUP: Metric = gauge(
     &["bridge"],
     "1 if followers without a row use the source's binding, else 0. Absent if the shared lookup is off",
 );
-const LEFT_OUT: Metric = gauge(
+const NOT_MIRRORED: Metric = gauge(
     "neighsteer_neighbours_not_mirrored",
     &["bridge"],
     "Neighbours that are not mirrored because --mirror-neighbours is reached",
@@ -161,7 +161,7 @@ const REQUESTS: Metric = counter(
 const UNANSWERED: Metric = gauge(
     "neighsteer_questions_unanswered",
     &["bridge"],
-    "ARP requests and neighbour solicitations of followers that have no reply yet",
+    "ARP requests and neighbour solicitations from followers that have no reply yet",
 );
 const REDIRECTS: Metric = gauge(
     "neighsteer_redirects",
@@ -171,17 +171,17 @@ const REDIRECTS: Metric = gauge(
 const REDIRECTS_STARTED: Metric = counter(
     "neighsteer_redirects_started",
     &["bridge"],
-    "Redirects that were started because a neighbour announced another MAC",
+    "Redirects that were started because a neighbour announced a new MAC",
 );
 const REDIRECTS_SKIPPED: Metric = counter(
     "neighsteer_redirects_skipped",
     &["bridge"],
-    "Announcements of another MAC that got no redirect: the address flaps, a limit is reached, or a MAC is not a host's",
+    "Announced MAC changes that were not redirected because the address is flapping, a limit was reached, or a MAC is not a valid host MAC",
 );
 const HEALING: Metric = gauge(
     "neighsteer_healing",
     &["bridge"],
-    "1 while the agent heals stale MACs: healing is on, not paused, and the uplink gives evidence",
+    "1 while the agent heals stale MACs: healing is on, not paused, and the uplink's traffic can be observed",
 );
 const HEALING_REPAIRS: Metric = counter(
     "neighsteer_healing_repairs",
@@ -196,22 +196,22 @@ const HEALING_FRAMES: Metric = counter(
 const RESOLVER_LEASE: Metric = gauge(
     "neighsteer_resolver_lease",
     &["bridge"],
-    "1 while the agent renews the lease by which the followers' requests go to it alone",
+    "1 while the agent holds the lease that sends the followers' requests only to the agent",
 );
 const BROADCAST_PACKET_INS: Metric = gauge(
     "neighsteer_resolver_broadcast_packet_ins",
     &["bridge"],
-    "1 while each broadcast ARP request from the uplink makes a packet-in, because no eBPF program reports changed MACs",
+    "1 while each broadcast ARP request from the uplink causes a packet-in, because no eBPF program reports changed MACs",
 );
 const RESOLVER_REQUESTS: Metric = counter(
     "neighsteer_resolver_requests",
     &["bridge", "outcome"],
-    "Followers' ARP requests and NS: sent, merged with an equal one, answered by a fresh reply, repeated just after the reply, or bypassed for lack of the lease",
+    "Followers' ARP requests and NS: sent, merged with an identical one, answered by a fresh reply, repeated just after the reply, or bypassed because the lease was not held",
 );
 const RESOLVER_DROPS: Metric = counter(
     "neighsteer_resolver_drops",
     &["bridge", "kind"],
-    "Requests, packet-ins, packet-outs and reports that a meter or a full queue of the resolver has dropped",
+    "Requests, packet-ins, packet-outs and reports that were dropped by the resolver's meters or full queues",
 );
 pub(crate) const RESUBMITS: Metric = gauge(
     "neighsteer_resubmits",
@@ -226,7 +226,7 @@ pub(crate) const RESUBMITS_LEFT: Metric = gauge(
 const NEEDS_STEERING: Metric = gauge(
     "neighsteer_needs_steering",
     &["bridge"],
-    "1 if the verdict says that the bridge needs steering now, else 0. Absent if it cannot be judged",
+    "1 if the bridge needs steering now, else 0. Absent if unknown",
 );
 const MEMORY: Metric = gauge(
     "process_resident_memory_bytes",
@@ -260,7 +260,7 @@ pub const METRICS: &[Metric] = &[
     NEXT_HOP_INCIDENTS,
     BINDINGS,
     SHARED_LOOKUP,
-    LEFT_OUT,
+    NOT_MIRRORED,
     LAG,
     ROWS_WRITTEN,
     REQUESTS,
@@ -293,7 +293,7 @@ impl Samples {
     /// Collects metrics from the agent status, along with process CPU time and memory usage.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
-    pub(crate) fn of(status: &AgentStatus) -> Self {
+    pub(crate) fn from_status(status: &AgentStatus) -> Self {
         let mut samples = Self::default();
         samples.add(BUILD_INFO, [status.version, status.mode.word()], 1.0);
         for datapath in &status.datapath {
@@ -305,14 +305,16 @@ impl Samples {
         }
 
         for bridge in &status.steering {
-            let name = [&*bridge.bridge];
+            let labels = [&*bridge.bridge];
+            // The agent stands down if another program steers the bridge, and waits until the
+            // manager (ovnkube-node) has installed its own flows.
             let is_steering = status.should_steer()
                 && !status.suspended.contains_key(&*bridge.bridge)
                 && !bridge.standing_down
                 && !bridge.waits_for_manager;
-            samples.add(STEERING, name, f64::from(is_steering));
-            samples.add(CONVERGED, name, f64::from(bridge.converged));
-            samples.add(CONTENDED, name, f64::from(bridge.contended));
+            samples.add(STEERING, labels, f64::from(is_steering));
+            samples.add(CONVERGED, labels, f64::from(bridge.converged));
+            samples.add(CONTENDED, labels, f64::from(bridge.contended));
         }
         for (bridge, need) in status.need.iter().flatten() {
             if need.answer != Answer::Unknown {
@@ -329,13 +331,13 @@ impl Samples {
         }
 
         for (bridge, mirror) in &status.mirror {
-            let bridge = [&**bridge];
-            samples.add(BINDINGS, bridge, mirror.bindings as f64);
-            samples.add(LEFT_OUT, bridge, mirror.left_out as f64);
-            samples.add(LAG, bridge, mirror.lag_ms.unwrap_or(0) as f64 / 1e3);
-            samples.add(ROWS_WRITTEN, bridge, mirror.counters.writes.total() as f64);
-            samples.add(REQUESTS, bridge, mirror.counters.questions as f64);
-            samples.add(UNANSWERED, bridge, mirror.unanswered as f64);
+            let labels = [&**bridge];
+            samples.add(BINDINGS, labels, mirror.bindings as f64);
+            samples.add(NOT_MIRRORED, labels, mirror.left_out as f64);
+            samples.add(LAG, labels, mirror.lag_ms.unwrap_or(0) as f64 / 1e3);
+            samples.add(ROWS_WRITTEN, labels, mirror.counters.writes.total() as f64);
+            samples.add(REQUESTS, labels, mirror.counters.questions as f64);
+            samples.add(UNANSWERED, labels, mirror.unanswered as f64);
         }
         for (bridge, lookup) in status.shared_lookup.iter().flatten() {
             if lookup.state != State::Off {
@@ -344,10 +346,10 @@ impl Samples {
             }
         }
         for (bridge, redirects) in &status.redirects {
-            let bridge = [&**bridge];
-            samples.add(REDIRECTS, bridge, redirects.active.len() as f64);
-            samples.add(REDIRECTS_STARTED, bridge, redirects.started as f64);
-            samples.add(REDIRECTS_SKIPPED, bridge, redirects.skipped as f64);
+            let labels = [&**bridge];
+            samples.add(REDIRECTS, labels, redirects.active.len() as f64);
+            samples.add(REDIRECTS_STARTED, labels, redirects.started as f64);
+            samples.add(REDIRECTS_SKIPPED, labels, redirects.skipped as f64);
         }
         for (bridge, healing) in &status.healing {
             samples.add_healing(bridge, healing);
@@ -399,6 +401,7 @@ impl Samples {
         ] {
             self.add(RESOLVER_REQUESTS, [bridge, outcome], count as f64);
         }
+        // The label says what was dropped; the counters are named after how it was lost.
         for (kind, count) in [
             ("waiting-request", counters.displaced),
             ("request-report", counters.unreported_requests),
@@ -449,12 +452,12 @@ impl Collector for Samples {
                 MetricType::Gauge
             };
             let mut family = encoder.encode_descriptor(metric.name, metric.help, None, kind)?;
-            for (values, value) in samples {
+            for (label_values, value) in samples {
                 let labels: Vec<_> = metric
                     .labels
                     .iter()
                     .copied()
-                    .zip(values.iter().map(String::as_str))
+                    .zip(label_values.iter().map(String::as_str))
                     .collect();
                 let encoder = family.encode_family(&labels)?;
                 if metric.is_counter {
@@ -478,14 +481,14 @@ fn process_usage() -> Option<(f64, f64)> {
         .map(|field| field.parse().unwrap_or(0.0))
         .collect();
     // Fields 14, 15 (ticks of 10 ms) and 24 (pages) of proc(5); `fields` starts at field 3.
-    let field = |index: usize| fields.get(index).copied().unwrap_or(0.0);
-    let user = field(11);
-    let system = field(12);
-    let pages = field(21);
+    let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0.0);
+    let user_ticks = field(14);
+    let system_ticks = field(15);
+    let pages = field(24);
 
     let page_size = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok()??;
     let page_size = f64::from(u32::try_from(page_size).ok()?);
-    Some(((user + system) / 100.0, pages * page_size))
+    Some(((user_ticks + system_ticks) / 100.0, pages * page_size))
 }
 
 #[cfg(test)]
@@ -515,7 +518,7 @@ neighsteer_incidents{cause=\"scan\"} 0.0
     #[test]
     fn verdict_gauge_is_omitted_when_unknown() {
         let need = serde_json::json!({"need": {"a": {"answer": "yes"}, "b": {"answer": "steered"}, "c": {}}});
-        let samples = Samples::of(&serde_json::from_value(need).unwrap());
+        let samples = Samples::from_status(&serde_json::from_value(need).unwrap());
         assert_eq!(
             samples.0[NEEDS_STEERING.name],
             [(vec!["a".to_owned()], 1.0), (vec!["b".to_owned()], 0.0)]

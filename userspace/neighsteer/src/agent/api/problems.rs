@@ -35,7 +35,7 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
              mirror: {reason}"
         );
         problems.push(
-            Problem::new(message).with_advice("remove that cause; steering then resumes by itself"),
+            Problem::new(message).with_advice("fix the cause; steering then resumes by itself"),
         );
     }
     for (name, database) in status
@@ -44,32 +44,29 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
         .filter(|(_, database)| !database.connected)
     {
         let message = format!("database {name} is disconnected");
-        problems.push(Problem::caused(&message, database.last_error.as_ref()));
+        problems.push(Problem::with_cause(&message, database.last_error.as_ref()));
     }
 
     problems.extend(status.steering.iter().flat_map(bridge_problems));
     for group in &status.groups {
-        let reasons = group
-            .no_drop
-            .into_iter()
-            .chain(group.mac_trouble.as_deref());
+        let cannot_drop_reason = group.no_drop;
+        let mac_mismatch = group.mac_trouble.as_deref();
+        let reasons = cannot_drop_reason.into_iter().chain(mac_mismatch);
         problems.extend(
             reasons.map(|reason| Problem::new(format!("bridge {}: {reason}", group.bridge))),
         );
     }
     if status.should_steer() && status.groups.is_empty() {
         problems.push(Problem::new(if status.skipped.is_empty() {
-            "no bridge is steered, because no gateway router of this node was found on one"
+            "no bridge is steered, because none has a gateway router for this node"
         } else {
             "no bridge is steered; `neighsteer topology` says what was left out, and why"
         }));
     }
 
-    problems.extend(
-        status
-            .mirror_lock
-            .and_then(|lock| lock_problem("mirror", lock)),
-    );
+    if let Some(lock) = status.mirror_lock {
+        problems.extend(lock_problem("mirror", lock));
+    }
     for (bridge, mirror) in &status.mirror {
         if lacks_packet_ins(mirror) && status.settled {
             problems.push(Problem::new(format!(
@@ -85,7 +82,7 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
         .filter(|datapath| datapath.error.is_some())
     {
         let message = format!("the eBPF program is not attached to {}", datapath.interface);
-        problems.push(Problem::caused(&message, datapath.error.as_ref()));
+        problems.push(Problem::with_cause(&message, datapath.error.as_ref()));
     }
     problems.extend(status.nodes.iter().flat_map(node_problems));
     for (bridge, message) in &status.not_checked {
@@ -105,14 +102,14 @@ fn bridge_problems(steering: &BridgeSteering) -> Vec<Problem> {
     let mut problems = Vec::new();
     if !steering.converged {
         let message = format!("bridge {bridge} has not converged");
-        problems.push(Problem::caused(&message, steering.last_error.as_ref()));
+        problems.push(Problem::with_cause(&message, steering.last_error.as_ref()));
     }
-    let foreign = steering.foreign_flows.len();
-    if foreign > 0 {
+    let foreign_flow_count = steering.foreign_flows.len();
+    if foreign_flow_count > 0 {
         problems.push(Problem::new(format!(
             "bridge {bridge} is left to another program, which has {} with the same match and \
              priority as ours",
-            count(foreign, "flow")
+            count(foreign_flow_count, "flow")
         )));
     }
     if steering.contended {
@@ -124,23 +121,28 @@ fn bridge_problems(steering: &BridgeSteering) -> Vec<Problem> {
     problems
 }
 
+/// Returns `true` if the mirror should receive the followers' requests as OpenFlow packet-ins, but
+/// cannot.
 fn lacks_packet_ins(mirror: &mirror::Status) -> bool {
     match &mirror.mode {
         Some(mode) => !mode.packet_ins,
         // Older agents don't report `mode`. The first release didn't use packet-ins, and can be
         // recognised by its lack of a neighbour limit.
-        None => mirror.recipients == Recipients::All && mirror.most_neighbours > 0,
+        None => {
+            let has_neighbour_limit = mirror.most_neighbours > 0;
+            mirror.recipients == Recipients::All && has_neighbour_limit
+        }
     }
 }
 
-fn lock_problem(what: &str, lock: LockState) -> Option<Problem> {
+fn lock_problem(purpose: &str, lock: LockState) -> Option<Problem> {
     Some(Problem::new(match lock {
         LockState::Waiting => format!(
             "another client, such as a second agent of this chassis, holds the OVSDB lock for the \
-             {what}; this agent waits for it"
+             {purpose}; this agent waits for it"
         ),
         LockState::Stolen => format!(
-            "another client took the OVSDB lock for the {what}; this agent writes nothing there \
+            "another client took the OVSDB lock for the {purpose}; this agent writes nothing there \
              until it has the lock again"
         ),
         LockState::Unknown | LockState::Held => return None,
@@ -149,9 +151,10 @@ fn lock_problem(what: &str, lock: LockState) -> Option<Problem> {
 
 fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
+    // This source provides the Node objects (`--nodes`); it is not the source router.
     if let Some(source) = &nodes.source {
         let mut add =
-            |message: &str| problems.push(Problem::caused(message, source.last_error.as_ref()));
+            |message: &str| problems.push(Problem::with_cause(message, source.last_error.as_ref()));
         if !source.synced {
             add("the nodes have not been read yet, so no static bindings are written for them");
         } else if !source.nodes.current {
@@ -167,15 +170,17 @@ fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
     }
 
     let rows = &nodes.static_rows;
-    if rows.held > 0 {
+    let awaiting_retry = rows.held;
+    if awaiting_retry > 0 {
         problems.push(Problem::new(format!(
-            "the agent retries {} later, because the database refused the write or another \
+            "the agent will retry {} later, because the database refused the write or another \
              program overwrote it",
-            count(rows.held, "static binding")
+            count(awaiting_retry, "static binding")
         )));
     }
-    if rows.in_the_way > 0 {
-        let rows = count(rows.in_the_way, "static binding");
+    let conflicting = rows.in_the_way;
+    if conflicting > 0 {
+        let rows = count(conflicting, "static binding");
         let message = format!(
             "followers get a wrong MAC for a node from {rows} that neighsteer did not write"
         );
@@ -200,7 +205,10 @@ fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
         });
     }
     if let Some(error) = &nodes.state_error {
-        problems.push(Problem::caused("no static binding is written", Some(error)));
+        problems.push(Problem::with_cause(
+            "no static binding is written",
+            Some(error),
+        ));
     }
     problems.extend(lock_problem("static bindings", nodes.lock));
     problems

@@ -23,6 +23,7 @@ impl AgentStatus {
         {
             return Some(format!("all bridges are left out; {skipped}"));
         }
+        // A bridge is not steered until its manager, ovnkube-node, has installed its own flows.
         if let Some(waiting) = self
             .steering
             .iter()
@@ -66,6 +67,7 @@ mod tests {
 
     #[test]
     fn missing_fields_default_to_not_ready() {
+        // The unknown fields `converged` and `up` do not stand in for `settled` and `connected`.
         assert!(
             parse_status(&json!({ "converged": true }))
                 .not_ready_reason()

@@ -1,5 +1,5 @@
 //! Server and client for the agent's control socket. Each connection carries one request and one
-//! response, both single lines of JSON.
+//! response, both single lines of JSON. Commands run in the driver, the agent's event loop.
 
 use std::{
     fs, io,
@@ -100,18 +100,18 @@ struct Request {
 #[derive(Debug)]
 pub(crate) struct Call {
     command: Command,
-    answer: oneshot::Sender<serde_json::Value>,
+    reply_to: oneshot::Sender<serde_json::Value>,
 }
 
 impl Call {
     /// Runs `execute` and sends back the result. Does nothing if the caller has stopped waiting.
     pub(crate) fn answer(self, execute: impl FnOnce(Command) -> anyhow::Result<serde_json::Value>) {
-        if !self.answer.is_closed() {
+        if !self.reply_to.is_closed() {
             let _activity = Activity::begin("answering a command");
             let value = execute(self.command)
                 .unwrap_or_else(|error| serde_json::json!({ "error": chain(&*error) }));
             // The client may have disconnected, which is fine.
-            drop(self.answer.send(value));
+            drop(self.reply_to.send(value));
         }
     }
 }
@@ -145,8 +145,8 @@ impl Caller {
     /// `error` field.
     async fn send(&self, command: Command) -> io::Result<serde_json::Value> {
         let stopping = || io::Error::other("the agent is stopping");
-        let (answer, receiver) = oneshot::channel();
-        let call = Call { command, answer };
+        let (reply_to, receiver) = oneshot::channel();
+        let call = Call { command, reply_to };
         self.0.send(call).await.map_err(|_| stopping())?;
         receiver.await.map_err(|_| stopping())
     }
@@ -194,11 +194,11 @@ pub enum ControlError {
 #[derive(Debug)]
 pub(crate) struct Control {
     calls: mpsc::Receiver<Call>,
-    /// Probes reported by `why`.
+    /// Reports of the ARP or NDP probes that `neighsteer why` has sent.
     pub(crate) probes: mpsc::Receiver<Probe>,
     caller: Caller,
     /// Listener tasks. It is an error for any of them to exit.
-    server: JoinSet<()>,
+    listeners: JoinSet<()>,
     pub(crate) heartbeat: Heartbeat,
     _lock: NodeLock,
 }
@@ -228,7 +228,7 @@ impl Control {
                     warned = true;
                     sleep(DISK_FULL_RETRY).await;
                 }
-                lock => break lock?,
+                result => break result?,
             }
         };
         let path = socket_path(state_directory);
@@ -237,17 +237,16 @@ impl Control {
                 tracing::warn!(%error, "the file system is full: `neighsteer status`, `pause` and `resume` do not work until there is free space");
                 None
             }
-            listener => {
-                Some(listener.with_context(|| format!("cannot listen on {}", path.display()))?)
-            }
+            result => Some(result.with_context(|| format!("cannot listen on {}", path.display()))?),
         };
 
         let (sender, calls) = mpsc::channel(MAX_CALLS);
         let caller = Caller(sender);
         let socket_caller = caller.clone();
         let (probe_sender, probes) = mpsc::channel(MAX_CALLS);
-        let mut server = JoinSet::new();
-        server.spawn(async move {
+        let mut listeners = JoinSet::new();
+        listeners.spawn(async move {
+            // There is no socket yet if the file system was full.
             while listener.is_none() {
                 sleep(DISK_FULL_RETRY).await;
                 listener = listen(&path).ok();
@@ -260,7 +259,7 @@ impl Control {
             calls,
             probes,
             caller,
-            server,
+            listeners,
             heartbeat,
             _lock: lock,
         })
@@ -271,7 +270,7 @@ impl Control {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.server.spawn(task(self.caller.clone()));
+        self.listeners.spawn(task(self.caller.clone()));
     }
 
     /// Waits for the next command while keeping the watchdogs fed. Fails if a listener exits.
@@ -281,7 +280,7 @@ impl Control {
             tokio::select! {
                 biased;
                 () = self.heartbeat.tick() => {}
-                ended = self.server.join_next() => anyhow::bail!("a listener task has exited: {ended:?}"),
+                ended = self.listeners.join_next() => anyhow::bail!("a listener task has exited: {ended:?}"),
                 Some(call) = self.calls.recv() => return Ok(call),
             }
         }
@@ -321,7 +320,7 @@ async fn serve(listener: UnixListener, caller: Caller, probe_sender: mpsc::Sende
             Ok((stream, _)) => {
                 let handler = timeout(
                     REQUEST_TIMEOUT + TIMEOUT,
-                    answer(stream, caller.clone(), probe_sender.clone()),
+                    serve_client(stream, caller.clone(), probe_sender.clone()),
                 );
                 tokio::spawn(async move {
                     let _slot = slot;
@@ -329,19 +328,20 @@ async fn serve(listener: UnixListener, caller: Caller, probe_sender: mpsc::Sende
                         .await
                         .unwrap_or_else(|timed_out| Err(timed_out.into()))
                     {
-                        tracing::debug!(%error, "control client left without an answer");
+                        tracing::debug!(%error, "control client disconnected before the response was sent");
                     }
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "control socket refused a client");
+                // `accept` failed, for example for lack of file descriptors. Back off and retry.
+                tracing::warn!(%error, "control socket cannot accept a connection");
                 sleep(Duration::from_millis(100)).await;
             }
         }
     }
 }
 
-async fn answer(
+async fn serve_client(
     stream: UnixStream,
     caller: Caller,
     probe_sender: mpsc::Sender<Probe>,
@@ -354,9 +354,13 @@ async fn answer(
         // A command whose client has timed out must not take effect later.
         Ok(_) if is_closed(writer.as_ref())? => return Err(io::ErrorKind::BrokenPipe.into()),
         Ok(Request { command }) => caller.send(command).await?,
+        // The line is not a command, but it may be a message that bypasses the driver's queue.
         Err(error) => match serde_json::from_str(&line) {
             Ok(Message::Settings) => serde_json::to_value(SETTINGS.get())?,
-            Ok(Message::Probed(probe)) => probe_sender.try_send(probe).is_ok().into(),
+            Ok(Message::Probed(probe)) => {
+                let is_queued = probe_sender.try_send(probe).is_ok();
+                is_queued.into()
+            }
             Err(_) => serde_json::json!({ "error": error.to_string() }),
         },
     };
@@ -462,15 +466,17 @@ mod tests {
             stream.write_all(command.as_bytes()).await.unwrap();
             stream
         };
+        // This client disconnects before the server reads its command.
         drop(send("{\"command\":\"pause\"}\n").await);
         // A client that half-closes, as `nc -U` does at EOF, should still receive a response.
         let mut half_closed_client = send("{\"command\":\"resume\"}\n").await;
         half_closed_client.shutdown().await.unwrap();
         let (calls, mut receiver) = mpsc::channel::<Call>(2);
-        let server = tokio::spawn(serve(listener, Caller(calls), mpsc::channel(1).0));
+        let (probe_sender, _) = mpsc::channel(1);
+        let server = tokio::spawn(serve(listener, Caller(calls), probe_sender));
         let first = receiver.recv().await.unwrap();
         assert_eq!(first.command, Command::Resume);
-        first.answer.send(serde_json::json!({})).unwrap();
+        first.reply_to.send(serde_json::json!({})).unwrap();
         let mut answer = String::new();
         half_closed_client
             .read_to_string(&mut answer)
@@ -486,10 +492,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let listener = listen(&socket_path(directory.path())).unwrap();
         let (calls, mut receiver) = mpsc::channel::<Call>(1);
-        let server = tokio::spawn(serve(listener, Caller(calls), mpsc::channel(1).0));
+        let (probe_sender, _) = mpsc::channel(1);
+        let server = tokio::spawn(serve(listener, Caller(calls), probe_sender));
         let responder = tokio::spawn(async move {
             let call = receiver.recv().await.unwrap();
-            call.answer
+            call.reply_to
                 .send(serde_json::json!({ "paused": true }))
                 .unwrap();
         });

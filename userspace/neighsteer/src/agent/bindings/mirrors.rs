@@ -9,10 +9,12 @@ use std::{
 };
 
 use super::obstacle::WriteHealth;
+#[cfg(not(without_released))]
+pub use crate::released::mirrors::*;
 use crate::{
     agent::{
         clock::Clock,
-        db::transact::{self, Writing},
+        db::transact::{self, TableWriter},
         errors::chain,
     },
     ids::Mac,
@@ -26,21 +28,23 @@ use crate::{
 };
 
 /// A completed mirror transaction or a change in the southbound lock state.
-pub type Done = transact::Done<Arc<str>, RowWrite, Reason>;
+pub type WriteEvent = transact::WriteEvent<Arc<str>, RowWrite, Reason>;
 
 /// The mirrors for all bridge groups.
 #[derive(Debug)]
 pub struct Mirrors {
-    writing: Writing<Arc<str>, RowWrite, Reason>,
+    writer: TableWriter<Arc<str>, RowWrite, Reason>,
     clock: Clock,
     set: MirrorSet,
     /// Number of rows received with an invalid port, IP or MAC since startup.
     pub(crate) bad_rows: u64,
-    wanted: BTreeMap<Arc<str>, GroupMembers>,
+    /// The groups from the last `set_groups`, which may still be waiting for their rows.
+    desired_groups: BTreeMap<Arc<str>, GroupMembers>,
     /// Per-bridge settings that determine which followers receive rows. Bridges without an entry
     /// use `GroupMembers::recipients`.
     modes: BTreeMap<Arc<str>, Mode>,
     connected: bool,
+    /// Whether the mirrors have received their first set of groups.
     has_groups: bool,
     /// If set (on a DPU, for example), IPv6 rows are neither copied nor compared.
     pub(crate) ipv4_only: bool,
@@ -56,11 +60,11 @@ impl Mirrors {
     #[must_use]
     pub fn new(client: Client, lock: Option<Lock>, clock: Clock, settings: Settings) -> Self {
         Self {
-            writing: Writing::new(client, lock, TABLE),
+            writer: TableWriter::new(client, lock, TABLE),
             clock,
             set: MirrorSet::new(settings),
             bad_rows: 0,
-            wanted: BTreeMap::new(),
+            desired_groups: BTreeMap::new(),
             modes: BTreeMap::new(),
             connected: true,
             has_groups: false,
@@ -77,57 +81,59 @@ impl Mirrors {
 
     /// Returns `true` if the source on any bridge has a row for `ip`.
     #[must_use]
-    pub fn source_knows(&self, ip: IpAddr) -> bool {
+    pub fn source_has_binding(&self, ip: IpAddr) -> bool {
         self.set
             .mirrors
             .values()
-            .any(|mirror| mirror.source_learnt(ip).is_some())
+            .any(|mirror| mirror.source_row_timestamp(ip).is_some())
     }
 
     /// Returns the mirror for `bridge`.
     #[must_use]
-    pub fn of_bridge(&self, bridge: &str) -> Option<&Mirror> {
+    pub fn for_bridge(&self, bridge: &str) -> Option<&Mirror> {
         self.set.mirrors.get(bridge)
     }
 
-    pub(crate) fn of_bridge_mut(&mut self, bridge: &str) -> Option<&mut Mirror> {
+    pub(crate) fn for_bridge_mut(&mut self, bridge: &str) -> Option<&mut Mirror> {
         self.set.mirrors.get_mut(bridge)
     }
 
     /// Returns the southbound lock state, or `None` if locking is not used.
     #[must_use]
     pub fn lock_state(&self) -> Option<LockState> {
-        self.writing.lock_state()
+        self.writer.lock_state()
     }
 
     /// Returns `true` if the southbound database is connected and the lock, if any, is held.
     pub(crate) fn can_write(&self) -> bool {
-        self.connected && self.writing.may_write()
+        self.connected && self.writer.may_write()
     }
 
     /// Updates `health` with the current connection and lock state.
     pub(crate) fn update_health(&mut self) {
         self.health
-            .set_connection(self.connected, self.writing.may_write());
+            .set_connection(self.connected, self.writer.may_write());
     }
 
     /// Runs a transaction to check that the server is still serving this agent. The inactivity
     /// probe would take two minutes to detect a failure.
     pub(crate) fn heartbeat(&self) -> impl Future<Output = transact::Heartbeat> + use<> {
-        self.writing.heartbeat(TABLE)
+        self.writer.heartbeat(TABLE)
     }
 
     /// Sets the group to mirror on each bridge. The change takes effect once the `MAC_Binding` rows
     /// for its ports have arrived.
-    pub fn regroup(&mut self, wanted: BTreeMap<Arc<str>, GroupMembers>) {
-        if wanted == self.wanted && self.has_groups {
+    pub fn set_groups(&mut self, desired_groups: BTreeMap<Arc<str>, GroupMembers>) {
+        if desired_groups == self.desired_groups && self.has_groups {
             return;
         }
-        self.wanted = wanted;
-        self.set.announce_groups(&self.wanted);
+        self.desired_groups = desired_groups;
+        // Prepare for the rows of the new ports, which arrive before the groups take effect.
+        self.set.announce_groups(&self.desired_groups);
         self.apply_modes();
-        let ports = self.wanted.values().flat_map(GroupMembers::ports);
-        if self.writing.cover(ports.cloned().collect()) {
+        let ports = self.desired_groups.values().flat_map(GroupMembers::ports);
+        let are_rows_loaded = self.writer.monitor_ports(ports.cloned().collect());
+        if are_rows_loaded {
             self.apply_groups();
         }
     }
@@ -165,10 +171,14 @@ impl Mirrors {
 
     /// Sets which bridges use the shared lookup and which `(port, neighbour)` pairs need a row.
     #[doc(hidden)]
-    pub fn set_shared_lookup(&mut self, active: &BTreeSet<Arc<str>>, used: &[(Arc<str>, IpAddr)]) {
+    pub fn set_shared_lookup(
+        &mut self,
+        active_bridges: &BTreeSet<Arc<str>>,
+        used_pairs: &[(Arc<str>, IpAddr)],
+    ) {
         for (bridge, mirror) in &mut self.set.mirrors {
-            let pairs = if active.contains(bridge) {
-                Some(used)
+            let pairs = if active_bridges.contains(bridge) {
+                Some(used_pairs)
             } else {
                 None
             };
@@ -178,10 +188,10 @@ impl Mirrors {
 
     fn apply_groups(&mut self) {
         let now = self.clock.now();
-        self.set.set_groups(&self.wanted, now);
+        self.set.set_groups(&self.desired_groups, now);
         if self.connected {
             for mirror in self.set.mirrors.values_mut() {
-                mirror.synced(now);
+                mirror.on_synced(now);
             }
         }
         self.has_groups = true;
@@ -190,10 +200,11 @@ impl Mirrors {
     /// Applies a batch of `MAC_Binding` changes.
     ///
     /// `conditions` is the OVSDB monitor condition generation for the batch. Groups from the last
-    /// `regroup` take effect once it covers their ports.
+    /// `set_groups` take effect once it covers their ports.
     pub fn apply(&mut self, changes: &[Change], conditions: u64) {
         let now = self.clock.now();
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
+            // Any change shows that the server can store rows again.
             self.storage_error = None;
             let new = change.new.as_ref();
             let row = match new.map(|row| BindingRow::parse(change.uuid, row)) {
@@ -217,35 +228,36 @@ impl Mirrors {
                 None => self.set.remove(change.uuid, now),
             }
         }
-        if self.writing.covered.reached(conditions) {
+        let have_awaited_rows_arrived = self.writer.covered_ports.on_batch_applied(conditions);
+        if have_awaited_rows_arrived {
             self.apply_groups();
         }
     }
 
     /// Resumes writing once the southbound database is connected and its snapshot has been applied.
-    pub fn synced(&mut self) {
+    pub fn on_synced(&mut self) {
         self.connected = true;
         let now = self.clock.now();
         if self.has_groups {
             for mirror in self.set.mirrors.values_mut() {
-                mirror.synced(now);
+                mirror.on_synced(now);
             }
         }
     }
 
-    /// Handles a southbound disconnect. Cached rows are kept, but nothing is written until `synced`
-    /// is called.
-    pub fn disconnected(&mut self) {
+    /// Handles a southbound disconnect. Cached rows are kept, but nothing is written until
+    /// `on_synced` is called.
+    pub fn on_disconnected(&mut self) {
         self.storage_error = None;
         self.connected = false;
         for mirror in self.set.mirrors.values_mut() {
-            mirror.disconnected();
+            mirror.on_disconnect();
         }
     }
 
     /// Logs next hop MAC changes and sends any transactions that are due. Nothing is sent while
     /// waiting for the lock.
-    pub fn pump(&mut self) {
+    pub fn send_due_writes(&mut self) {
         let now = self.clock.now();
         for (bridge, mirror) in &mut self.set.mirrors {
             for NextHopMoved { ip, macs } in mirror.take_next_hop_moves() {
@@ -261,16 +273,16 @@ impl Mirrors {
         }
         for (bridge, mirror) in &mut self.set.mirrors {
             while let Some(batch) = mirror.take_batch(now) {
-                self.writing.send(Arc::clone(bridge), batch);
+                self.writer.send(Arc::clone(bridge), batch);
             }
         }
     }
 
-    /// Returns when [`Mirrors::pump`] should next run, or `None` if nothing is scheduled or we are
-    /// waiting for the lock.
+    /// Returns when [`Mirrors::send_due_writes`] should next run, or `None` if nothing is scheduled
+    /// or we are waiting for the lock.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
-        if !self.writing.may_write() {
+        if !self.writer.may_write() {
             return None;
         }
         let deadlines = self.set.mirrors.values().filter_map(Mirror::next_deadline);
@@ -279,16 +291,16 @@ impl Mirrors {
 
     /// Waits for a transaction to finish or the lock state to change. Never completes if neither is
     /// pending. Cancel-safe.
-    pub async fn finished(&mut self) -> Done {
-        self.writing.finished().await
+    pub async fn next_write_event(&mut self) -> WriteEvent {
+        self.writer.next_event().await
     }
 
     /// Reports a transaction result to its mirror, or logs an OVSDB lock change.
-    pub fn settle(&mut self, done: Done) {
+    pub fn on_write_event(&mut self, event: WriteEvent) {
         let now = self.clock.now();
-        let (bridge, batch, result) = match done {
-            Done::Lock(state) => return self.writing.log_lock_state(state),
-            Done::Batch(finished) => *finished,
+        let (bridge, batch, result) = match event {
+            WriteEvent::Lock(state) => return self.writer.log_lock_state(state),
+            WriteEvent::Batch(finished) => *finished,
         };
         let Some(mirror) = self.set.mirrors.get_mut(&bridge) else {
             return;
@@ -296,10 +308,11 @@ impl Mirrors {
         let rows = batch.operations.len();
         match result {
             Ok(results) => {
+                // Writes that had no effect because their row had changed or disappeared.
                 let missed = batch.missed(&results);
-                mirror.committed(batch.id, &missed, now);
+                mirror.on_commit(batch.id, &missed, now);
                 self.health.on_commit();
-                tracing::debug!(%bridge, rows, missed = missed.len(), "a transaction of MAC bindings was committed");
+                tracing::debug!(%bridge, rows, missed = missed.len(), "a MAC binding transaction was committed");
             }
             Err(error) => {
                 if let TransactError::Aborted(aborted) = &error
@@ -308,7 +321,7 @@ impl Mirrors {
                 {
                     self.storage_error = Some(cause.to_string());
                 }
-                tracing::warn!(%bridge, rows, error = %chain(&error), "a transaction of MAC bindings failed");
+                tracing::warn!(%bridge, rows, error = %chain(&error), "a MAC binding transaction failed");
                 let failure = batch.failure(&error);
                 if matches!(
                     failure.kind,
@@ -316,7 +329,7 @@ impl Mirrors {
                 ) {
                     self.health.on_refusal(chain(&error));
                 }
-                mirror.failed(batch.id, &failure, now);
+                mirror.on_failure(batch.id, &failure, now);
             }
         }
     }

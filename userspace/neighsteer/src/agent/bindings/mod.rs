@@ -1,5 +1,8 @@
 //! Keeps followers supplied with MAC bindings by mirroring rows, replying to their requests and
 //! writing static bindings for node IPs.
+//!
+//! On a steered bridge, only one gateway router (the source) receives ARP and NDP frames from the
+//! network. The others (its followers) depend on the agent to learn their neighbours' MACs.
 
 pub mod mirrors;
 pub mod node_ips;

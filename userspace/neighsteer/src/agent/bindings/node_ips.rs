@@ -1,5 +1,9 @@
 //! Derives static MAC bindings from the addresses in Node objects, and decides which node IPs the
 //! mirror should skip.
+//!
+//! A binding goes through three stages. The Node objects determine the `wanted` bindings. One
+//! becomes `confirmed` once the address is seen to resolve to that MAC. Finally, probes replace the
+//! MAC of any address that has failed over, and the result is written to the database.
 
 use std::{
     collections::BTreeSet,
@@ -13,7 +17,7 @@ use tokio::task::JoinSet;
 use super::{
     node_probes::Probes,
     static_rows::{
-        Inherited, StaticRows,
+        InheritedRows, StaticRows,
         survey::{self, Survey},
     },
 };
@@ -26,7 +30,7 @@ use crate::{
         mode::NodeMode,
         model::Model,
         state::StateFile,
-        tasks::{if_any, pass_on_panic},
+        tasks::{or_pending, propagate_panic},
     },
     gateway::Gateway,
     ids::Mac,
@@ -34,8 +38,8 @@ use crate::{
     ovsdb::LockState,
     sources::{self, NodeFeed, SourceEnded, SourceStatus},
     statics::{
-        self, BridgeBindings, Confirmations, Mode, OwnNode, Strategy, Target, WantedBindings,
-        Warning, Why, northd_version, own_node, rows_wanted, strategy, targets, wanted,
+        self, BridgeBindings, Confirmations, Mode, OwnNode, Strategy, StrategyReason, Target,
+        WantedBindings, Warning, northd_version, own_node, rows_wanted,
     },
     topology::{BridgeGroup, Topology},
 };
@@ -63,16 +67,16 @@ pub struct NodeBindings {
     wanted: Option<WantedBindings>,
     /// The subset of `wanted` that [`Confirmations`] allows us to write.
     confirmed: Option<WantedBindings>,
-    strategy: Option<(Strategy, Why)>,
-    /// `rows.can_write()` as of the last `follow_rows`. If false, other nodes' IPs that lack static
-    /// bindings are mirrored.
+    strategy: Option<(Strategy, StrategyReason)>,
+    /// `rows.can_write()` as of the last `sync_with_rows`. If false, other nodes' IPs that lack
+    /// static bindings are mirrored.
     could_write: bool,
     /// Whether to skip IPv6 bindings, for example on a DPU.
     ipv4_only: bool,
     /// Whether any of our rows were found at startup or by a later survey.
     has_inherited_rows: bool,
     /// At most one task, which rescans for rows written by an earlier release.
-    survey: JoinSet<Option<Inherited>>,
+    survey: JoinSet<Option<InheritedRows>>,
 }
 
 /// The addresses on a bridge that its mirror does not copy to all followers.
@@ -81,8 +85,8 @@ pub struct NodeIps {
     /// Addresses the mirror skips: this node's own, and any that every follower has or will soon
     /// have a static binding for.
     pub not_mirrored: BTreeSet<IpAddr>,
-    /// Addresses that aren't copied yet. This is needed because the source's first row for a node
-    /// arrives before the check that approves its static bindings.
+    /// Node addresses whose static bindings await confirmation. They aren't copied to all followers
+    /// yet, because the source's first row for a node arrives before that confirmation.
     pub asked: BTreeSet<IpAddr>,
 }
 
@@ -125,7 +129,7 @@ impl NodeBindings {
         databases: &Databases,
         state: &StateFile,
         clock: Clock,
-        inherited: Inherited,
+        inherited: InheritedRows,
     ) -> anyhow::Result<Self> {
         let nodes = config.nodes.clone();
         let feed = nodes.source.clone().map(sources::start).transpose()?;
@@ -151,10 +155,10 @@ impl NodeBindings {
         })
     }
 
-    /// Starts a background scan of the `recorded` ports for static bindings written by an earlier
-    /// release.
+    /// Starts a background survey, which looks for static bindings that an earlier release wrote
+    /// on the ports `recorded` in the state file.
     ///
-    /// Does nothing if `recorded` is empty, a scan is already running, or a previous scan was
+    /// Does nothing if `recorded` is empty, a survey is already running, or a previous one was
     /// conclusive.
     pub(crate) fn retry_inherited_row_survey(
         &mut self,
@@ -172,16 +176,17 @@ impl NodeBindings {
         let local_routers = model.local_routers().to_vec();
         let bridges: Vec<_> = model.bridges_with_routers().into_iter().cloned().collect();
         let masquerade = self.config.settings.masquerade.clone();
-        let unknown = self.rows.inherited.unknown_gates.clone();
+        let previously_inconclusive = self.rows.inherited.inconclusive_bridges.clone();
         self.survey.spawn(async move {
+            // The state of OVN-Kubernetes' own steering feature gate on each bridge.
             let gates = survey::read_gates(&connection, bridges).await;
-            // The table may be large, so skip the scan if the gates are unchanged. The result would
-            // be the same.
-            if unknown == Some(survey::inconclusive_bridges(&gates)) {
+            // Row ownership depends on whether OVN-Kubernetes steers each bridge. The table may be
+            // large, so skip the survey if that is still unknown for the same bridges.
+            if previously_inconclusive == Some(survey::inconclusive_bridges(&gates)) {
                 return None;
             }
             match Survey::read(&connection, &local_routers, gates, &recorded, &masquerade).await {
-                Ok(survey) => Some(Inherited::from(survey)),
+                Ok(survey) => Some(InheritedRows::from(survey)),
                 Err(error) => {
                     tracing::debug!(error = %chain(&error), "cannot read the static bindings of an earlier release");
                     None
@@ -220,38 +225,41 @@ impl NodeBindings {
     pub async fn next(&mut self) -> Result<bool, SourceEnded> {
         tokio::select! {
             biased;
-            done = self.rows.finished() => {
-                self.rows.settle(done);
+            event = self.rows.next_write_event() => {
+                self.rows.on_write_event(event);
                 Ok(false)
             }
-            () = self.probes.due() => Ok(false),
+            () = self.probes.wait_until_due() => Ok(false),
             Some(result) = self.survey.join_next() => {
-                let Ok(Some(found)) = result.map_err(pass_on_panic) else {
+                let Ok(Some(found)) = result.map_err(propagate_panic) else {
                     return Ok(false);
                 };
                 self.has_inherited_rows |= !found.ports.is_empty();
                 self.rows.inherit(found);
                 Ok(true)
             }
-            changed = if_any(self.feed.as_mut().map(NodeFeed::changed)) => changed.map(|_| true),
+            changed = or_pending(self.feed.as_mut().map(NodeFeed::changed)) => changed.map(|_| true),
         }
     }
 
     /// Recomputes the desired static bindings. Rows are left untouched if `keep_rows` is set or
-    /// `active` returns `false` for their bridge.
+    /// `is_active` returns `false` for their bridge.
     ///
     /// The rest of our rows are deleted if `steering` is off, there is no node source, or the
-    /// strategy is `Strategy::Asked`.
-    pub fn plan(&mut self, model: &Model, steering: bool, active: impl Fn(&str) -> bool) {
+    /// strategy is `Strategy::Asked` (followers resolve node IPs on demand).
+    pub fn plan(&mut self, model: &Model, steering: bool, is_active: impl Fn(&str) -> bool) {
         self.update_node_name(model);
         let rows = model.rows();
         let topology = model.topology();
-        let remembered = self.rows.remembered();
-        let mut targets = targets(model.local_routers(), rows, topology, &remembered);
+        // A target is a router port whose static bindings we manage.
+        let remembered = self.rows.remembered_ports();
+        let mut targets = statics::targets(model.local_routers(), rows, topology, &remembered);
         for target in &mut targets {
             let bridge = target.bridge.as_deref();
-            if self.config.keep_rows || bridge.is_some_and(|bridge| !active(bridge)) {
-                target.leave_alone();
+            if self.config.keep_rows || bridge.is_some_and(|bridge| !is_active(bridge)) {
+                // Pause writes to this router port, so that its rows stay unless a change is
+                // urgent.
+                target.pause_unless_urgent();
             }
         }
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory);
@@ -260,7 +268,7 @@ impl NodeBindings {
             name: self.node_name.as_deref(),
             masquerade: &self.config.settings.masquerade,
         };
-        let wanted = wanted(inventory.as_deref(), model.local_routers(), topology, own);
+        let wanted = statics::wanted(inventory.as_deref(), model.local_routers(), topology, own);
         let wanted = if self.ipv4_only {
             wanted.map(WantedBindings::without_ipv6)
         } else {
@@ -278,40 +286,41 @@ impl NodeBindings {
             Some((Strategy::Asked, _)) => Mode::Withdraw,
             None => Mode::Retain,
         };
-        let has_rows = |bridge: &str| mode == Mode::Write && active(bridge);
+        let gets_static_rows = |bridge: &str| mode == Mode::Write && is_active(bridge);
         // Adopting rows from a previous run takes two passes: one to confirm the address and one to
         // adopt its MAC. Both must finish before anything is written.
         loop {
             self.confirmed = self
                 .wanted
                 .as_ref()
-                .map(|wanted| self.confirmations.plan(wanted, has_rows));
-            let wanted = self
+                .map(|wanted| self.confirmations.plan(wanted, gets_static_rows));
+            let after_failovers = self
                 .confirmed
                 .as_ref()
-                .map(|wanted| self.probes.plan(wanted, has_rows));
-            self.rows.plan(targets.clone(), wanted.as_ref(), mode);
-            if !self
+                .map(|wanted| self.probes.plan(wanted, gets_static_rows));
+            self.rows
+                .plan(targets.clone(), after_failovers.as_ref(), mode);
+            let needs_replan = self
                 .rows
-                .seed_inherited_macs(&mut self.confirmations, &mut self.probes.failovers)
-            {
+                .seed_inherited_macs(&mut self.confirmations, &mut self.probes.failovers);
+            if !needs_replan {
                 break;
             }
         }
     }
 
     /// Passes the MACs resolved by the host and the source to [`Confirmations::observe`]. Call
-    /// [`follow_rows`](Self::follow_rows) afterwards to find out whether to replan.
+    /// [`sync_with_rows`](Self::sync_with_rows) afterwards to find out whether to replan.
     pub(crate) fn observe_macs(
         &mut self,
         group: &BridgeGroup,
         resolved: impl Fn(IpAddr) -> [Option<Mac>; 2],
     ) {
-        let gateway = Gateway::of(group);
+        let gateway = Gateway::for_group(group);
         let failovers: Vec<_> = self.probes.failovers.active().collect();
         // With BGP and no overlay, every node is a next hop. Exclude nodes so that their MACs
         // aren't mistaken for gateway MACs.
-        let nodes = self.of_bridge(&group.bridge);
+        let nodes = self.for_bridge(&group.bridge);
         let is_node = |hop: &IpAddr| nodes.is_some_and(|nodes| nodes.bindings.contains_key(hop));
         let gateways: Vec<_> = gateway.next_hops().filter(|hop| !is_node(hop)).collect();
         self.has_new_confirmations |=
@@ -321,11 +330,11 @@ impl NodeBindings {
 
     fn choose_strategy(&mut self, targets: &[Target], version: Option<&str>) {
         let Some(wanted) = &self.wanted else { return };
-        let count = rows_wanted(targets, wanted);
+        let row_count = rows_wanted(targets, wanted);
         let current = self.strategy.as_ref().map(|(strategy, _)| *strategy);
         let configured = self.config.bindings;
         let max_rows = self.config.static_rows;
-        let (next, why) = strategy(configured, version, count, max_rows, current);
+        let (next, why) = statics::strategy(configured, version, row_count, max_rows, current);
         if current != Some(next) {
             tracing::info!(strategy = %next, %why, "chose how followers resolve node IPs");
         }
@@ -336,34 +345,36 @@ impl NodeBindings {
     /// the nodes are known.
     #[must_use]
     pub fn node_ips(&self, bridge: &str) -> NodeIps {
-        let (Some(bindings), Some((strategy, _))) = (self.of_bridge(bridge), &self.strategy) else {
+        let (Some(bindings), Some((strategy, _))) = (self.for_bridge(bridge), &self.strategy)
+        else {
             return NodeIps::default();
         };
         let confirmed = self.confirmed(bridge).unwrap_or(bindings);
-        let mut not_mirrored = confirmed.not_mirrored(*strategy);
+        let mut not_mirrored = confirmed.unmirrored_addresses(*strategy);
         if !self.could_write {
-            let written = self.rows.written(bridge);
+            let written = self.rows.written_addresses(bridge);
             not_mirrored.retain(|ip| written.contains(ip) || bindings.own.contains(ip));
         }
-        let asked = if *strategy == Strategy::Static {
+        let unresolved = if *strategy == Strategy::Static {
             self.confirmations.unresolved(bridge).collect()
         } else {
             BTreeSet::new()
         };
         NodeIps {
             not_mirrored,
-            asked,
+            // Until they are confirmed, followers get these addresses only on request.
+            asked: unresolved,
         }
     }
 
     /// Returns the desired bindings for `bridge`, including unconfirmed ones.
     #[must_use]
-    pub fn of_bridge(&self, bridge: &str) -> Option<&BridgeBindings> {
+    pub fn for_bridge(&self, bridge: &str) -> Option<&BridgeBindings> {
         self.wanted.as_ref()?.bridges.get(bridge)
     }
 
-    /// Like [`of_bridge`](Self::of_bridge), but limited to addresses approved for static bindings.
-    /// Approval depends on whether nodes resolve to the MACs in their Node objects.
+    /// Like [`for_bridge`](Self::for_bridge), but limited to addresses approved for static
+    /// bindings. Approval depends on whether nodes resolve to the MACs in their Node objects.
     pub(crate) fn confirmed(&self, bridge: &str) -> Option<&BridgeBindings> {
         self.confirmed.as_ref()?.bridges.get(bridge)
     }
@@ -385,15 +396,15 @@ impl NodeBindings {
     ///
     /// Returns `true` if rows and mirrors need replanning, either because this call or
     /// `observe_macs` changed something or because the northbound connection went up or down.
-    pub fn follow_rows(&mut self) -> bool {
+    pub fn sync_with_rows(&mut self) -> bool {
         let can_write = self.rows.can_write();
-        let has_other_macs = self
+        let has_inherited_macs = self
             .rows
             .seed_inherited_macs(&mut self.confirmations, &mut self.probes.failovers);
         let has_new_confirmations = std::mem::take(&mut self.has_new_confirmations);
         let connection_changed = self.could_write != can_write;
         self.could_write = can_write;
-        connection_changed || has_other_macs || has_new_confirmations
+        connection_changed || has_inherited_macs || has_new_confirmations
     }
 
     /// Logs warnings that are new since the previous plan.
@@ -418,9 +429,9 @@ impl NodeBindings {
     #[must_use]
     pub fn status(&self) -> NodeBindingsStatus {
         let warnings = self.wanted.iter().flat_map(|wanted| &wanted.warnings);
-        let in_the_way = self
+        let conflicts = self
             .rows
-            .in_the_way()
+            .conflicting_rows()
             .into_iter()
             .map(|row| row.to_string());
         let why = self.strategy.as_ref().map(|(strategy, why)| {
@@ -438,11 +449,9 @@ impl NodeBindings {
             strategy: self.strategy.as_ref().map(|(strategy, _)| *strategy),
             why,
             keep_rows: self.config.keep_rows,
+            // Despite its name, this field is about rows.
             withdraws: self.feed.is_none() && self.has_inherited_rows,
-            warnings: warnings
-                .map(ToString::to_string)
-                .chain(in_the_way)
-                .collect(),
+            warnings: warnings.map(ToString::to_string).chain(conflicts).collect(),
             lock: self.rows.lock_state(),
             static_rows: self.rows.status(),
             state_error: None,

@@ -6,7 +6,7 @@ use std::{net::IpAddr, sync::Arc};
 use tokio::time::sleep_until;
 
 use crate::{
-    agent::{clock::Clock, config::Config, tasks::if_any},
+    agent::{clock::Clock, config::Config, tasks::or_pending},
     ids::Mac,
     statics::{Failovers, Probe, WantedBindings},
 };
@@ -19,7 +19,7 @@ pub(crate) struct Probes {
     /// Probing requires the eBPF program. Packet-ins are metered, so a spoofer could drown out the
     /// node's reply with a flood.
     has_ebpf_program: bool,
-    running: Vec<ActiveProbe>,
+    in_flight: Vec<ActiveProbe>,
 }
 
 #[derive(Debug)]
@@ -47,25 +47,26 @@ impl Probes {
             failovers: Failovers::default(),
             clock,
             has_ebpf_program: config.hook.is_some(),
-            running: Vec::new(),
+            in_flight: Vec::new(),
         }
     }
 
     /// Returns `wanted` with the probed MAC substituted for each node IP that has failed over.
     ///
-    /// Failovers are only monitored on bridges where `has_rows` returns `true`, and only if there
-    /// is an eBPF program.
+    /// Failovers are only monitored on bridges where `gets_static_rows` returns `true`, and only
+    /// if there is an eBPF program.
     pub(crate) fn plan(
         &mut self,
         wanted: &WantedBindings,
-        has_rows: impl Fn(&str) -> bool,
+        gets_static_rows: impl Fn(&str) -> bool,
     ) -> WantedBindings {
-        let is_watched = |bridge: &str| self.has_ebpf_program && has_rows(bridge);
+        let is_watched = |bridge: &str| self.has_ebpf_program && gets_static_rows(bridge);
         let wanted = self.failovers.plan(wanted, is_watched, self.clock.now().at);
-        self.running.retain(|ActiveProbe { probe, .. }| {
+        self.in_flight.retain(|ActiveProbe { probe, .. }| {
             let is_wanted = self.failovers.mac(&probe.bridge, probe.ip).is_some();
             if !is_wanted {
-                self.failovers.settle(probe, None);
+                // The address is no longer monitored, so end its probe as unanswered.
+                self.failovers.on_probe_result(probe, None);
             }
             is_wanted
         });
@@ -78,28 +79,28 @@ impl Probes {
     }
 
     /// Waits until a probe is due. Cancel-safe.
-    pub(crate) async fn due(&self) {
+    pub(crate) async fn wait_until_due(&self) {
         let due = self.failovers.next_deadline();
-        if_any(due.map(|due| sleep_until(self.clock.instant(due).into()))).await;
+        or_pending(due.map(|due| sleep_until(self.clock.instant(due).into()))).await;
     }
 
     /// Returns the `(bridge, IP, MAC)` requests that are ready for the prober.
     pub(crate) fn take_requests(&mut self) -> Vec<(Arc<str>, IpAddr, Mac)> {
         while let Some(probe) = self.failovers.take_probe(self.clock.now().at) {
-            self.running.push(ActiveProbe {
+            self.in_flight.push(ActiveProbe {
                 probe,
                 failures: 0,
                 is_requested: false,
             });
         }
         let mut requests = Vec::new();
-        for running in &mut self.running {
-            if running.is_requested {
+        for active in &mut self.in_flight {
+            if active.is_requested {
                 continue;
             }
-            running.is_requested = true;
-            if let Some(mac) = running.candidate_mac() {
-                requests.push((Arc::clone(&running.probe.bridge), running.probe.ip, mac));
+            active.is_requested = true;
+            if let Some(mac) = active.candidate_mac() {
+                requests.push((Arc::clone(&active.probe.bridge), active.probe.ip, mac));
             }
         }
         requests
@@ -108,16 +109,16 @@ impl Probes {
     /// Makes [`take_requests`](Self::take_requests) reissue all in-flight probes, in case a prober
     /// lost them.
     pub(crate) fn reissue_requests(&mut self) {
-        for running in &mut self.running {
-            running.is_requested = false;
+        for active in &mut self.in_flight {
+            active.is_requested = false;
         }
     }
 
     /// Returns `true` if a probe is waiting on the result for this MAC.
     pub(crate) fn awaits(&self, bridge: &str, ip: IpAddr, mac: Mac) -> bool {
-        self.running
+        self.in_flight
             .iter()
-            .any(|running| running.awaits(bridge, ip, mac))
+            .any(|active| active.awaits(bridge, ip, mac))
     }
 
     /// Applies a probe result. Returns `true` if the rows for `ip` need a different MAC.
@@ -129,20 +130,22 @@ impl Probes {
         is_reachable: bool,
     ) -> bool {
         let mut is_changed = false;
-        self.running.retain_mut(|running| {
-            if !running.awaits(bridge, ip, mac) {
+        // A probe stays in flight until a MAC replies or it runs out of candidates.
+        self.in_flight.retain_mut(|active| {
+            if !active.awaits(bridge, ip, mac) {
                 return true;
             }
             if !is_reachable {
-                running.failures += 1;
-                running.is_requested = false;
-                if running.candidate_mac().is_some() {
+                active.failures += 1;
+                active.is_requested = false;
+                if active.candidate_mac().is_some() {
                     return true;
                 }
             }
+            // The candidate is now the MAC that replied, or `None` if none did.
             is_changed |= self
                 .failovers
-                .settle(&running.probe, running.candidate_mac());
+                .on_probe_result(&active.probe, active.candidate_mac());
             false
         });
         if is_changed && is_reachable {

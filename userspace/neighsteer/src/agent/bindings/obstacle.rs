@@ -17,9 +17,12 @@ const REFUSAL_TICKS: u32 = 40;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Obstacle {
     Disconnected,
+    /// The agent doesn't hold the southbound lock.
     NoLock,
-    Silent,
+    Unresponsive,
+    /// The server keeps rejecting writes with this error.
     Refused(String),
+    /// The bridge accepts no OpenFlow connection for packet-ins.
     NoPacketIns,
     /// The given database is disconnected, and the bridge has a router the agent hasn't seen.
     UnknownRouter(&'static str),
@@ -30,8 +33,8 @@ impl fmt::Display for Obstacle {
         match self {
             Self::Disconnected => f.write_str("it has no connection to the southbound database"),
             Self::NoLock => f.write_str("another client holds its lock in the southbound database, or the database is read-only"),
-            Self::Silent => {
-                f.write_str("the southbound database completes none of its transactions")
+            Self::Unresponsive => {
+                f.write_str("the southbound database is not completing its transactions")
             }
             Self::Refused(error) => {
                 write!(f, "the southbound database refuses its writes: {error}")
@@ -125,12 +128,12 @@ impl WriteHealth {
 
     /// Returns the obstacle, if any, that has blocked writes for more than `grace` ticks.
     pub(crate) fn obstacle(&self, grace: u32) -> Option<Obstacle> {
-        let is_silent = self.tick - self.last_response_tick >= grace + BUSY_TICKS;
+        let is_unresponsive = self.tick - self.last_response_tick >= grace + BUSY_TICKS;
         match &self.blocked {
-            Some((obstacle, blocked_at)) if is_silent || self.tick - blocked_at > grace => {
+            Some((obstacle, blocked_at)) if is_unresponsive || self.tick - blocked_at > grace => {
                 Some(obstacle.clone())
             }
-            _ if is_silent => Some(Obstacle::Silent),
+            _ if is_unresponsive => Some(Obstacle::Unresponsive),
             _ => {
                 let refusals = self.recent_refusals()?;
                 let is_persistent = refusals.last_tick - refusals.first_tick >= grace;
@@ -167,7 +170,9 @@ mod tests {
     #[test]
     fn server_restarts_are_tolerated() {
         let obstacle = first_obstacle(|health, tick| {
-            health.set_connection(tick % 10 < 6, tick % 10 < 6);
+            // The server is down for four of every ten ticks.
+            let is_up = tick % 10 < 6;
+            health.set_connection(is_up, is_up);
             answer_heartbeat(health);
         });
         assert_eq!(obstacle, None);
@@ -176,22 +181,32 @@ mod tests {
     #[test]
     fn reconnect_without_lock_does_not_reset_grace_period() {
         let obstacle = first_obstacle(|health, tick| {
-            health.set_connection(!(10..13).contains(&tick), tick < 10);
+            let is_connected = !(10..13).contains(&tick);
+            let has_lock = tick < 10;
+            health.set_connection(is_connected, has_lock);
             answer_heartbeat(health);
         });
+        // The grace period of five ticks runs from the disconnect at tick 10.
         assert_eq!(obstacle, Some((16, Obstacle::NoLock)));
     }
 
     #[test]
     fn silent_server_is_detected_within_15s_despite_disconnect() {
-        assert_eq!(first_obstacle(|_, _| {}), Some((12, Obstacle::Silent)));
-        let obstacle = first_obstacle(|health, tick| health.set_connection(tick < 10, tick < 10));
+        // Tick 12 is the grace period plus `BUSY_TICKS`.
+        assert_eq!(
+            first_obstacle(|_, _| {}),
+            Some((12, Obstacle::Unresponsive))
+        );
+        let obstacle = first_obstacle(|health, tick| {
+            let is_up = tick < 10;
+            health.set_connection(is_up, is_up);
+        });
         assert_eq!(obstacle, Some((12, Obstacle::Disconnected)));
     }
 
     #[test]
     fn only_persistent_refusals_are_reported() {
-        let run_with_refusals = |ticks: &[u32]| {
+        let refuse_at_ticks = |ticks: &[u32]| {
             first_obstacle(|health, tick| {
                 answer_heartbeat(health);
                 if ticks.contains(&tick) {
@@ -199,8 +214,9 @@ mod tests {
                 }
             })
         };
-        assert_eq!(run_with_refusals(&[1, 2, 60]), None);
+        // The first two refusals are forgotten by tick 60.
+        assert_eq!(refuse_at_ticks(&[1, 2, 60]), None);
         let refused = Obstacle::Refused("disk full".to_owned());
-        assert_eq!(run_with_refusals(&[1, 2, 4, 8]), Some((8, refused)));
+        assert_eq!(refuse_at_ticks(&[1, 2, 4, 8]), Some((8, refused)));
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     agent::{
         clock::Clock,
         errors::chain,
-        tasks::{if_any, pass_on_panic},
+        tasks::{or_pending, propagate_panic},
         write_rate::WriteRate,
     },
     ids::Mac,
@@ -64,7 +64,7 @@ pub(crate) struct Redirector {
     clock: Clock,
     bridges: BTreeMap<Arc<str>, Bridge>,
     tasks: JoinSet<()>,
-    sender: mpsc::Sender<(Arc<str>, Report)>,
+    report_sender: mpsc::Sender<(Arc<str>, Report)>,
     reports: mpsc::Receiver<(Arc<str>, Report)>,
     /// Start and stop events buffered for [`take_events`](Self::take_events).
     events: Vec<(Arc<str>, Event)>,
@@ -73,13 +73,13 @@ pub(crate) struct Redirector {
 impl Redirector {
     /// Creates a redirector with no bridges.
     pub(crate) fn new(switch: &Switch, clock: Clock) -> Self {
-        let (sender, reports) = mpsc::channel(16);
+        let (report_sender, reports) = mpsc::channel(16);
         Self {
             switch: switch.clone(),
             clock,
             bridges: BTreeMap::new(),
             tasks: JoinSet::new(),
-            sender,
+            report_sender,
             reports,
             events: Vec::new(),
         }
@@ -99,12 +99,12 @@ impl Redirector {
         for group in groups.iter().filter(|group| is_steered(&group.bridge)) {
             let bridge = self.bridges.entry(Arc::clone(&group.bridge)).or_default();
             bridge.writer.get_or_insert_with(|| {
-                let (sender, wanted) = watch::channel(Flows::new());
+                let (sender, desired_flows) = watch::channel(Flows::new());
                 let writer = Writer {
                     switch: self.switch.clone(),
                     bridge: Arc::clone(&group.bridge),
-                    wanted,
-                    reports: self.sender.clone(),
+                    desired_flows,
+                    reports: self.report_sender.clone(),
                 };
                 self.tasks.spawn(writer.run());
                 sender
@@ -149,13 +149,13 @@ impl Redirector {
             .min()
             .map(|at| self.clock.instant(at).into());
         tokio::select! {
-            () = if_any(deadline.map(sleep_until)) => {}
+            () = or_pending(deadline.map(sleep_until)) => {}
             Some((name, report)) = self.reports.recv() => match (self.bridges.get_mut(&name), report) {
-                (Some(bridge), Report::InUse(macs)) => bridge.redirects.count_packets(&macs),
+                (Some(bridge), Report::InUse(macs)) => bridge.redirects.on_counter_reading(&macs),
                 (Some(bridge), Report::Failed) => self.events.extend(with_bridge(&name, bridge.redirects.withdraw())),
                 (None, _) => {}
             },
-            Some(completion) = self.tasks.join_next() => completion.unwrap_or_else(pass_on_panic),
+            Some(completion) = self.tasks.join_next() => completion.unwrap_or_else(propagate_panic),
         }
     }
 
@@ -165,6 +165,7 @@ impl Redirector {
         self.bridges.clear();
         self.reports.close();
         let completion = async { while self.tasks.join_next().await.is_some() {} };
+        // A timeout is harmless, because the flows expire.
         drop(timeout(STOP_TIMEOUT, completion).await);
     }
 
@@ -190,16 +191,17 @@ fn with_bridge(bridge: &Arc<str>, events: Vec<Event>) -> impl Iterator<Item = (A
 struct Writer {
     switch: Switch,
     bridge: Arc<str>,
-    wanted: watch::Receiver<Flows>,
+    desired_flows: watch::Receiver<Flows>,
     reports: mpsc::Sender<(Arc<str>, Report)>,
 }
 
 impl Writer {
-    /// Maintains the flows until the sender of `wanted` is dropped. After an OpenFlow error it
-    /// reconnects, and reports the current redirects as failed instead of retrying them.
+    /// Maintains the flows until the sender of `desired_flows` is dropped. After an OpenFlow error
+    /// it reconnects, and reports the current redirects as failed instead of retrying them.
     async fn run(mut self) {
         let mut failures = 0;
-        while self.wanted.has_changed().is_ok() {
+        // `has_changed` fails only once the sender has been dropped.
+        while self.desired_flows.has_changed().is_ok() {
             let table = self
                 .switch
                 .rewrite_table(&self.bridge, redirect::COOKIE, redirect::TABLE);
@@ -215,7 +217,7 @@ impl Writer {
             };
             // Abandon these flows. If the bridge restarted, ovnkube-node has to write its flows
             // first.
-            if !self.wanted.borrow_and_update().is_empty() {
+            if !self.desired_flows.borrow_and_update().is_empty() {
                 tracing::warn!(bridge = %self.bridge, error = %chain(&error), "cannot write redirects; routers use the old MAC until their rows are updated");
                 self.report(Report::Failed).await;
             }
@@ -225,40 +227,43 @@ impl Writer {
     }
 
     /// Rewrites the flows whenever they change, are deleted or are about to expire, and reports
-    /// which old MACs are in use. Once the `wanted` sender is dropped, deletes the flows and
-    /// returns.
+    /// which old MACs are in use. Once the `desired_flows` sender is dropped, deletes the flows
+    /// and returns.
     async fn maintain_flows(&mut self, mut table: RewriteTable) -> Result<(), SwitchError> {
-        let mut packets = BTreeMap::new();
-        let mut renewal = Instant::now();
+        let mut previous_counts = BTreeMap::new();
+        let mut renew_at = Instant::now();
         let mut rate = WriteRate::new(WRITE_INTERVAL, WRITE_BURST);
         loop {
             let was_empty = table.is_empty();
             tokio::select! {
-                changed = self.wanted.changed() => if changed.is_err() {
+                changed = self.desired_flows.changed() => if changed.is_err() {
                     return table.write(Flows::new()).await;
                 },
-                deletion = table.deletion() => {
+                deletion = table.wait_for_deletion() => {
                     deletion?;
                     if was_empty {
                         continue;
                     }
                 }
-                () = sleep_until(renewal), if !was_empty => {
+                () = sleep_until(renew_at), if !was_empty => {
                     let counts = table.packets().await?;
-                    let in_use = counts.iter().filter(|(mac, count)| **count > 0 && packets.get(*mac) != Some(*count));
+                    // An old MAC is in use if its packet count has moved since the last renewal.
+                    let in_use = counts.iter().filter(|(mac, count)| {
+                        **count > 0 && previous_counts.get(*mac) != Some(*count)
+                    });
                     self.report(Report::InUse(in_use.map(|(mac, _)| *mac).collect())).await;
-                    packets = counts;
-                    renewal = Instant::now() + RENEW_INTERVAL;
+                    previous_counts = counts;
+                    renew_at = Instant::now() + RENEW_INTERVAL;
                 }
             }
             if let Some(wait) = rate.delay(Instant::now()) {
                 sleep(wait).await;
             }
-            let flows = self.wanted.borrow_and_update().clone();
+            let flows = self.desired_flows.borrow_and_update().clone();
             table.write(flows).await?;
             if was_empty {
-                packets = BTreeMap::new();
-                renewal = Instant::now() + RENEW_INTERVAL;
+                previous_counts = BTreeMap::new();
+                renew_at = Instant::now() + RENEW_INTERVAL;
             }
         }
     }

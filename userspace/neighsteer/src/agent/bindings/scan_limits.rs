@@ -22,7 +22,7 @@ use crate::{
         config::{Config, Connection},
         db::oneshot,
         errors::chain,
-        tasks::if_any,
+        tasks::or_pending,
     },
     openflow::Switch,
     ovsdb::Uuid,
@@ -41,7 +41,7 @@ const RETRY: Backoff = Backoff {
 /// Detects followers with too many unanswered ARP requests, and runs the task that rate-limits them
 /// in OVN.
 #[derive(Debug)]
-pub(crate) struct Scans {
+pub(crate) struct ScanLimiter {
     pub(crate) scanners: Scanners,
     ticker: Interval,
     last_tick: Instant,
@@ -51,44 +51,44 @@ pub(crate) struct Scans {
     written: watch::Receiver<Routers>,
     /// Set while the database may contain limits that `written` doesn't reflect yet.
     is_writing: Arc<AtomicBool>,
-    task: JoinSet<()>,
+    writer_task: JoinSet<()>,
     switch: Switch,
     masquerade: Masquerade,
     /// Tasks that are sending ARP requests for next hops.
     send_tasks: JoinSet<()>,
 }
 
-impl Scans {
+impl ScanLimiter {
     /// Spawns the task that writes scan limits to the northbound database. The task starts by
     /// removing limits left by a previous run, skipping the transaction if there are none.
     pub(crate) fn start(config: &Config, chassis: &str) -> Self {
         let wanted = watch::Sender::default();
         let written = watch::Sender::default();
-        let mut scans = Self {
+        let mut limiter = Self {
             scanners: Scanners::default(),
             ticker: interval(Duration::from_secs(1)),
             written: written.subscribe(),
             is_writing: Arc::default(),
             wanted,
-            task: JoinSet::new(),
+            writer_task: JoinSet::new(),
             last_tick: Instant::now(),
             switch: Switch::new(&config.connection.ovs_run_directory),
             masquerade: config.nodes.settings.masquerade.clone(),
             send_tasks: JoinSet::new(),
         };
-        scans
+        limiter
             .ticker
             .set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let wanted = scans.wanted.subscribe();
-        let is_writing = Arc::clone(&scans.is_writing);
-        scans.task.spawn(maintain_limits(
+        let wanted = limiter.wanted.subscribe();
+        let is_writing = Arc::clone(&limiter.is_writing);
+        limiter.writer_task.spawn(maintain_limits(
             config.clone(),
             chassis.to_owned(),
             wanted,
             written,
             is_writing,
         ));
-        scans
+        limiter
     }
 
     /// Waits until [`tick`](Self::tick) is due. Cancel-safe.
@@ -98,7 +98,7 @@ impl Scans {
     pub(crate) async fn wait_for_tick(&mut self) -> anyhow::Result<()> {
         tokio::select! {
             _ = self.ticker.tick() => Ok(()),
-            ended = self.task.join_next() => anyhow::bail!("the task that limits scans has ended: {ended:?}"),
+            ended = self.writer_task.join_next() => anyhow::bail!("the task that limits scans has ended: {ended:?}"),
         }
     }
 
@@ -113,10 +113,12 @@ impl Scans {
     }
 
     /// Sends next hop ARP requests from the source's port on every bridge where a follower is
-    /// saturating its scan limit. Called on every tick.
+    /// saturating its scan limit. Called on every tick, because the limit may drop that
+    /// follower's own requests for its next hops.
     pub(crate) fn resolve_next_hops(&mut self, topology: &Topology) {
+        // Reap the tasks that have finished.
         while self.send_tasks.try_join_next().is_some() {}
-        let limited = self.limited();
+        let limited = self.limited_routers();
         if limited.is_empty() || !self.send_tasks.is_empty() {
             return;
         }
@@ -131,7 +133,7 @@ impl Scans {
             let source = group.source.ofport;
             self.send_tasks.spawn(async move {
                 // The next tick will retry, and `status` already reports unresponsive bridges.
-                if let Err(error) = switch.switch_frames(&bridge, source, &requests).await {
+                if let Err(error) = switch.output_normal(&bridge, source, &requests).await {
                     tracing::debug!(bridge, error = %chain(&error), "ARP requests for next hops were not sent");
                 }
             });
@@ -144,7 +146,7 @@ impl Scans {
     }
 
     /// Returns the routers that currently have a limit in place.
-    pub(crate) fn limited(&self) -> Routers {
+    pub(crate) fn limited_routers(&self) -> Routers {
         self.written.borrow().clone()
     }
 }
@@ -161,10 +163,11 @@ async fn maintain_limits(
     let mut failures = 0;
     loop {
         let routers = wanted.borrow_and_update().clone();
+        // Never clear the flag here: a failed attempt may have written some limits.
         is_writing.fetch_or(routers != *written.borrow(), Ordering::SeqCst);
         let dry_run = false;
         let limited = match write_limits(&config.connection, &chassis, &routers, dry_run).await {
-            Ok((limited, _)) => limited,
+            Ok(outcome) => outcome.limited,
             Err(error) => {
                 if failures == 0 {
                     tracing::warn!(error = %chain(error.as_ref()), "scan limits are not up to date; trying again");
@@ -185,12 +188,12 @@ async fn maintain_limits(
         }
         // Recheck periodically, because OVN-Kubernetes restores its own policy whenever it updates
         // a router.
-        let check = (!routers.is_empty()).then(|| sleep(config.check_interval));
+        let recheck = (!routers.is_empty()).then(|| sleep(config.check_interval));
         tokio::select! {
             changed = wanted.changed() => if changed.is_err() {
                 return;
             },
-            () = if_any(check) => {}
+            () = or_pending(recheck) => {}
         }
     }
 }
@@ -200,14 +203,19 @@ async fn maintain_limits(
 ///
 /// # Errors
 /// Fails if the northbound database doesn't respond or rejects the request.
-pub(crate) async fn converge(
+pub(crate) async fn set_limits(
     connection: &Connection,
     chassis: &str,
     routers: &Routers,
     dry_run: bool,
 ) -> anyhow::Result<usize> {
-    let (_, removed) = write_limits(connection, chassis, routers, dry_run).await?;
-    Ok(removed)
+    let outcome = write_limits(connection, chassis, routers, dry_run).await?;
+    Ok(outcome.removed)
+}
+
+struct WriteOutcome {
+    limited: Routers,
+    removed: usize,
 }
 
 /// Ensures that exactly `routers` have a scan limit. Returns the resulting set of limited routers
@@ -219,7 +227,7 @@ async fn write_limits(
     chassis: &str,
     routers: &Routers,
     dry_run: bool,
-) -> anyhow::Result<(Routers, usize)> {
+) -> anyhow::Result<WriteOutcome> {
     let mut removed = 0;
     // A write skips any router that changed since we read it, so repeat until nothing differs.
     for _ in 0..MAX_ATTEMPTS {
@@ -227,7 +235,10 @@ async fn write_limits(
         let difference = policy::difference(&rows, chassis, routers, Uuid::random);
         removed += difference.removed;
         if dry_run || difference.operations.is_empty() {
-            return Ok((policy::limited(&rows, chassis), removed));
+            return Ok(WriteOutcome {
+                limited: policy::limited(&rows, chassis),
+                removed,
+            });
         }
         oneshot::write(connection, [&*difference.operations]).await?;
     }

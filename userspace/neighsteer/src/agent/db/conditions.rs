@@ -1,5 +1,8 @@
 //! Restricts an OVSDB table monitor to a set of logical ports and tracks whether the matching rows
 //! have arrived.
+//!
+//! Each change to the monitor's condition gets a generation number. Every batch of updates carries
+//! the generation that it reflects, in its `conditions` field.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -17,7 +20,7 @@ pub struct CoveredPorts {
 impl CoveredPorts {
     /// Starts with no ports. The monitor's initial condition for `table` must select no rows, too.
     #[must_use]
-    pub const fn of(table: &'static str) -> Self {
+    pub const fn new(table: &'static str) -> Self {
         Self {
             table,
             ports: BTreeSet::new(),
@@ -26,7 +29,7 @@ impl CoveredPorts {
     }
 
     /// Replaces the set of monitored ports. Returns `true` if all their rows are already available;
-    /// otherwise use [`CoveredPorts::reached`] to detect when they arrive.
+    /// otherwise use [`CoveredPorts::on_batch_applied`] to detect when they arrive.
     ///
     /// # Errors
     /// If the monitor does not cover the table.
@@ -43,15 +46,15 @@ impl CoveredPorts {
             self.waiting_for = Some(client.set_condition(self.table, condition)?);
             self.ports = ports;
         }
-        Ok(self.are_known())
+        Ok(self.has_all_rows())
     }
 
     /// Call this with a batch's `conditions` after applying its changes. Returns `true` if the
     /// batch delivered the last outstanding rows.
-    pub fn reached(&mut self, conditions: u64) -> bool {
+    pub fn on_batch_applied(&mut self, generation: u64) -> bool {
         let is_reached = self
             .waiting_for
-            .is_some_and(|awaited| conditions >= awaited);
+            .is_some_and(|awaited| generation >= awaited);
         if is_reached {
             self.waiting_for = None;
         }
@@ -60,7 +63,7 @@ impl CoveredPorts {
 
     /// Whether all rows of the covered ports have arrived.
     #[must_use]
-    pub const fn are_known(&self) -> bool {
+    pub const fn has_all_rows(&self) -> bool {
         self.waiting_for.is_none()
     }
 }

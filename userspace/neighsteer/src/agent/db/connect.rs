@@ -11,9 +11,11 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+#[cfg(not(without_released))]
+pub use crate::released::connect::*;
 use crate::{
     agent::{
-        config::{Connection, in_both_folders},
+        config::{Connection, with_alternative_sockets},
         errors::chain,
     },
     ovsdb::{
@@ -59,7 +61,7 @@ enum Role {
 
 /// A monitored database connection.
 #[derive(Debug)]
-pub struct Followed {
+pub struct MonitoredDatabase {
     /// Which of the three databases this is.
     pub database: Database,
     /// Sends transactions.
@@ -69,21 +71,21 @@ pub struct Followed {
     pub(crate) remotes: Vec<Remote>,
 }
 
-impl Followed {
+impl MonitoredDatabase {
     fn start(
         database: Database,
         remotes: Vec<Remote>,
         request: MonitorRequest,
         tls: Option<&TlsFiles>,
-        writes: bool,
+        is_writer: bool,
     ) -> Self {
         let options = Options {
             tls: tls.cloned(),
             // Writers must use the leader because OVSDB locks are not shared between cluster
             // members. Readers can use any up-to-date member.
-            leader_only: writes,
+            leader_only: is_writer,
             // Avoid queueing transactions behind monitor updates.
-            dedicated_writer: writes,
+            dedicated_writer: is_writer,
             // Keep the backoff short, since time spent reconnecting eats into `--mirror-grace`.
             backoff: Backoff {
                 longest: Duration::from_secs(1),
@@ -108,8 +110,16 @@ impl Followed {
         let database = Database::OpenVSwitch;
         let remotes = connection.ovs.clone();
         let tls = connection.tls.as_ref();
-        let writes = false;
-        Self::start(database, remotes, request(database, ""), tls, writes)
+        let is_writer = false;
+        // The chassis name is read from this database, so its request does not depend on it.
+        let no_chassis = "";
+        Self::start(
+            database,
+            remotes,
+            request(database, no_chassis),
+            tls,
+            is_writer,
+        )
     }
 
     /// Switches to `remotes` and logs the change. Does nothing if they are already in use.
@@ -148,6 +158,7 @@ impl Followed {
         let mut last_error = None;
         // Each round tries the n remotes in random order, so 2n - 1 attempts in a row include all
         // of them.
+        // Give up after that many consecutive fatal errors.
         let mut fatal_errors = 0;
         let max_fatal_errors = 2 * self.remotes.len() - 1;
         // Some remotes are only guesses at the socket path, so don't warn until all have been
@@ -179,11 +190,12 @@ impl Followed {
             }
             anyhow::Ok(None)
         });
+        // A timeout and too many fatal errors both yield `None`.
         if let Some(batch) = snapshot.await.unwrap_or(Ok(None))? {
             return Ok(batch);
         }
         let Some(error) = last_error else {
-            anyhow::bail!("database {database} at {remotes} gave no answer in {max_wait:?}");
+            anyhow::bail!("database {database} at {remotes} did not respond within {max_wait:?}");
         };
         Err(error).context(format!("cannot read database {database} at {remotes}"))
     }
@@ -194,7 +206,7 @@ impl Followed {
     }
 }
 
-impl Drop for Followed {
+impl Drop for MonitoredDatabase {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -235,7 +247,7 @@ fn resolve_chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<
     let directory = &connection.ovs_run_directory;
     Ok(Chassis {
         name,
-        southbound_remotes: in_both_folders(remotes, directory),
+        southbound_remotes: with_alternative_sockets(remotes, directory),
     })
 }
 
@@ -243,10 +255,10 @@ fn resolve_chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<
 /// new node, OVN may set them after the agent has started.
 async fn wait_for_new_ids(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<()> {
     sleep(SLOW_START).await;
-    let mut ovs = Followed::open_vswitch(connection);
+    let mut ovs = MonitoredDatabase::open_vswitch(connection);
     loop {
         if let Event::Synced(batch) | Event::Changes(batch) = ovs.next().await?
-            && chassis_ids(&batch.changes).is_some_and(|now| now != *ids)
+            && chassis_ids(&batch.changes).is_some_and(|current| current != *ids)
         {
             return Ok(());
         }
@@ -271,15 +283,15 @@ fn is_fatal(error: &SessionError, wait_for_server: bool) -> bool {
 #[derive(Debug)]
 pub struct Databases {
     /// Open_vSwitch.
-    pub ovs: Followed,
+    pub ovs: MonitoredDatabase,
     /// OVN_Northbound.
-    pub northbound: Followed,
+    pub northbound: MonitoredDatabase,
     /// OVN_Southbound.
-    pub southbound: Followed,
+    pub southbound: MonitoredDatabase,
     /// `external_ids:system-id` of the Open_vSwitch row.
     pub chassis: String,
     /// Whether the southbound remotes come from `ovn-remote` rather than from `--ovn-sb`.
-    follow_ovn_remote: bool,
+    uses_ovn_remote: bool,
     ovs_run_directory: PathBuf,
 }
 
@@ -298,14 +310,15 @@ impl Databases {
     ) -> anyhow::Result<(Self, [Batch; 3])> {
         let max_wait = connection.startup_timeout;
         loop {
-            let mut ovs = Followed::open_vswitch(connection);
+            let mut ovs = MonitoredDatabase::open_vswitch(connection);
             let wait_for_server = true;
             let batch = ovs.first_snapshot(max_wait, wait_for_server).await?;
             let ids = chassis_ids(&batch.changes).unwrap_or_default();
-            let started = async {
+            let connect_to_ovn = async {
                 let chassis = resolve_chassis(connection, &ids);
                 if let Err(error) = &chassis {
                     tracing::warn!(error = %chain(&**error), "waiting up to {max_wait:?} for a chassis");
+                    // If the IDs are set meanwhile, the `select!` below cancels this and retries.
                     sleep(max_wait).await;
                 }
                 Self::start(
@@ -318,7 +331,7 @@ impl Databases {
                 .await
             };
             tokio::select! {
-                started = started => return started,
+                result = connect_to_ovn => return result,
                 changed = wait_for_new_ids(connection, &ids) => changed?,
             }
         }
@@ -330,7 +343,7 @@ impl Databases {
     /// # Errors
     /// As [`Databases::connect`].
     pub async fn connect_to_read(connection: &Connection) -> anyhow::Result<(Self, [Batch; 3])> {
-        let mut ovs = Followed::open_vswitch(connection);
+        let mut ovs = MonitoredDatabase::open_vswitch(connection);
         let max_wait = connection.startup_timeout;
         let wait_for_server = false;
         let batch = ovs.first_snapshot(max_wait, wait_for_server).await?;
@@ -341,7 +354,7 @@ impl Databases {
 
     async fn start(
         connection: &Connection,
-        ovs: Followed,
+        ovs: MonitoredDatabase,
         ovs_batch: Batch,
         chassis: Chassis,
         role: Role,
@@ -355,11 +368,13 @@ impl Databases {
         let tls = connection.tls.as_ref();
         let no_rows = |table: TableRequest| table.filter(MonitorCondition::AnyOf(Vec::new()));
 
+        // These tables start with no rows. The agent selects rows once it knows its routers.
         let statics = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS);
         let database = Database::Northbound;
         let northbound_remotes = connection.northbound.clone();
-        let tables = Routing::monitored(request(database, &chassis.name)).table(no_rows(statics));
-        let mut northbound = Followed::start(
+        let tables = Routing::add_northbound_tables(request(database, &chassis.name))
+            .table(no_rows(statics));
+        let mut northbound = MonitoredDatabase::start(
             database,
             northbound_remotes,
             tables,
@@ -370,24 +385,26 @@ impl Databases {
         let bindings = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS);
         let table = rows::Table::DatapathBinding;
         let datapaths = TableRequest::new(table.name(), table.columns().iter().copied());
-        let tables = Routing::monitored_in_southbound(request(Database::Southbound, &chassis.name));
+        let tables = Routing::add_southbound_tables(request(Database::Southbound, &chassis.name));
         let tables = tables.table(no_rows(bindings)).table(no_rows(datapaths));
-        let mut southbound = Followed::start(
+        let is_writer = is_agent;
+        let mut southbound = MonitoredDatabase::start(
             Database::Southbound,
             chassis.southbound_remotes,
             tables,
             tls,
-            is_agent,
+            is_writer,
         );
 
-        let northbound_batch = northbound.first_snapshot(max_wait, is_agent).await?;
-        let southbound_batch = southbound.first_snapshot(max_wait, is_agent).await?;
+        let wait_for_server = is_agent;
+        let northbound_batch = northbound.first_snapshot(max_wait, wait_for_server).await?;
+        let southbound_batch = southbound.first_snapshot(max_wait, wait_for_server).await?;
         let databases = Self {
             ovs,
             northbound,
             southbound,
             chassis: chassis.name,
-            follow_ovn_remote: connection.southbound.is_none(),
+            uses_ovn_remote: connection.southbound.is_none(),
             ovs_run_directory: connection.ovs_run_directory.clone(),
         };
         Ok((databases, [ovs_batch, northbound_batch, southbound_batch]))
@@ -396,7 +413,7 @@ impl Databases {
     /// Reconnects to the southbound database when `ovn-remote` changes, as ovn-controller does.
     /// Does nothing if the value is missing or invalid, or if `--ovn-sb` was passed.
     pub fn follow_ovn_remote(&mut self, changes: &[Change]) {
-        if !self.follow_ovn_remote {
+        if !self.uses_ovn_remote {
             return;
         }
         let ids = external_ids(changes);
@@ -405,7 +422,7 @@ impl Databases {
         };
         match Remote::parse_list(text) {
             Ok(remotes) => {
-                let remotes = in_both_folders(remotes, &self.ovs_run_directory);
+                let remotes = with_alternative_sockets(remotes, &self.ovs_run_directory);
                 self.southbound.set_remotes(remotes);
             }
             Err(error) => {
@@ -476,15 +493,15 @@ mod tests {
     fn databases() -> Databases {
         let start = |database: Database| {
             let remotes = vec!["unix:/nowhere".parse().unwrap()];
-            let writes = false;
-            Followed::start(database, remotes, request(database, "a"), None, writes)
+            let is_writer = false;
+            MonitoredDatabase::start(database, remotes, request(database, "a"), None, is_writer)
         };
         Databases {
             ovs: start(Database::OpenVSwitch),
             northbound: start(Database::Northbound),
             southbound: start(Database::Southbound),
             chassis: "a".to_owned(),
-            follow_ovn_remote: true,
+            uses_ovn_remote: true,
             ovs_run_directory: PathBuf::new(),
         }
     }
@@ -492,7 +509,7 @@ mod tests {
     #[tokio::test]
     async fn southbound_follows_ovn_remote_unless_overridden() {
         let mut explicit = databases();
-        explicit.follow_ovn_remote = false;
+        explicit.uses_ovn_remote = false;
         explicit.follow_ovn_remote(&[ovs_row(Some("unix:/a"))]);
         assert_eq!(explicit.southbound.format_remotes(), "unix:/nowhere");
         let mut followed = databases();

@@ -1,5 +1,8 @@
 //! Runs write transactions for a single table in the background, optionally guarded by an OVSDB
 //! lock.
+//!
+//! The type parameters are the same throughout: `O` identifies the owner of a batch (a bridge, for
+//! example), `W` is a write to one row, and `R` is the reason for that write.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -7,7 +10,7 @@ use tokio::task::JoinSet;
 
 use super::conditions::CoveredPorts;
 use crate::{
-    agent::tasks::{if_any, pass_on_panic},
+    agent::tasks::{or_pending, propagate_panic},
     ovsdb::{
         Client, ErrorKind, Lock, LockNameError, LockState, Operation, OperationResult,
         TransactError,
@@ -16,13 +19,14 @@ use crate::{
 };
 
 /// A finished transaction: the owner that sent it, its batch and its result.
-pub(crate) type Finished<O, W, R> = (O, Batch<W, R>, Result<Vec<OperationResult>, TransactError>);
+pub(crate) type FinishedBatch<O, W, R> =
+    (O, Batch<W, R>, Result<Vec<OperationResult>, TransactError>);
 
 /// A transaction result or lock state change for the writer to handle.
 #[derive(Debug)]
-pub enum Done<O, W, R> {
+pub enum WriteEvent<O, W, R> {
     /// A batch was committed, or has failed.
-    Batch(Box<Finished<O, W, R>>),
+    Batch(Box<FinishedBatch<O, W, R>>),
     /// The lock's state has changed.
     Lock(LockState),
 }
@@ -40,16 +44,16 @@ pub(crate) enum Heartbeat {
 
 /// Sends the transactions for one table. If it has a lock, each transaction asserts it.
 #[derive(Debug)]
-pub(crate) struct Writing<O, W, R> {
+pub(crate) struct TableWriter<O, W, R> {
     client: Client,
     /// Without a lock, nothing keeps other agents from writing too.
     lock: Option<Lock>,
     /// The ports whose rows are monitored.
-    pub(crate) covered: CoveredPorts,
-    tasks: JoinSet<Finished<O, W, R>>,
+    pub(crate) covered_ports: CoveredPorts,
+    tasks: JoinSet<FinishedBatch<O, W, R>>,
 }
 
-impl<O, W, R> Writing<O, W, R>
+impl<O, W, R> TableWriter<O, W, R>
 where
     O: Send + 'static,
     W: RowChange + Send + Sync + 'static,
@@ -59,14 +63,14 @@ where
         Self {
             client,
             lock,
-            covered: CoveredPorts::of(table),
+            covered_ports: CoveredPorts::new(table),
             tasks: JoinSet::new(),
         }
     }
 
     /// Replaces the set of monitored ports. Returns `true` if all their rows have already arrived.
-    pub(crate) fn cover(&mut self, ports: BTreeSet<Arc<str>>) -> bool {
-        self.covered
+    pub(crate) fn monitor_ports(&mut self, ports: BTreeSet<Arc<str>>) -> bool {
+        self.covered_ports
             .cover(&self.client, ports)
             .unwrap_or_else(|error| {
                 tracing::error!(%error, "cannot monitor the MAC bindings");
@@ -90,7 +94,7 @@ where
         state.is_none_or(|state| state == LockState::Held)
     }
 
-    /// Sends a batch. [`finished`](Self::finished) returns its outcome.
+    /// Sends a batch. [`next_event`](Self::next_event) returns its outcome.
     pub(crate) fn send(&mut self, owner: O, batch: Batch<W, R>) {
         let client = self.client.clone();
         let lock = self.lock.as_ref().map(|lock| Arc::clone(lock.name()));
@@ -115,6 +119,7 @@ where
             else {
                 return Heartbeat::Unanswered;
             };
+            // If our own `Abort` ended the transaction, the server had accepted the insert.
             match aborted.cause().map(|(_, cause)| cause) {
                 Some(cause) if cause.kind == ErrorKind::Aborted => Heartbeat::Accepted,
                 Some(cause) if cause.kind == ErrorKind::Other => {
@@ -127,15 +132,15 @@ where
 
     /// Waits until a transaction finishes or the lock's state changes. Never completes without a
     /// transaction or a lock. Cancel-safe.
-    pub(crate) async fn finished(&mut self) -> Done<O, W, R> {
+    pub(crate) async fn next_event(&mut self) -> WriteEvent<O, W, R> {
         loop {
             let join_result = tokio::select! {
                 Some(join_result) = self.tasks.join_next() => join_result,
-                state = if_any(self.lock.as_mut().map(Lock::changed)) => return Done::Lock(state),
+                state = or_pending(self.lock.as_mut().map(Lock::changed)) => return WriteEvent::Lock(state),
             };
             match join_result {
-                Ok(finished) => return Done::Batch(Box::new(finished)),
-                Err(error) => pass_on_panic(error),
+                Ok(finished) => return WriteEvent::Batch(Box::new(finished)),
+                Err(error) => propagate_panic(error),
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::{
             socket::{Command, Control},
         },
         config::Config,
-        ebpf::attach::{Attachments, Behind},
+        ebpf::attach::{Attachments, InterfacePeer},
         mode::{HostConfig, ModeError},
         process::systemd,
     },
@@ -73,7 +73,7 @@ fn default_interface(routes: &str) -> Option<&str> {
 }
 
 /// Runs the agent on a DPU's host until `shutdown` completes. The eBPF programs stay attached
-/// afterwards.
+/// afterwards. `why` serves the `/why` HTTP endpoint.
 ///
 /// # Errors
 /// If the agent fails to start or a background task exits.
@@ -83,8 +83,9 @@ pub(crate) async fn run(
     shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     tokio::pin!(shutdown);
+    let ovs_run_directory = None; // OVS runs on the DPU.
     let mut control = tokio::select! {
-        control = Control::start(&config.state_directory, None) => control?,
+        control = Control::start(&config.state_directory, ovs_run_directory) => control?,
         () = &mut shutdown => return Ok(()),
     };
     http::start(&config, why, &mut control);
@@ -96,9 +97,9 @@ pub(crate) async fn run(
     let start = async {
         let mut watch = LinkWatch::start()
             .await
-            .context("cannot watch the network interfaces by netlink")?;
+            .context("cannot watch the network interfaces via netlink")?;
         let links = watch.table();
-        attachments.want_only(attach_targets(&initial_interfaces, &links));
+        attachments.set_interfaces(attach_targets(&initial_interfaces, &links));
         attachments.attach_first().await;
         anyhow::Ok((watch, links))
     };
@@ -122,23 +123,23 @@ pub(crate) async fn run(
                 changed?;
                 let new_links = watch.table();
                 for (from, to) in LinkChanges::between(&links, &new_links).renamed {
-                    attachments.renamed(&from, &to);
+                    attachments.on_interface_renamed(&from, &to);
                 }
                 links = new_links;
             }
-            Some(outcome) = attachments.finished() => {
-                attachments.note(outcome);
+            Some(outcome) = attachments.next_outcome() => {
+                attachments.on_job_finished(outcome);
                 continue;
             }
             call = control.next() => {
-                call?.answer(|command| answer(command, &config, &attachments));
+                call?.answer(|command| handle_command(command, &config, &attachments));
                 continue;
             }
             _ = check.tick() => {}
         }
         // The default route may have moved to another interface.
         match interfaces(host) {
-            Ok(interfaces) => attachments.want_only(attach_targets(&interfaces, &links)),
+            Ok(interfaces) => attachments.set_interfaces(attach_targets(&interfaces, &links)),
             // Keep the programs that are attached.
             Err(error) => tracing::debug!(%error, "no interface"),
         }
@@ -151,7 +152,7 @@ pub(crate) async fn run(
 fn attach_targets(
     interfaces: &[Arc<str>],
     links: &LinkTable,
-) -> impl Iterator<Item = (Arc<str>, Behind)> {
+) -> impl Iterator<Item = (Arc<str>, InterfacePeer)> {
     links
         .values()
         .filter(|link| interfaces.contains(&link.name))
@@ -161,20 +162,20 @@ fn attach_targets(
                 gateway_vlan: None,
                 node_addresses: NodeAddresses::NONE,
             };
-            Some((Arc::clone(&link.name), Behind::Network(policy)))
+            Some((Arc::clone(&link.name), InterfacePeer::Network(policy)))
         })
 }
 
-fn answer(
+fn handle_command(
     command: Command,
     config: &Config,
     attachments: &Attachments,
 ) -> anyhow::Result<serde_json::Value> {
-    let expected = interfaces(&config.connection.host).unwrap_or_default();
-    let status = || AgentStatus::for_dpu_host(config, attachments.status(&expected));
+    let expected_interfaces = interfaces(&config.connection.host).unwrap_or_default();
+    let status = || AgentStatus::for_dpu_host(config, attachments.status(&expected_interfaces));
     Ok(match command {
         Command::Status => serde_json::to_value(status().with_problems())?,
-        Command::Metrics => Samples::of(&status()).text()?.into(),
+        Command::Metrics => Samples::from_status(&status()).text()?.into(),
         Command::Nodes => serde_json::json!({}),
         Command::NodeName => serde_json::json!({ "node": status().node }),
         Command::Pause
@@ -226,7 +227,7 @@ eth0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
         .into();
         let configured: Vec<Arc<str>> = vec!["eth0".into(), "lo".into(), "later".into()];
         let attach_targets: Vec<_> = attach_targets(&configured, &links).collect();
-        let [(interface, Behind::Network(policy))] = &*attach_targets else {
+        let [(interface, InterfacePeer::Network(policy))] = &*attach_targets else {
             panic!("{attach_targets:?}");
         };
         assert_eq!((&**interface, policy.bridge_mac), ("eth0", mac.0));

@@ -1,5 +1,8 @@
 //! Discovers the host's representors when running on a DPU. New interfaces are classified through
 //! sysfs, and configured representors are tracked across renames.
+//!
+//! A representor is the interface on the DPU that stands for one of the host's network functions.
+//! A group is the set of gateway routers on one external bridge.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +20,7 @@ use crate::{
         model::Model,
     },
     datapath::netlink::LinkTable,
-    representor::{Reading, Representors},
+    representor::{PortLookup, Representors},
     rows::Rows,
     topology::{Dpu, is_mapped},
 };
@@ -32,14 +35,14 @@ pub struct HostSide {
     /// The last known ifindex of each configured representor, by its configured name.
     indexes: BTreeMap<Arc<str>, u32>,
     /// Reads sysfs on a helper thread, because a read may wait for the kernel's RTNL lock.
-    reader: JoinSet<Vec<(Arc<str>, Reading)>>,
+    reader: JoinSet<Vec<(Arc<str>, PortLookup)>>,
     /// Interfaces that `reader` is working on. If one changes mid-read, it is removed from this set
     /// so that the stale result is discarded.
-    awaited: BTreeSet<Arc<str>>,
+    being_read: BTreeSet<Arc<str>>,
     /// Interfaces queued for another read. Their previous results remain in use until it completes.
     to_reread: BTreeSet<Arc<str>>,
     /// Whether the groups cannot be rebuilt yet, because an interface has not been read.
-    has_unknown: bool,
+    has_unread_interfaces: bool,
 }
 
 /// The differences between two tables of interfaces.
@@ -63,7 +66,9 @@ impl LinkChanges {
             let to = name(after);
             if from != to {
                 changes.names.extend(from.iter().chain(&to).cloned());
-                changes.renamed.extend(from.zip(to));
+                if let (Some(from), Some(to)) = (from, to) {
+                    changes.renamed.push((from, to));
+                }
             }
         }
         changes
@@ -73,10 +78,11 @@ impl LinkChanges {
 /// Recomputes the model's groups, with `host` on a DPU. Returns whether they have changed.
 ///
 /// The groups are left unchanged while a sysfs read for a new interface is pending. Call this again
-/// after [`HostSide::read`].
+/// after [`HostSide::finish_sysfs_read`].
 pub fn rebuild(model: &mut Model, host: Option<&mut HostSide>) -> bool {
     if let Some(host) = host {
-        if host.read_unknown(model.rows()) {
+        let has_unread_interfaces = host.start_sysfs_read(model.rows());
+        if has_unread_interfaces {
             return false;
         }
         model.dpu = Some(host.dpu.clone());
@@ -87,13 +93,13 @@ pub fn rebuild(model: &mut Model, host: Option<&mut HostSide>) -> bool {
 /// Like [`rebuild`], but first waits for sysfs, and retries the interfaces that were unreadable.
 ///
 /// # Errors
-/// As [`HostSide::read`].
+/// As [`HostSide::finish_sysfs_read`].
 pub async fn read_and_rebuild(
     model: &mut Model,
     mut host: Option<&mut HostSide>,
 ) -> Result<bool, JoinError> {
     if let Some(host) = &mut host {
-        host.learn(model.rows()).await?;
+        host.read_all_interfaces(model.rows()).await?;
     }
     Ok(rebuild(model, host))
 }
@@ -117,7 +123,7 @@ impl HostSide {
     /// Creates the initial state from the configured representors without reading sysfs. Returns
     /// `None` outside DPU mode.
     #[must_use]
-    pub fn of(config: &HostConfig) -> Option<Self> {
+    pub fn from_config(config: &HostConfig) -> Option<Self> {
         (config.mode == NodeMode::Dpu).then(|| Self {
             sysfs: config.sysfs.clone(),
             dpu: Dpu {
@@ -127,35 +133,35 @@ impl HostSide {
             links: LinkTable::new(),
             indexes: BTreeMap::new(),
             reader: JoinSet::new(),
-            awaited: BTreeSet::new(),
+            being_read: BTreeSet::new(),
             to_reread: BTreeSet::new(),
-            has_unknown: false,
+            has_unread_interfaces: false,
         })
     }
 
     /// Starts reading sysfs for the unknown interfaces and those in `to_reread`, unless a read is
     /// under way. Returns whether any interface is unknown.
-    fn read_unknown(&mut self, rows: &Rows) -> bool {
+    fn start_sysfs_read(&mut self, rows: &Rows) -> bool {
         let mut names = external_interfaces(rows);
         let representors = &mut self.dpu.representors;
         representors.retain(|name| names.contains(name));
-        self.has_unknown = names.iter().any(|name| !representors.knows(name));
-        names.retain(|name| !representors.knows(name) || self.to_reread.contains(name));
+        self.has_unread_interfaces = names.iter().any(|name| !representors.is_cached(name));
+        names.retain(|name| !representors.is_cached(name) || self.to_reread.contains(name));
         if !names.is_empty() && self.reader.is_empty() {
             self.to_reread.clear();
-            self.awaited.clone_from(&names);
+            self.being_read.clone_from(&names);
             let root = self.sysfs.clone();
             let read = move |name: Arc<str>| (Arc::clone(&name), sysfs::read(&root, &name));
             self.reader
                 .spawn_blocking(|| names.into_iter().map(read).collect());
         }
-        self.has_unknown
+        self.has_unread_interfaces
     }
 
     /// Whether the groups are out of date, because sysfs is being read for an unknown interface.
     #[must_use]
-    pub const fn has_unknown(&self) -> bool {
-        self.has_unknown
+    pub const fn has_unread_interfaces(&self) -> bool {
+        self.has_unread_interfaces
     }
 
     /// Waits for the pending sysfs read and stores the results. Never completes if there isn't one.
@@ -163,7 +169,7 @@ impl HostSide {
     ///
     /// # Errors
     /// If the helper thread has panicked.
-    pub async fn read(&mut self) -> Result<(), JoinError> {
+    pub async fn finish_sysfs_read(&mut self) -> Result<(), JoinError> {
         let Some(readings) = self.reader.join_next().await else {
             return std::future::pending().await;
         };
@@ -171,31 +177,31 @@ impl HostSide {
             if let Ok(Some(port)) = &reading {
                 tracing::debug!(%interface, port = %port.name, "port of an embedded switch");
             }
-            if self.awaited.remove(&interface) {
-                self.dpu.representors.learn(&interface, reading);
+            if self.being_read.remove(&interface) {
+                self.dpu.representors.cache(&interface, reading);
             }
         }
         Ok(())
     }
 
-    async fn learn(&mut self, rows: &Rows) -> Result<(), JoinError> {
+    async fn read_all_interfaces(&mut self, rows: &Rows) -> Result<(), JoinError> {
         let include_plain_interfaces = false;
-        self.read_again(include_plain_interfaces);
-        while self.read_unknown(rows) || !self.reader.is_empty() {
-            self.read().await?;
+        self.queue_rereads(include_plain_interfaces);
+        // Repeat until every interface is known and no read is in progress.
+        while self.start_sysfs_read(rows) || !self.reader.is_empty() {
+            self.finish_sysfs_read().await?;
         }
         Ok(())
     }
 
-    /// Queues unreadable interfaces to be retried on the next rebuild. If `plain` is set, also
-    /// queues interfaces without switch attributes, since a driver may add them late. Returns
+    /// Queues unreadable interfaces to be retried on the next rebuild. If `include_plain` is set,
+    /// also queues interfaces without switch attributes, since a driver may add them late. Returns
     /// `true` if anything was queued.
-    pub fn read_again(&mut self, plain: bool) -> bool {
-        let candidates = self
-            .dpu
-            .representors
-            .readings()
-            .filter(|(_, reading)| reading.is_err() || plain && **reading == Ok(None));
+    pub fn queue_rereads(&mut self, include_plain: bool) -> bool {
+        let candidates =
+            self.dpu.representors.readings().filter(|(_, reading)| {
+                reading.is_err() || (include_plain && **reading == Ok(None))
+            });
         self.to_reread = candidates.map(|(name, _)| Arc::clone(name)).collect();
         !self.to_reread.is_empty()
     }
@@ -213,30 +219,31 @@ impl HostSide {
 
     /// Replaces the link table and returns what changed. Cached sysfs results for the affected
     /// names are discarded.
-    pub fn links_changed(&mut self, links: LinkTable) -> LinkChanges {
+    pub fn on_links_changed(&mut self, links: LinkTable) -> LinkChanges {
         let changes = LinkChanges::between(&self.links, &links);
         let representors = &mut self.dpu.representors;
         representors.retain(|name| !changes.names.contains(name));
-        self.awaited.retain(|name| !changes.names.contains(name));
+        self.being_read.retain(|name| !changes.names.contains(name));
         self.links = links;
-        self.follow_names();
+        self.resolve_configured_names();
         changes
     }
 
     /// Resolves each configured name to an interface. If the name no longer exists, falls back to
     /// the interface that last had it.
-    fn follow_names(&mut self) {
+    fn resolve_configured_names(&mut self) {
         let representors = &mut self.dpu.representors;
         let configured: Vec<Arc<str>> = representors.configured().names().cloned().collect();
         for name in configured {
             let by_name = self.links.iter().find(|(_, link)| link.name == name);
-            let last = self
+            let by_last_index = self
                 .indexes
                 .get(&name)
                 .and_then(|index| self.links.get_key_value(index));
-            let Some((index, link)) = by_name.or(last) else {
+            let Some((index, link)) = by_name.or(by_last_index) else {
                 // The interface is gone. The next one with the configured name takes its place.
                 self.indexes.remove(&name);
+                // Mapping the name to itself undoes any earlier rename.
                 representors.rename(&name, &name);
                 continue;
             };
@@ -274,10 +281,10 @@ mod tests {
             .collect()
     }
 
-    fn on_dpu(named: &str) -> HostSide {
-        HostSide::of(&HostConfig {
+    fn host_with_representor(representor: &str) -> HostSide {
+        HostSide::from_config(&HostConfig {
             mode: NodeMode::Dpu,
-            representors: [named.parse().unwrap()].into_iter().collect(),
+            representors: [representor.parse().unwrap()].into_iter().collect(),
             ..HostConfig::default()
         })
         .unwrap()
@@ -286,31 +293,31 @@ mod tests {
     fn host_port(host: &HostSide, ports: &[&str]) -> Option<String> {
         host.dpu
             .representors
-            .host_of("br-ex", DEFAULT_NETWORK, ports)
+            .choose_host_port("br-ex", DEFAULT_NETWORK, ports)
             .ok()
             .map(str::to_owned)
     }
 
     #[test]
     fn host_side_exists_only_in_dpu_mode() {
-        assert!(HostSide::of(&HostConfig::default()).is_none());
+        assert!(HostSide::from_config(&HostConfig::default()).is_none());
         let host = HostConfig {
             mode: NodeMode::DpuHost,
             ..HostConfig::default()
         };
-        assert!(HostSide::of(&host).is_none());
+        assert!(HostSide::from_config(&host).is_none());
     }
 
     /// Returns a `HostSide` that reads `sysfs`, and the rows of a bridge with `pf0hpf`.
     fn setup(sysfs: &Path) -> (HostSide, Rows) {
-        let host = HostSide::of(&HostConfig {
+        let host = HostSide::from_config(&HostConfig {
             mode: NodeMode::Dpu,
             sysfs: sysfs.to_owned(),
             ..HostConfig::default()
         });
         let mut node = Node::default();
-        node.bridge("br-ex", "pf0hpf", &[]);
-        node.map("physnet", "br-ex");
+        node.add_bridge("br-ex", "pf0hpf", &[]);
+        node.add_bridge_mapping("physnet", "br-ex");
         (host.unwrap(), node.rows())
     }
 
@@ -321,12 +328,12 @@ mod tests {
         std::fs::create_dir_all(&port).unwrap();
         std::fs::write(port.join("phys_switch_id"), "abc").unwrap();
         let (mut host, rows) = setup(sysfs.path());
-        host.learn(&rows).await.unwrap();
+        host.read_all_interfaces(&rows).await.unwrap();
         assert_eq!(host_port(&host, &["pf0hpf"]), None);
-        assert!(host.read_again(UNREADABLE_ONLY));
+        assert!(host.queue_rereads(UNREADABLE_ONLY));
         std::fs::write(port.join("phys_port_name"), "pf0hpf").unwrap();
-        host.learn(&rows).await.unwrap();
-        assert!(!host.read_again(UNREADABLE_ONLY));
+        host.read_all_interfaces(&rows).await.unwrap();
+        assert!(!host.queue_rereads(UNREADABLE_ONLY));
         assert_eq!(host_port(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
     }
 
@@ -336,21 +343,21 @@ mod tests {
         let port = sysfs.path().join("class/net/pf0hpf");
         std::fs::create_dir_all(&port).unwrap();
         let (mut host, rows) = setup(sysfs.path());
-        host.learn(&rows).await.unwrap();
+        host.read_all_interfaces(&rows).await.unwrap();
         std::fs::write(port.join("phys_switch_id"), "abc").unwrap();
         std::fs::write(port.join("phys_port_name"), "pf0hpf").unwrap();
-        host.learn(&rows).await.unwrap();
+        host.read_all_interfaces(&rows).await.unwrap();
         assert_eq!(
             host_port(&host, &["pf0hpf"]),
             None,
             "the earlier result is cached"
         );
-        assert!(host.read_again(INCLUDE_PLAIN_INTERFACES));
+        assert!(host.queue_rereads(INCLUDE_PLAIN_INTERFACES));
         assert!(
-            !host.read_unknown(&rows),
+            !host.start_sysfs_read(&rows),
             "a reread must not block a rebuild"
         );
-        host.read().await.unwrap();
+        host.finish_sysfs_read().await.unwrap();
         assert_eq!(host_port(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
     }
 
@@ -358,21 +365,21 @@ mod tests {
     async fn interface_recreated_mid_read_is_reread() {
         let sysfs = tempfile::tempdir().unwrap();
         let (mut host, rows) = setup(sysfs.path());
-        assert!(host.read_unknown(&rows));
-        host.links_changed(table(&[(3, "pf0hpf")]));
-        host.read().await.unwrap();
-        assert!(host.read_unknown(&rows));
-        host.read().await.unwrap();
-        assert!(!host.read_unknown(&rows));
+        assert!(host.start_sysfs_read(&rows));
+        host.on_links_changed(table(&[(3, "pf0hpf")]));
+        host.finish_sysfs_read().await.unwrap();
+        assert!(host.start_sysfs_read(&rows));
+        host.finish_sysfs_read().await.unwrap();
+        assert!(!host.start_sysfs_read(&rows));
     }
 
     #[test]
     fn pod_interfaces_are_ignored() {
         let mut node = Node::default();
-        node.bridge("br-ex", "p0", &[]);
-        node.map("physnet", "br-ex");
-        node.bridge("br-int", "pf0vf7", &[]);
-        node.bridge("br-pods", "pf0vf8", &[]);
+        node.add_bridge("br-ex", "p0", &[]);
+        node.add_bridge_mapping("physnet", "br-ex");
+        node.add_bridge("br-int", "pf0vf7", &[]);
+        node.add_bridge("br-pods", "pf0vf8", &[]);
         assert_eq!(external_interfaces(&node.rows()), ["p0".into()].into());
     }
 
@@ -390,30 +397,30 @@ mod tests {
 
     #[test]
     fn configured_representor_survives_rename_and_recreation() {
-        let mut host = on_dpu("rep0-0");
+        let mut host = host_with_representor("rep0-0");
         let ports = ["p0", "rep0-0", "host0"];
         assert_eq!(
             host_port(&host, &ports).as_deref(),
             Some("rep0-0"),
             "before the interface exists"
         );
-        host.links_changed(table(&[(2, "p0"), (3, "rep0-0")]));
-        let renamed = host.links_changed(table(&[(2, "p0"), (3, "host0")]));
+        host.on_links_changed(table(&[(2, "p0"), (3, "rep0-0")]));
+        let renamed = host.on_links_changed(table(&[(2, "p0"), (3, "host0")]));
         assert_eq!(renamed.renamed.len(), 1);
         assert_eq!(host_port(&host, &ports).as_deref(), Some("host0"));
-        host.links_changed(table(&[(2, "p0")]));
+        host.on_links_changed(table(&[(2, "p0")]));
         assert_eq!(
             host_port(&host, &ports).as_deref(),
             Some("rep0-0"),
             "after the interface is deleted"
         );
         // Another interface that reuses the ifindex is not the representor.
-        host.links_changed(table(&[(2, "p0"), (3, "host0")]));
+        host.on_links_changed(table(&[(2, "p0"), (3, "host0")]));
         assert_eq!(host_port(&host, &ports).as_deref(), Some("rep0-0"));
-        host.links_changed(table(&[(2, "p0"), (3, "host0"), (9, "rep0-0")]));
-        host.links_changed(table(&[(2, "p0"), (9, "host1")]));
+        host.on_links_changed(table(&[(2, "p0"), (3, "host0"), (9, "rep0-0")]));
+        host.on_links_changed(table(&[(2, "p0"), (9, "host1")]));
         assert_eq!(host_port(&host, &["p0", "host1"]).as_deref(), Some("host1"));
-        host.links_changed(table(&[(2, "p0"), (9, "host1"), (12, "rep0-0")]));
+        host.on_links_changed(table(&[(2, "p0"), (9, "host1"), (12, "rep0-0")]));
         assert_eq!(
             host_port(&host, &["p0", "host1", "rep0-0"]).as_deref(),
             Some("rep0-0"),

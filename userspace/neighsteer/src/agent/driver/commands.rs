@@ -5,13 +5,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Instant};
 use super::Driver;
 use crate::agent::{
     api::{
-        agent_status::{AgentStatus, Parts, node_name},
+        agent_status::{AgentStatus, StatusInputs, node_name},
         answers::neighbor,
         metrics::Samples,
         named::with_node_name,
         socket::{Command, IncidentsAnswer, PauseAnswer},
     },
-    monitor::Known,
+    monitor::AgentView,
 };
 use crate::statics::northd_version;
 
@@ -24,6 +24,7 @@ impl Driver {
 
     fn run_command(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {
         Ok(match command {
+            // `handle_command` adds the name.
             Command::NodeName => serde_json::json!({}),
             Command::Status => serde_json::to_value(self.status().with_problems())?,
             Command::Pause => serde_json::to_value(self.set_paused(true))?,
@@ -38,39 +39,41 @@ impl Driver {
                 serde_json::to_value(node_ips)?
             }
             Command::Neighbours => {
-                let known = Known {
+                let view = AgentView {
                     topology: self.model.topology(),
                     mirrors: self.mirrors.as_ref(),
                     nodes: self.nodes.as_ref(),
                 };
-                let neighbors: Vec<_> = self
-                    .neighbours
-                    .entries(known)
+                let neighbours: Vec<_> = self
+                    .monitor
+                    .entries(view)
                     .into_iter()
                     .map(|entry| neighbor(entry.listed, entry.routers_not_read, entry.record))
                     .collect();
-                serde_json::to_value(neighbors)?
+                serde_json::to_value(neighbours)?
             }
             Command::Incidents => {
-                let incidents = &self.neighbours.incidents;
+                let incidents = &self.monitor.incidents;
 
                 serde_json::to_value(IncidentsAnswer {
                     open: incidents.open().cloned().collect(),
-                    over: incidents.over().cloned().collect(),
-                    left_out: incidents.left_out(),
+                    over: incidents.closed().cloned().collect(),
+                    left_out: incidents.dropped_findings(),
                     not_seen: self
-                        .neighbours
-                        .not_seen()
+                        .monitor
+                        .detection_gaps()
                         .into_iter()
                         .map(|(bridge, reason)| (bridge, reason.into()))
                         .collect(),
                 })?
             }
-            Command::Events(number) => serde_json::to_value(self.neighbours.logged_events(number))?,
-            Command::Rates => serde_json::to_value(&self.neighbours.rates)?,
+            Command::Events(last_seen) => {
+                serde_json::to_value(self.monitor.logged_events(last_seen))?
+            }
+            Command::Rates => serde_json::to_value(&self.monitor.rates)?,
             Command::Metrics => {
-                let mut samples = Samples::of(&self.status());
-                self.neighbours.sample(&mut samples);
+                let mut samples = Samples::from_status(&self.status());
+                self.monitor.sample(&mut samples);
                 samples.text()?.into()
             }
         })
@@ -88,8 +91,12 @@ impl Driver {
             tracing::warn!(paused, "{warning}");
         }
         if changed {
-            log_pause(paused);
-            self.recompute_suspended_bridges(&self.current_duties());
+            if paused {
+                log_paused();
+            } else {
+                tracing::info!("resumed: the agent steers and heals again, if configured to");
+            }
+            self.recompute_suspended_bridges(&self.current_operating_state());
             self.reconcile();
         }
         PauseAnswer {
@@ -101,8 +108,9 @@ impl Driver {
 
     fn status(&self) -> AgentStatus {
         let steering = self.steering_statuses.borrow();
-        let is_lasting = self.config.switch().has_lasting_flows();
-        let status = AgentStatus::from_parts(Parts {
+        // "Lasting" flows are designed to survive ovnkube-node's periodic flow sync.
+        let has_lasting_flows = self.config.switch().has_lasting_flows();
+        let status = AgentStatus::from_inputs(StatusInputs {
             config: &self.config,
             model: &self.model,
             northd_version: northd_version(self.model.rows()).map(|version| &**version),
@@ -115,44 +123,43 @@ impl Driver {
             nodes: self.nodes.as_ref(),
             redirector: &self.redirector,
             scans: &self.scans,
-            incidents: &self.neighbours.incidents,
+            incidents: &self.monitor.incidents,
         });
-        let lookups = self.lookup_status();
-        let active = &self.lookup.report.borrow().active_bridges;
+        let lookup_statuses = self.lookup_status();
+        let active_lookup_bridges = &self.lookup.report.borrow().active_bridges;
         AgentStatus {
             // `pause` must also wait for the shared lookup flows to be removed.
             settled: status.settled
                 && self.suspended.is_empty()
-                && active.iter().all(|bridge| lookups.contains_key(bridge)),
+                && active_lookup_bridges
+                    .iter()
+                    .all(|bridge| lookup_statuses.contains_key(bridge)),
             resolver: Some(self.resolvers.status()),
-            resubmits: Some(self.neighbours.node_checks.resubmits.clone()),
-            need: Some(self.neighbours.node_checks.needs.verdicts()),
-            lasting_flows: Some(
-                self.flow_losses
-                    .verdicts(&steering, is_lasting, Instant::now()),
-            ),
-            shared_lookup: Some(lookups),
+            resubmits: Some(self.monitor.node_checks.resubmits.clone()),
+            // Whether each bridge needs steering.
+            need: Some(self.monitor.node_checks.needs.verdicts()),
+            lasting_flows: Some(self.flow_losses.verdicts(
+                &steering,
+                has_lasting_flows,
+                Instant::now(),
+            )),
+            shared_lookup: Some(lookup_statuses),
             healing: self.healing_status(),
             suspended: self
                 .suspended
                 .iter()
                 .map(|(bridge, reason)| (Arc::clone(bridge), reason.to_string()))
                 .collect(),
-            not_checked: self.neighbours.unchecked_bridges(),
+            not_checked: self.monitor.unchecked_bridges(),
             ..status
         }
     }
 }
 
-/// Logs that the agent was paused or resumed, or starts paused.
-pub(super) fn log_pause(paused: bool) {
-    if paused {
-        tracing::warn!(
-            "paused: the agent removes its flows, and those of its no-flood flags and FDB entries \
-             that ovnkube-node does not need, and neither mirrors nor heals until `neighsteer \
-             resume`"
-        );
-    } else {
-        tracing::info!("resumed: the agent steers and heals again, if configured to");
-    }
+/// Logs that the agent was paused, or starts paused.
+pub(super) fn log_paused() {
+    tracing::warn!(
+        "paused: the agent removes its flows, along with any of its no-flood flags and FDB entries \
+         that ovnkube-node does not need; mirroring and healing stop until `neighsteer resume`"
+    );
 }

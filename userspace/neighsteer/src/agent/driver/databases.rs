@@ -1,5 +1,5 @@
 //! Handles OVSDB events: tracks connection status and forwards row changes to the model, mirrors
-//! and static bindings.
+//! and static bindings (`nodes.rows`).
 
 use std::collections::BTreeSet;
 
@@ -27,8 +27,8 @@ impl Driver {
                 status.synced = true;
                 self.on_rows_changed(database, &batch);
                 match (database, &mut self.mirrors, &mut self.nodes) {
-                    (Database::Southbound, Some(mirrors), _) => mirrors.synced(),
-                    (Database::Northbound, _, Some(nodes)) => nodes.rows.synced(),
+                    (Database::Southbound, Some(mirrors), _) => mirrors.on_synced(),
+                    (Database::Northbound, _, Some(nodes)) => nodes.rows.on_synced(),
                     _ => {}
                 }
             }
@@ -36,12 +36,12 @@ impl Driver {
             Event::Disconnected { error } => {
                 let message = chain(&*error);
                 if status.connected {
-                    let followed = match database {
+                    let monitored = match database {
                         Database::OpenVSwitch => &self.databases.ovs,
                         Database::Northbound => &self.databases.northbound,
                         Database::Southbound => &self.databases.southbound,
                     };
-                    let remote = followed.client.last_remote().map(tracing::field::display);
+                    let remote = monitored.client.last_remote().map(tracing::field::display);
                     tracing::warn!(database = database.name(), remote, error = %message, "lost the connection to a database; using its cached rows until it is back");
                     status.disconnects += 1;
                 }
@@ -49,8 +49,8 @@ impl Driver {
                 status.connected = false;
                 status.last_error = Some(message);
                 match (database, &mut self.mirrors, &mut self.nodes) {
-                    (Database::Southbound, Some(mirrors), _) => mirrors.disconnected(),
-                    (Database::Northbound, _, Some(nodes)) => nodes.rows.disconnected(),
+                    (Database::Southbound, Some(mirrors), _) => mirrors.on_disconnected(),
+                    (Database::Northbound, _, Some(nodes)) => nodes.rows.on_disconnected(),
                     _ => {}
                 }
             }
@@ -70,23 +70,25 @@ impl Driver {
             (Database::OpenVSwitch, ..) => self.databases.follow_ovn_remote(&batch.changes),
             _ => {}
         }
-        if !self.model.apply(&batch.changes) {
+        let model_changed = self.model.apply(&batch.changes);
+        if !model_changed {
             return;
         }
         if database == Database::Southbound {
             self.update_datapath_conditions();
         }
-        let is_renamed = self
+        let node_name_changed = self
             .nodes
             .as_mut()
             .is_some_and(|nodes| nodes.update_node_name(&self.model));
-        if representors::rebuild(&mut self.model, self.dpu_host.as_mut()) {
+        let groups_changed = representors::rebuild(&mut self.model, self.dpu_host.as_mut());
+        if groups_changed {
             self.on_groups_changed();
         } else if self.nodes.is_some() || self.mirrors.is_some() {
             // Router ports and northd's version affect the rows even if the groups are unchanged.
             self.reconcile();
         }
-        if is_renamed {
+        if node_name_changed {
             self.on_nodes_changed();
         }
     }

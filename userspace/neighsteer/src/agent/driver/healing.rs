@@ -1,5 +1,7 @@
 //! Drives the per-bridge healers. Feeds them probe requests from the mirrors and static bindings,
 //! routes the results back, and reports repairs to the monitor.
+//!
+//! A healer notices traffic that goes unanswered, probes the neighbour and corrects a stale MAC.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,9 +18,9 @@ use super::Driver;
 use crate::{
     agent::{
         healing::{Sources, State, Status, node_event},
-        monitor::Known,
+        monitor::AgentView,
     },
-    frames::Neighbour,
+    frames::NeighbourMessage,
     ids::Mac,
     mirror::Mirror,
     redirect::Announcement,
@@ -27,23 +29,24 @@ use crate::{
     time::Now,
 };
 
-/// Builds the [`Sources`] for a bridge. This is a macro because a method would borrow the whole
-/// driver, including `healers`.
+/// Collects the state that a bridge's healer reads. This is a macro because a method would borrow
+/// the whole driver, including `healers`.
 macro_rules! sources {
     ($driver:ident, $bridge:expr) => {
         Sources {
-            known: Known {
+            agent: AgentView {
                 topology: $driver.model.topology(),
                 mirrors: $driver.mirrors.as_ref(),
                 nodes: $driver.nodes.as_ref(),
             },
-            monitor: &$driver.neighbours,
+            monitor: &$driver.monitor,
             routing: &$driver.routing,
             has_northbound: $driver.is_connected(Database::Northbound),
             has_southbound: $driver.is_connected(Database::Southbound),
-            is_mirrored: $driver.duties.mirrors($bridge)
+            is_mirrored: $driver.operating_state.mirrors($bridge)
                 && !$driver.suspended.contains_key($bridge),
-            is_steered_by_other: $driver.duties.steerers.get($bridge) == Some(&Steerer::Other),
+            is_steered_by_other: $driver.operating_state.steerers.get($bridge)
+                == Some(&Steerer::Other),
         }
     };
 }
@@ -57,7 +60,7 @@ impl Driver {
 
     /// Updates the healers with the current groups, eBPF attachments and pause state.
     pub(super) fn configure_healers(&mut self) {
-        let wanted = if !self.config.heal {
+        let state = if !self.config.heal {
             State::Off
         } else if self.state.paused() {
             State::Paused
@@ -65,7 +68,7 @@ impl Driver {
             State::Active
         };
         self.healers
-            .configure(&self.model.topology().groups, &self.attachments, wanted);
+            .configure(&self.model.topology().groups, &self.attachments, state);
         if let Some(nodes) = &mut self.nodes {
             nodes.probes.reissue_requests();
         }
@@ -83,9 +86,10 @@ impl Driver {
         }
 
         for (bridge, output) in outputs {
+            // Record the healer's requests, because the mirror treats their replies specially.
             for frame in output.frames {
                 if let Frame::Probe(ip, _) | Frame::Request(ip) = frame
-                    && let Some((mirror, now)) = self.mirror_of(&bridge)
+                    && let Some((mirror, now)) = self.mirror_and_time(&bridge)
                 {
                     let is_unicast = matches!(frame, Frame::Probe(..));
                     mirror.note_own_request(ip, is_unicast, now);
@@ -95,13 +99,16 @@ impl Driver {
             let mut unreachable = BTreeSet::new();
             for outcome in output.outcomes {
                 match outcome {
-                    Outcome::Reachable(ip, mac) => self.on_probe_result(&bridge, ip, mac, true),
-                    Outcome::Unreachable(ip, mac) => {
-                        unreachable.insert(ip);
-                        self.on_probe_result(&bridge, ip, mac, false);
+                    Outcome::Reachable(ip, mac) | Outcome::Unreachable(ip, mac) => {
+                        let is_reachable = matches!(outcome, Outcome::Reachable(..));
+                        if !is_reachable {
+                            unreachable.insert(ip);
+                        }
+                        self.on_probe_result(&bridge, ip, mac, is_reachable);
                     }
                     Outcome::Resolved(ip, mac) => {
-                        self.apply_resolved_mac(&bridge, ip, mac, unreachable.contains(&ip));
+                        let is_old_mac_dead = unreachable.contains(&ip);
+                        self.apply_resolved_mac(&bridge, ip, mac, is_old_mac_dead);
                     }
                     Outcome::Repaired(repair) => self.report_repair(&bridge, repair),
                 }
@@ -127,15 +134,15 @@ impl Driver {
         }
     }
 
-    fn mirror_of(&mut self, bridge: &str) -> Option<(&mut Mirror, Now)> {
+    fn mirror_and_time(&mut self, bridge: &str) -> Option<(&mut Mirror, Now)> {
         let mirrors = self.mirrors.as_mut()?;
         let now = mirrors.now();
-        Some((mirrors.of_bridge_mut(bridge)?, now))
+        Some((mirrors.for_bridge_mut(bridge)?, now))
     }
 
     fn on_probe_result(&mut self, bridge: &str, ip: IpAddr, mac: Mac, is_reachable: bool) {
-        if let Some((mirror, now)) = self.mirror_of(bridge) {
-            mirror.probe_result(ip, mac, is_reachable, now);
+        if let Some((mirror, now)) = self.mirror_and_time(bridge) {
+            mirror.on_probe_result(ip, mac, is_reachable, now);
         }
         if let Some(nodes) = &mut self.nodes
             && nodes.probes.apply_result(bridge, ip, mac, is_reachable)
@@ -153,26 +160,28 @@ impl Driver {
         mac: Mac,
         is_old_mac_dead: bool,
     ) {
-        let Some((mirror, now)) = self.mirror_of(bridge) else {
+        let Some((mirror, now)) = self.mirror_and_time(bridge) else {
             return;
         };
         mirror.heal(ip, mac, is_old_mac_dead, now);
-        // The resolver may have cached a proxy's reply.
+        // The resolver may have cached a proxy's reply. Reporting a deletion evicts it.
         self.resolvers
             .send_row_event(Some(bridge), RowEvent::Deleted(ip));
         if let Some(nodes) = &mut self.nodes {
             nodes.probes.record_claim(bridge, ip, mac);
         }
+        // The redirector works from announcements, so synthesise the neighbour's reply.
         if let Some(group) = self.model.topology().group(bridge)
-            && let Ok(reply) = Neighbour::answer(group, ip, mac).to_frame()
+            && let Ok(reply) = NeighbourMessage::answer(group, ip, mac).to_frame()
         {
             self.update_redirects(Some((bridge, Announcement::parse(&reply).as_slice())));
         }
     }
 
     fn report_repair(&mut self, bridge: &Arc<str>, repair: Repair) {
-        self.neighbours.note_repair(Arc::clone(bridge), repair);
-        if self.repair_log.log(bridge, &repair)
+        self.monitor.record_repair(Arc::clone(bridge), repair);
+        let was_logged = self.repair_log.log(bridge, &repair);
+        if was_logged
             && let (Some(reporter), Some(nodes)) = (&self.event_reporter, &self.nodes)
             && let Some(node) = nodes.own_name(self.model.topology())
         {
@@ -182,12 +191,12 @@ impl Driver {
 
     /// Marks the addresses currently being healed so that the monitor holds back incidents for
     /// them.
-    pub(super) fn hold_back_incidents(&mut self) {
-        self.neighbours.addresses_being_healed.clear();
+    pub(super) fn mark_addresses_being_healed(&mut self) {
+        self.monitor.addresses_being_healed.clear();
         for group in &self.model.topology().groups {
             let sources = sources!(self, &group.bridge);
             for ip in self.healers.expected_silence(group, sources) {
-                self.neighbours
+                self.monitor
                     .addresses_being_healed
                     .insert((Arc::clone(&group.bridge), ip));
             }

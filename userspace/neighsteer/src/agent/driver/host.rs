@@ -4,7 +4,7 @@ use anyhow::Context as _;
 
 use super::Driver;
 use crate::{
-    agent::dpu::representors::{HostSide, rebuild},
+    agent::dpu::representors::{HostSide, rebuild as rebuild_groups},
     datapath::netlink::LinkWatch,
     topology::{SkipReason, Skipped},
 };
@@ -13,8 +13,8 @@ use crate::{
 pub(super) async fn watch_links(host: &mut HostSide) -> anyhow::Result<LinkWatch> {
     let mut watch = LinkWatch::start()
         .await
-        .context("cannot watch the network interfaces by netlink")?;
-    host.links_changed(watch.table());
+        .context("cannot watch the network interfaces via netlink")?;
+    host.on_links_changed(watch.table());
     Ok(watch)
 }
 
@@ -25,28 +25,32 @@ impl Driver {
         let (Some(host), Some(links)) = (&mut self.dpu_host, &mut self.link_watch) else {
             return;
         };
-        let changes = host.links_changed(links.table());
+        let changes = host.on_links_changed(links.table());
         if changes.names.is_empty() {
             return;
         }
         for (from, to) in &changes.renamed {
-            self.attachments.renamed(from, to);
+            self.attachments.on_interface_renamed(from, to);
         }
-        if rebuild(&mut self.model, self.dpu_host.as_mut()) {
+        if rebuild_groups(&mut self.model, self.dpu_host.as_mut()) {
             self.on_groups_changed();
-        } else if self.attachments.concern(changes.names.iter())
-            && !self.dpu_host.as_ref().is_some_and(HostSide::has_unknown)
+        } else if self.attachments.manages_any(changes.names.iter())
+            && !self
+                .dpu_host
+                .as_ref()
+                .is_some_and(HostSide::has_unread_interfaces)
         {
-            // Skipped during a sysfs read because the groups still use the old names. In that case
-            // `on_sysfs_read` runs the check later.
+            // During a sysfs read the groups still use the old names, so this check is left to
+            // `on_sysfs_read`.
             self.attachments.check();
         }
     }
 
     /// Rebuilds the groups and checks the eBPF programs, once sysfs has been read.
     pub(super) fn on_sysfs_read(&mut self) {
-        if rebuild(&mut self.model, self.dpu_host.as_mut()) {
-            return self.on_groups_changed();
+        if rebuild_groups(&mut self.model, self.dpu_host.as_mut()) {
+            self.on_groups_changed();
+            return;
         }
         self.attachments.check();
         self.reconcile();
@@ -55,12 +59,13 @@ impl Driver {
     /// Retries failed sysfs reads. If a bridge is missing its representor, also rechecks interfaces
     /// that had no switch attributes, since these can appear without an event.
     pub(super) fn retry_sysfs_reads(&mut self) {
-        let lacks_host = |skipped: &Skipped| matches!(skipped.reason, SkipReason::NoRepresentor(_));
-        let representor_missing = self.model.topology().skipped.iter().any(lacks_host);
+        let lacks_representor =
+            |skipped: &Skipped| matches!(skipped.reason, SkipReason::NoRepresentor(_));
+        let representor_missing = self.model.topology().skipped.iter().any(lacks_representor);
         let Some(host) = &mut self.dpu_host else {
             return;
         };
-        if host.read_again(representor_missing) && rebuild(&mut self.model, Some(host)) {
+        if host.queue_rereads(representor_missing) && rebuild_groups(&mut self.model, Some(host)) {
             self.on_groups_changed();
         }
     }
@@ -72,9 +77,10 @@ impl Driver {
         let topology = self.model.topology();
         if let Some(host) = &mut self.dpu_host
             && host.set_address(nodes.and_then(|nodes| nodes.dpu_host_address(topology)))
-            && rebuild(&mut self.model, Some(host))
+            && rebuild_groups(&mut self.model, Some(host))
         {
-            return self.on_groups_changed();
+            self.on_groups_changed();
+            return;
         }
         self.reconcile();
     }

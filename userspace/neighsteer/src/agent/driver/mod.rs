@@ -26,12 +26,12 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep_until},
 };
 
-use self::suspension::{HealthChecks, Suspended};
+use self::suspension::{HealthChecks, SuspendedBridges};
 use super::{
     api::{agent_status::DatabaseStatus, socket::Control},
     bindings::{
         mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
-        scan_limits::Scans, shared_lookup::SharedLookup,
+        scan_limits::ScanLimiter, shared_lookup::SharedLookup,
     },
     config::Config,
     db::connect::Databases,
@@ -39,22 +39,28 @@ use super::{
     ebpf::attach::Attachments,
     healing::{Healers, RepairLog},
     model::Model,
-    monitor::Neighbours,
+    monitor::NeighbourMonitor,
     process::{lock, watchdog::Activity},
     state::StateFile,
     steering::{Managers, Statuses, lasting::Losses},
 };
 use crate::{
-    agent::{model::Desired, tasks::if_any},
+    agent::{model::Desired, tasks::or_pending},
     datapath::netlink::LinkWatch,
     ovsdb::Uuid,
     redirect::Routing,
     sources::Reporter,
-    stand_down::Duties,
+    stand_down::OperatingState,
 };
 
-/// Maps each bridge to its source router name and follower count.
-type GroupSummaries = BTreeMap<Arc<str>, (Arc<str>, usize)>;
+/// What is logged about a bridge's group of gateway routers.
+struct GroupSummary {
+    /// The router whose MAC bindings are mirrored to the others, its followers.
+    source: Arc<str>,
+    followers: usize,
+}
+
+type GroupSummaries = BTreeMap<Arc<str>, GroupSummary>;
 
 struct Driver {
     config: Config,
@@ -69,11 +75,12 @@ struct Driver {
     /// `None` if `disable-udn-arp-ndp-flood` is off, in which case the agent never writes to the
     /// southbound database.
     mirrors: Option<Mirrors>,
+    /// The flows that let followers use the source's bindings without rows of their own.
     lookup: SharedLookup,
     /// Bindings for node IPs. Only present if, at startup, steering was enabled, a node source or
     /// `--keep-rows` was configured, or an earlier run had left static bindings behind.
     nodes: Option<NodeBindings>,
-    neighbours: Neighbours,
+    monitor: NeighbourMonitor,
     /// Posts incidents as Kubernetes events; `None` unless the source of nodes is an API server.
     event_reporter: Option<Reporter>,
     resolvers: Resolvers,
@@ -82,13 +89,14 @@ struct Driver {
     repair_log: RepairLog,
     /// Gateway router routes, used for redirects and incident detection.
     routing: Routing,
-    scans: Scans,
+    scans: ScanLimiter,
     attachments: Attachments,
     /// Sends the desired state of each bridge to the steering thread.
     desired: watch::Sender<Arc<Desired>>,
     steering_statuses: watch::Receiver<Statuses>,
     /// What the steering thread has found in ovnkube-node's flows on each bridge.
     managers: watch::Receiver<Managers>,
+    /// Tracks how often another program removes our flows.
     flow_losses: Losses,
     database_statuses: BTreeMap<&'static str, DatabaseStatus>,
     /// The groups as they were last logged.
@@ -96,9 +104,9 @@ struct Driver {
     control: Control,
     state: StateFile,
     /// The bridges to steer, mirror and write static bindings for, as of the last `reconcile`.
-    duties: Duties,
+    operating_state: OperatingState,
     health_checks: HealthChecks,
-    suspended: Suspended,
+    suspended: SuspendedBridges,
 }
 
 impl Driver {
@@ -112,11 +120,11 @@ impl Driver {
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let mirrors_due = self.mirrors.as_ref().and_then(Mirrors::next_deadline);
-            let rows_due = self
+            let static_rows_due = self
                 .nodes
                 .as_ref()
                 .and_then(|nodes| nodes.rows.next_deadline());
-            let due = [mirrors_due, rows_due].into_iter().flatten().min();
+            let next_write_due = [mirrors_due, static_rows_due].into_iter().flatten().min();
             tokio::select! {
                 biased;
                 () = &mut shutdown => {
@@ -128,8 +136,8 @@ impl Driver {
                 // starve the others.
                 event = self.databases.next() => {
                     let (database, event) = event?;
-                    // Handle the resolver's report for a frame before the row that the source
-                    // learnt from it.
+                    // One ARP or NDP frame can cause both a resolver report and a new
+                    // `MAC_Binding` row. The report must be handled first.
                     if let Some(report) = self.resolvers.try_next() {
                         self.on_resolver_event(report);
                     }
@@ -138,34 +146,36 @@ impl Driver {
                 }
                 event = self.resolvers.next() => self.on_resolver_event(event),
                 () = self.redirector.wait_until_due() => self.update_redirects(None),
+                // Only wakes the loop; `run_pending_work` runs the healers.
                 () = self.healers.ready() => {}
-                done = if_any(self.mirrors.as_mut().map(Mirrors::finished)) => {
+                event = or_pending(self.mirrors.as_mut().map(Mirrors::next_write_event)) => {
                     if let Some(mirrors) = &mut self.mirrors {
-                        mirrors.settle(done);
+                        mirrors.on_write_event(event);
                     }
                 }
                 event = self.health_checks.next(), if self.mirrors.is_some() => self.on_health_event(event),
                 () = self.lookup.changed() => self.apply_lookup_report(),
-                needs_replan = if_any(self.nodes.as_mut().map(NodeBindings::next)) => if needs_replan? {
+                needs_replan = or_pending(self.nodes.as_mut().map(NodeBindings::next)) => if needs_replan? {
                     self.on_nodes_changed();
                 },
-                changed = if_any(self.link_watch.as_mut().map(LinkWatch::changed)) => {
+                changed = or_pending(self.link_watch.as_mut().map(LinkWatch::changed)) => {
                     changed?;
                     self.on_links_changed();
                 }
-                read = if_any(self.dpu_host.as_mut().map(HostSide::read)) => {
+                read = or_pending(self.dpu_host.as_mut().map(HostSide::finish_sysfs_read)) => {
                     read?;
                     self.on_sysfs_read();
                 }
-                () = if_any(due.map(|due| sleep_until(due.into()))) => {}
-                Some(outcome) = self.attachments.finished() => {
-                    self.attachments.note(outcome);
+                // Only wakes the loop; `run_pending_work` sends the writes.
+                () = or_pending(next_write_due.map(|due| sleep_until(due.into()))) => {}
+                Some(outcome) = self.attachments.next_outcome() => {
+                    self.attachments.on_job_finished(outcome);
                     self.configure_healers();
                 }
-                () = self.neighbours.ready() => self.update_monitor(),
-                due = self.scans.wait_for_tick() => {
-                    due?;
-                    self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|mirrors| mirrors.source_knows(ip)));
+                () = self.monitor.ready() => self.update_monitor(),
+                tick = self.scans.wait_for_tick() => {
+                    tick?;
+                    self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|mirrors| mirrors.source_has_binding(ip)));
                     self.scans.resolve_next_hops(self.model.topology());
                 }
                 call = self.control.next() => call?.answer(|command| self.handle_command(command)),
@@ -179,26 +189,30 @@ impl Driver {
                 error = &mut steering_failed => return Err(error),
             }
             self.run_pending_work();
-            self.control.heartbeat.end_turn().await;
+            self.control.heartbeat.end_iteration().await;
         }
     }
 
     /// Runs after each event: updates the resolvers, reconciles if the static bindings need a new
     /// plan, and sends the transactions and probes that are due.
     fn run_pending_work(&mut self) {
-        let _activity = Activity::begin("making transactions");
+        let _activity = Activity::begin("building transactions");
         self.update_suspension();
         self.run_healers();
         self.update_resolvers();
         self.update_lookup_groups();
         if let Some(mirrors) = &mut self.mirrors {
-            mirrors.pump();
+            mirrors.send_due_writes();
         }
-        if self.nodes.as_mut().is_some_and(NodeBindings::follow_rows) {
+        let needs_replan = self
+            .nodes
+            .as_mut()
+            .is_some_and(NodeBindings::sync_with_rows);
+        if needs_replan {
             self.reconcile();
         }
         if let Some(nodes) = &mut self.nodes {
-            nodes.rows.pump();
+            nodes.rows.send_due_writes();
         }
     }
 }

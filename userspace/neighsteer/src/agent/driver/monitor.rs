@@ -4,7 +4,7 @@
 use super::Driver;
 use crate::{
     agent::{
-        monitor::{Known, node_event},
+        monitor::{AgentView, node_event},
         process::watchdog::Activity,
     },
     diagnosis::incidents::AgentMode,
@@ -17,24 +17,24 @@ impl Driver {
     pub(super) fn update_monitor(&mut self) {
         let _activity = Activity::begin("looking for incidents");
         while let Ok(probe) = self.control.probes.try_recv() {
-            self.neighbours.note_probe(&probe);
+            self.monitor.note_probe(&probe);
         }
-        self.neighbours.redirects = self.redirector.status();
-        self.hold_back_incidents();
+        self.monitor.redirects = self.redirector.status();
+        self.mark_addresses_being_healed();
 
         let topology = self.model.topology();
-        let known = Known {
+        let view = AgentView {
             topology,
             mirrors: self.mirrors.as_ref(),
             nodes: self.nodes.as_ref(),
         };
-        let duties = self.current_duties();
-        let mode_of = |bridge: &str| {
-            if duties.expects_steering(bridge) {
+        let operating_state = self.current_operating_state();
+        let mode_for_bridge = |bridge: &str| {
+            if operating_state.expects_steering(bridge) {
                 AgentMode::Steering {
                     limits_scans: self.config.limit_scans,
                 }
-            } else if duties.steerers.get(bridge) == Some(&Steerer::Other) {
+            } else if operating_state.steerers.get(bridge) == Some(&Steerer::Other) {
                 AgentMode::StandingDown
             } else if self.config.gates.steering() {
                 AgentMode::Paused
@@ -43,9 +43,13 @@ impl Driver {
             }
         };
         let southbound = &self.databases.southbound.remotes;
-        let update =
-            self.neighbours
-                .update(known, self.model.rows(), &self.routing, southbound, mode_of);
+        let update = self.monitor.update(
+            view,
+            self.model.rows(),
+            &self.routing,
+            southbound,
+            mode_for_bridge,
+        );
 
         if let (Some(reporter), Some(nodes)) = (&self.event_reporter, &self.nodes)
             && !update.incidents.is_empty()

@@ -9,7 +9,7 @@ use crate::{
         bindings::{
             node_ips::NodeBindings,
             static_rows::{
-                Inherited,
+                InheritedRows,
                 survey::{Survey, gates, marked_ports},
             },
         },
@@ -44,26 +44,27 @@ impl Driver {
             let mirror = self
                 .mirrors
                 .as_ref()
-                .and_then(|mirrors| mirrors.of_bridge(&group.bridge));
+                .and_then(|mirrors| mirrors.for_bridge(&group.bridge));
             nodes.observe_macs(group, |ip| {
-                let source = mirror
+                let source_binding = mirror
                     .into_iter()
                     .flat_map(|mirror| mirror.macs_by_router(ip))
                     .find(|(port, _)| **port == group.source.external_port);
                 [
-                    self.neighbours.host_mac(&group.bridge, ip),
-                    source.map(|(_, mac)| mac),
+                    self.monitor.host_mac(&group.bridge, ip),
+                    source_binding.map(|(_, mac)| mac),
                 ]
             });
         }
 
+        // Record which MACs the eBPF program saw using each address that is tracked for failover.
         let failovers = &mut nodes.probes.failovers;
         for (bridge, ip) in failovers.addresses().cloned().collect::<Vec<_>>() {
             let Some(group) = self.model.topology().group(&bridge) else {
                 continue;
             };
-            for (mac, at) in self.neighbours.claims(group, ip) {
-                failovers.claim(&bridge, ip, mac, at);
+            for (mac, seen_at) in self.monitor.claims(group, ip) {
+                failovers.claim(&bridge, ip, mac, seen_at);
             }
         }
     }
@@ -75,13 +76,14 @@ pub(super) fn members(
     config: &Config,
     nodes: Option<&NodeBindings>,
 ) -> GroupMembers {
-    let nodes = nodes
+    let node_ips = nodes
         .map(|nodes| nodes.node_ips(&group.bridge))
         .unwrap_or_default();
-    let node_ips = &nodes.not_mirrored | &config.node_addresses;
+    let unconfirmed_ips = node_ips.asked;
+    let unmirrored_ips = &node_ips.not_mirrored | &config.node_addresses;
     GroupMembers {
-        nodes: Arc::new(nodes.asked),
-        ..GroupMembers::of(group, Arc::new(node_ips))
+        nodes: Arc::new(unconfirmed_ips),
+        ..GroupMembers::for_group(group, Arc::new(unmirrored_ips))
     }
 }
 
@@ -91,31 +93,32 @@ pub(super) async fn find_inherited_rows(
     config: &Config,
     model: &Model,
     state: &StateFile,
-) -> Inherited {
+) -> InheritedRows {
     let connection = &config.connection;
-    let recorded = state.static_ports();
-    let found = if recorded.is_empty() {
+    let recorded_ports = state.static_ports();
+    // Only an earlier release recorded ports. Its rows lack our UUID marker and need a full survey.
+    let inherited = if recorded_ports.is_empty() {
         marked_ports(connection, model)
             .await
-            .map(|ports| Inherited {
+            .map(|ports| InheritedRows {
                 ports,
-                ..Inherited::default()
+                ..InheritedRows::default()
             })
     } else {
-        let gates = gates(connection, model).await;
+        let feature_gates = gates(connection, model).await;
         let masquerade = &config.nodes.settings.masquerade;
         Survey::read(
             connection,
             model.local_routers(),
-            gates,
-            &recorded,
+            feature_gates,
+            &recorded_ports,
             masquerade,
         )
         .await
-        .map(Inherited::from)
+        .map(InheritedRows::from)
     };
-    found.unwrap_or_else(|error| {
+    inherited.unwrap_or_else(|error| {
         tracing::warn!(error = %chain(&error), "cannot read the static bindings of earlier runs; `neighsteer doctor` shows any that need attention");
-        Inherited::default()
+        InheritedRows::default()
     })
 }

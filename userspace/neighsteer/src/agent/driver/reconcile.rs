@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use super::{Driver, GroupSummaries, nodes, suspension::Suspended};
+use super::{Driver, GroupSummaries, GroupSummary, nodes, suspension::SuspendedBridges};
 use crate::{
     agent::{
         config::Config,
@@ -13,7 +13,7 @@ use crate::{
     },
     mirror::Mode,
     plan::Gates,
-    stand_down::{Duties, Steerer},
+    stand_down::{OperatingState, Steerer},
     statics::northd_version,
 };
 
@@ -28,22 +28,25 @@ impl Driver {
             .groups
             .iter()
             .map(|group| {
-                let source = Arc::clone(&group.source.name);
-                (Arc::clone(&group.bridge), (source, group.followers.len()))
+                let summary = GroupSummary {
+                    source: Arc::clone(&group.source.name),
+                    followers: group.followers.len(),
+                };
+                (Arc::clone(&group.bridge), summary)
             })
             .collect();
-        for (bridge, (source, followers)) in &groups {
+        for (bridge, GroupSummary { source, followers }) in &groups {
             match self.logged_groups.get(bridge) {
-                Some((previous, _)) if previous != source => {
-                    tracing::warn!(%bridge, former = %previous, %source, followers, "a bridge's source router has changed");
+                Some(previous) if previous.source != *source => {
+                    tracing::warn!(%bridge, former = %previous.source, %source, followers, "a bridge's source router has changed");
                 }
-                Some((_, previous)) if previous == followers => {}
+                Some(previous) if previous.followers == *followers => {}
                 _ => {
                     tracing::info!(%bridge, %source, followers, "a bridge has a new group of gateway routers")
                 }
             }
         }
-        for (bridge, (previous, _)) in &self.logged_groups {
+        for (bridge, previous) in &self.logged_groups {
             if !groups.contains_key(bridge) {
                 let skipped = topology
                     .skipped
@@ -51,7 +54,7 @@ impl Driver {
                     .take(MAX_LOGGED_REASONS)
                     .map(ToString::to_string)
                     .collect::<Vec<_>>();
-                tracing::warn!(%bridge, source = %previous, skipped = skipped.join("; "), "a bridge has no usable gateway router any more, and is not steered");
+                tracing::warn!(%bridge, source = %previous.source, skipped = skipped.join("; "), "a bridge has no usable gateway router any more, and is not steered");
             }
         }
         self.logged_groups = groups;
@@ -59,8 +62,9 @@ impl Driver {
         for skipped in &topology.skipped {
             tracing::debug!(object = %skipped.object, reason = %skipped.reason, "a router, port or bridge is left out of the topology");
         }
-        self.attachments.want(topology);
+        self.attachments.set_topology(topology);
         self.attachments.check();
+        // The incumbents are the bridges' current source routers.
         if let Err(error) = self.state.set_sources(self.model.incumbents.clone()) {
             tracing::warn!(%error, "cannot save the source routers to the state file; a restart may choose others");
         }
@@ -70,7 +74,7 @@ impl Driver {
     pub(super) fn on_steering_changed(&mut self) {
         self.flow_losses
             .update(&self.steering_statuses.borrow(), Instant::now());
-        if self.duties == self.current_duties() {
+        if self.operating_state == self.current_operating_state() {
             self.choose_redirected_bridges();
         } else {
             self.reconcile();
@@ -80,35 +84,42 @@ impl Driver {
     /// Updates the per-bridge desired state for static bindings, resolvers, mirrors, steering and
     /// redirects. The actual writes happen later.
     pub(super) fn reconcile(&mut self) {
-        let duties = self.current_duties();
+        let operating_state = self.current_operating_state();
         if let Some(nodes) = &mut self.nodes {
-            nodes.plan(&self.model, duties.is_steering(), |bridge| {
-                duties.may_change_rows(bridge)
+            nodes.plan(&self.model, operating_state.is_steering(), |bridge| {
+                operating_state.may_change_rows(bridge)
             });
         }
         self.check_node_macs();
 
         let groups = &self.model.topology().groups;
         for bridge in groups.iter().map(|group| &group.bridge) {
-            if duties.mirrors(bridge) != self.duties.mirrors(bridge) {
-                self.neighbours.node_checks.note_steering(bridge);
+            if operating_state.mirrors(bridge) != self.operating_state.mirrors(bridge) {
+                self.monitor.node_checks.on_steering_changed(bridge);
             }
         }
-        let mirrored = || groups.iter().filter(|group| duties.mirrors(&group.bridge));
-        self.resolvers.set_groups(mirrored());
-        let followers = mirrored()
+
+        // Only mirrored bridges have a resolver and scan detection.
+        let mirrored_groups = || {
+            groups
+                .iter()
+                .filter(|group| operating_state.mirrors(&group.bridge))
+        };
+        self.resolvers.set_groups(mirrored_groups());
+        let followers = mirrored_groups()
             .flat_map(|group| &group.followers)
             .map(|router| Arc::clone(&router.name))
             .collect();
         self.scans.scanners.retain(&followers);
 
-        let members = mirrored()
+        // Configure the mirrors.
+        let members = mirrored_groups()
             .map(|group| {
                 let members = nodes::members(group, &self.config, self.nodes.as_ref());
                 (Arc::clone(&group.bridge), members)
             })
             .collect();
-        let modes = mirrored()
+        let modes = mirrored_groups()
             .map(|group| {
                 let mode = Mode {
                     setting: self.config.mirror_to,
@@ -121,14 +132,15 @@ impl Driver {
             .collect();
         if let Some(mirrors) = &mut self.mirrors {
             mirrors.set_modes(modes);
-            mirrors.regroup(members);
+            mirrors.set_groups(members);
         }
 
-        let wanted = desired_state(&self.model, &duties, &self.suspended);
-        if **self.desired.borrow() != wanted {
-            self.desired.send_replace(Arc::new(wanted));
+        // Publish the flows and port flags that the steering thread should install.
+        let desired = desired_state(&self.model, &operating_state, &self.suspended);
+        if **self.desired.borrow() != desired {
+            self.desired.send_replace(Arc::new(desired));
         }
-        self.duties = duties;
+        self.operating_state = operating_state;
         self.configure_healers();
         self.configure_lookup();
         self.apply_lookup_report();
@@ -137,8 +149,8 @@ impl Driver {
 
     /// Decides which bridges to steer, mirror and write static bindings for, based on the feature
     /// gates, the pause state and whether another program is already steering.
-    pub(super) fn current_duties(&self) -> Duties {
-        compute_duties(
+    pub(super) fn current_operating_state(&self) -> OperatingState {
+        compute_operating_state(
             &self.model,
             &self.config,
             &self.state,
@@ -147,19 +159,20 @@ impl Driver {
     }
 }
 
-pub(super) fn compute_duties(
+pub(super) fn compute_operating_state(
     model: &Model,
     config: &Config,
     state: &StateFile,
     statuses: &Statuses,
-) -> Duties {
+) -> OperatingState {
+    // Work out who steers each bridge: this agent or another program.
     let steerers = model.bridges_to_steer().into_iter().map(|bridge| {
         let steerer = statuses
             .get(bridge)
-            .map(|status| Steerer::of(status.checks, status.standing_down));
+            .map(|status| Steerer::from_checks(status.checks, status.standing_down));
         (Arc::clone(bridge), steerer.unwrap_or(Steerer::Unknown))
     });
-    Duties {
+    OperatingState {
         gates: config.gates,
         install: config.install,
         paused: state.paused(),
@@ -168,10 +181,15 @@ pub(super) fn compute_duties(
 }
 
 /// Computes the desired state for every bridge. Suspended bridges are treated as observe-only.
-pub(super) fn desired_state(model: &Model, duties: &Duties, suspended: &Suspended) -> Desired {
-    let (gates, install) = duties.flows();
+pub(super) fn desired_state(
+    model: &Model,
+    operating_state: &OperatingState,
+    suspended: &SuspendedBridges,
+) -> Desired {
+    let (gates, install) = operating_state.flows();
     let mut desired = model.desired(gates, install);
     if !suspended.is_empty() {
+        // The default feature gates leave steering off.
         let unsteered = model.desired(Gates::default(), install).into_iter();
         desired.extend(unsteered.filter(|(bridge, _)| suspended.contains_key(bridge)));
     }

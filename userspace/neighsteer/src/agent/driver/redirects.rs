@@ -1,5 +1,7 @@
 //! Feeds MAC announcements and router bindings to the redirector, and logs when redirects start and
 //! stop.
+//!
+//! A redirect sends traffic to a neighbour's new MAC until the routers' bindings have caught up.
 
 use super::Driver;
 use crate::redirect::{Announcement, Bindings};
@@ -9,16 +11,16 @@ impl Driver {
     /// disables them elsewhere. Bridges still waiting for ovnkube-node's flows are excluded.
     pub(super) fn choose_redirected_bridges(&mut self) {
         let steering = self.steering_statuses.borrow();
-        let is_steered = |bridge: &str| {
+        let should_redirect = |bridge: &str| {
             self.config.redirect
-                && self.duties.mirrors(bridge)
+                && self.operating_state.mirrors(bridge)
                 && !self.suspended.contains_key(bridge)
                 && steering
                     .get(bridge)
                     .is_some_and(|status| !status.waits_for_manager)
         };
         self.redirector
-            .set_groups(&self.model.topology().groups, is_steered);
+            .set_groups(&self.model.topology().groups, should_redirect);
         drop(steering);
         self.update_redirects(None);
     }
@@ -38,32 +40,32 @@ impl Driver {
     }
 
     /// Starts or stops redirects to match the routers' bindings and records the changes for
-    /// `neighsteer events`. `announced` holds any newly received MAC announcements and the bridge
+    /// `neighsteer events`. `received` holds any newly received MAC announcements and the bridge
     /// they arrived on.
-    pub(super) fn update_redirects(&mut self, announced: Option<(&str, &[Announcement])>) {
+    pub(super) fn update_redirects(&mut self, received: Option<(&str, &[Announcement])>) {
         self.update_routing_conditions();
         for group in &self.model.topology().groups {
             let mirror = self
                 .mirrors
                 .as_ref()
-                .and_then(|mirrors| mirrors.of_bridge(&group.bridge));
-            let rows = |ip| Bindings {
+                .and_then(|mirrors| mirrors.for_bridge(&group.bridge));
+            let bindings_for_ip = |ip| Bindings {
                 is_static: self
                     .nodes
                     .as_ref()
                     .is_some_and(|nodes| nodes.rows.has_row(ip)),
                 ..mirror.map(|mirror| mirror.bindings(ip)).unwrap_or_default()
             };
-            let announcements = announced
+            let announcements = received
                 .filter(|(bridge, _)| *bridge == &*group.bridge)
-                .map(|(_, frames)| frames)
+                .map(|(_, announcements)| announcements)
                 .unwrap_or_default();
             self.redirector
-                .update(group, &self.routing, announcements, rows);
+                .update(group, &self.routing, announcements, bindings_for_ip);
         }
         for (bridge, event) in self.redirector.take_events() {
             tracing::debug!(%bridge, %event, "a redirect has started or ended");
-            self.neighbours.note_redirect(bridge, event);
+            self.monitor.record_redirect(bridge, event);
         }
     }
 }

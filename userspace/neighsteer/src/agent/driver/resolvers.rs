@@ -1,5 +1,8 @@
 //! Forwards resolver reports to the redirector and mirrors, and notifies the resolvers when
 //! `MAC_Binding` rows change.
+//!
+//! A resolver handles a bridge's ARP and NDP packet-ins. Its lease consists of short-lived flows
+//! that expire unless the agent keeps renewing them.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +21,15 @@ impl Driver {
             ResolverEvent::ConnectionChanged => self.reconcile(),
             ResolverEvent::Report(bridge, report) => {
                 self.apply_report_to_mirror(&bridge, &report);
-                self.healers.note_replies(&bridge, report.replies());
-                let mirror = self.mirrors.as_ref().and_then(|all| all.of_bridge(&bridge));
+                self.healers.record_replies(&bridge, report.replies());
+                let mirror = self
+                    .mirrors
+                    .as_ref()
+                    .and_then(|mirrors| mirrors.for_bridge(&bridge));
                 let mut announcements = report.announcements();
-                announcements.retain(|frame| mirror.is_none_or(|mirror| !mirror.rejects(frame)));
+                announcements.retain(|announcement| {
+                    mirror.is_none_or(|mirror| !mirror.rejects(announcement))
+                });
                 if !announcements.is_empty() {
                     self.update_redirects(Some((&bridge, &announcements)));
                 }
@@ -42,7 +50,7 @@ impl Driver {
             return;
         };
         let now = mirrors.now();
-        let Some(mirror) = mirrors.of_bridge_mut(bridge) else {
+        let Some(mirror) = mirrors.for_bridge_mut(bridge) else {
             return;
         };
 
@@ -51,7 +59,8 @@ impl Driver {
         } else {
             None
         };
-        for (ip, mac) in report.apply(group, mirror, scanners, now) {
+        let known_bindings = report.apply(group, mirror, scanners, now);
+        for (ip, mac) in known_bindings {
             self.resolvers
                 .send_row_event(Some(bridge), RowEvent::Known(ip, mac));
         }
@@ -65,8 +74,8 @@ impl Driver {
         };
         let now = mirrors.now();
         for group in &self.model.topology().groups {
-            if let Some(mirror) = mirrors.of_bridge_mut(&group.bridge) {
-                mirror.claim_counted(|ip| self.neighbours.claims(group, ip), now);
+            if let Some(mirror) = mirrors.for_bridge_mut(&group.bridge) {
+                mirror.recover_missed_claims(|ip| self.monitor.claims(group, ip), now);
             }
         }
     }
@@ -80,8 +89,10 @@ impl Driver {
             .filter_map(|change| BindingRow::parse(change.uuid, change.old.as_ref()?).ok())
             .map(|row| row.ip)
             .collect();
+        let all_bridges = None;
         for ip in addresses {
-            self.resolvers.send_row_event(None, RowEvent::Deleted(ip));
+            self.resolvers
+                .send_row_event(all_bridges, RowEvent::Deleted(ip));
         }
     }
 
@@ -92,6 +103,7 @@ impl Driver {
             self.resolvers
                 .send_row_event(Some(&bridge), RowEvent::Learnt(ip, mac));
         }
+        // `managers` describes ovnkube-node's flows on each bridge.
         self.resolvers.set_managers(&self.managers.borrow());
         let steering = self.steering_statuses.borrow();
         let can_write = self.mirrors.as_ref().is_some_and(Mirrors::can_write);

@@ -1,5 +1,9 @@
 //! Keeps the shared lookup and the mirrors in sync. The lookup receives the router groups and
 //! per-address exceptions, and reports back where it is active.
+//!
+//! The lookup lets a follower without a row use the source's binding. An exception pins an address
+//! to another MAC, or excludes it (`None`). A muted follower has no room for more rows, so its
+//! lookups send no packet-ins.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,11 +14,9 @@ use crate::{agent::monitor::switch::integration_bridge, mirror::Mirror, topology
 
 impl Driver {
     fn groups_with_followers(&self) -> impl Iterator<Item = &BridgeGroup> {
-        self.model
-            .topology()
-            .groups
-            .iter()
-            .filter(|group| self.duties.mirrors(&group.bridge) && !group.followers.is_empty())
+        self.model.topology().groups.iter().filter(|group| {
+            self.operating_state.mirrors(&group.bridge) && !group.followers.is_empty()
+        })
     }
 
     pub(super) fn configure_lookup(&self) {
@@ -26,9 +28,11 @@ impl Driver {
 
         // Keep the previous agent's flows until the bridges have been checked once.
         let is_starting = self.model.topology().groups.iter().any(|group| {
-            self.duties.expects_steering(&group.bridge) && !self.duties.mirrors(&group.bridge)
+            self.operating_state.expects_steering(&group.bridge)
+                && !self.operating_state.mirrors(&group.bridge)
         });
-        if !(is_starting && groups.is_empty()) {
+        let keep_previous_flows = is_starting && groups.is_empty();
+        if !keep_previous_flows {
             self.lookup
                 .set_groups(integration_bridge(self.model.rows()), groups);
             self.update_lookup_groups();
@@ -40,9 +44,12 @@ impl Driver {
     /// neighbour.
     pub(super) fn update_lookup_groups(&self) {
         self.lookup.update_groups(|bridge, group| {
-            let mirror = self.mirrors.as_ref().and_then(|all| all.of_bridge(bridge));
-            let kept = mirror.into_iter().flat_map(Mirror::kept_macs);
-            group.exceptions = kept.map(|(ip, mac)| (ip, Some(mac))).collect();
+            let mirror = self
+                .mirrors
+                .as_ref()
+                .and_then(|mirrors| mirrors.for_bridge(bridge));
+            let pinned_macs = mirror.into_iter().flat_map(Mirror::kept_macs);
+            group.exceptions = pinned_macs.map(|(ip, mac)| (ip, Some(mac))).collect();
             group
                 .exceptions
                 .extend(self.config.node_addresses.iter().map(|ip| (*ip, None)));

@@ -8,8 +8,8 @@ use tokio::{sync::watch, time::sleep};
 
 use super::{
     Driver, GroupSummaries, commands, host, nodes,
-    reconcile::{compute_duties, desired_state},
-    suspension::{HealthChecks, Suspended},
+    reconcile::{compute_operating_state, desired_state},
+    suspension::{HealthChecks, SuspendedBridges},
 };
 use crate::{
     agent::{
@@ -20,7 +20,7 @@ use crate::{
         },
         bindings::{
             mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
-            scan_limits::Scans, shared_lookup::SharedLookup,
+            scan_limits::ScanLimiter, shared_lookup::SharedLookup,
         },
         clock::Clock,
         config::Config,
@@ -33,7 +33,7 @@ use crate::{
         healing::{Healers, RepairLog},
         mode::NodeMode,
         model::Model,
-        monitor::Neighbours,
+        monitor::NeighbourMonitor,
         process::{systemd, task_thread::TaskThread},
         state::StateFile,
         steering::{
@@ -47,7 +47,7 @@ use crate::{
 
 /// How long startup may continue after SIGTERM. The Helm chart allows a 10 s grace period, and
 /// shutdown needs up to 5 s of that.
-const START_TIMEOUT_AT_STOP: Duration = Duration::from_secs(3);
+const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// Runs the agent until `shutdown` completes, serving `/why` requests with `why`.
 ///
@@ -62,9 +62,9 @@ pub(crate) async fn run_with(
     shutdown: impl Future<Output = ()>,
     has_successor: impl Fn() -> bool,
 ) -> anyhow::Result<()> {
-    let node = &config.connection.host;
-    node.mode.check(config.gates)?;
-    if node.mode == NodeMode::DpuHost {
+    let host_config = &config.connection.host;
+    host_config.mode.check(config.gates)?;
+    if host_config.mode == NodeMode::DpuHost {
         return host_agent::run(config, why, shutdown).await;
     }
     config.nodes.check()?;
@@ -78,66 +78,76 @@ pub(crate) async fn run_with(
         () = &mut shutdown => return Ok(()),
     };
     let state = StateFile::open(&config.state_directory)?;
-    if let Some(damage) = state.put_aside() {
+    if let Some(damage) = state.back_up_if_damaged() {
         tracing::warn!(%damage, "starting with a damaged state file, which is kept as state.json.damaged");
     }
     let manages_static_rows = config.nodes.source.is_some()
         || config.nodes.keep_rows
         || config.gates.steering()
         || !state.static_ports().is_empty();
-    let mut host = HostSide::of(node);
+    let mut dpu_host = HostSide::from_config(host_config);
     http::start(&config, why, &mut control);
     systemd::ready();
 
     // Load the databases, build the topology and attach the eBPF programs.
     let switch = config.switch();
     let start = async {
-        let links = match &mut host {
+        let link_watch = match &mut dpu_host {
             Some(host) => Some(host::watch_links(host).await?),
             None => None,
         };
         let (databases, batches) =
             Databases::connect(&config.connection, manages_static_rows).await?;
         let mut model = Model::default();
+        // Prefer the source routers that the previous run chose.
         model.incumbents = state.sources();
         let mut routing = Routing::default();
         for batch in batches {
             model.apply(&batch.changes);
             routing.apply(&batch.changes);
         }
-        representors::read_and_rebuild(&mut model, host.as_mut()).await?;
+        representors::read_and_rebuild(&mut model, dpu_host.as_mut()).await?;
         if let Err(error) = model.check_bridges() {
             tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
         }
 
         let inherited = nodes::find_inherited_rows(&config, &model, &state).await;
+        // `--flows complete` cannot be used on a bridge that OVN-Kubernetes manages.
         ensure_unmanaged(&model, &config, &switch).await?;
         warn_if_cannot_drop(&model, &config);
         let mut attachments = Attachments::from_config(&config);
-        attachments.want(model.topology());
+        attachments.set_topology(model.topology());
         attachments.attach_first().await;
-        anyhow::Ok((databases, model, routing, attachments, links, inherited))
+        anyhow::Ok((
+            databases,
+            model,
+            routing,
+            attachments,
+            link_watch,
+            inherited,
+        ))
     };
 
     let mut is_stopping = false;
-    let give_up = async {
+    let abort_startup = async {
         shutdown.as_mut().await;
         is_stopping = true;
         // Removing the previous agent's flags and fallback flows requires the bridge topology, so
         // allow startup some time to finish.
         let mut bridges = state.state().bridges.into_values();
         if !has_successor() && bridges.any(|bridge| !bridge.no_flood_set.is_empty()) {
-            tracing::info!("finishing the start, to remove the former agent's flags");
-            sleep(START_TIMEOUT_AT_STOP).await;
+            tracing::info!("finishing startup in order to remove the previous agent's flags");
+            sleep(STARTUP_GRACE_PERIOD).await;
+            // Only reached if startup did not finish in time.
             tracing::warn!(
-                "no-flood flags and fallback flows stay; `neighsteer cleanup` removes them"
+                "no-flood flags and fallback flows were left in place; `neighsteer cleanup` removes them"
             );
         }
     };
     // Keep responding to health probes and signals during startup.
-    let (databases, model, routing, attachments, links, inherited) = tokio::select! {
+    let (databases, model, routing, attachments, link_watch, inherited) = tokio::select! {
         started = start => started?,
-        () = give_up => return Ok(()),
+        () = abort_startup => return Ok(()),
         error = control.reject_while_starting() => return Err(error),
     };
 
@@ -147,19 +157,20 @@ pub(crate) async fn run_with(
     let redirector = Redirector::new(&switch, clock.clone());
     let healers = Healers::new(&switch, clock.clone());
     let lookup = SharedLookup::start(switch.clone(), clock.clone());
-    let duties = compute_duties(&model, &config, &state, &Statuses::new());
-    let wanted = desired_state(&model, &duties, &Suspended::new());
-    let (desired, desired_receiver) = watch::channel(Arc::new(wanted));
-    let (statuses, steering) = watch::channel(Statuses::new());
+    let operating_state = compute_operating_state(&model, &config, &state, &Statuses::new());
+    let initial_state = desired_state(&model, &operating_state, &SuspendedBridges::new());
+    let (desired, desired_receiver) = watch::channel(Arc::new(initial_state));
+    let (status_sender, steering_statuses) = watch::channel(Statuses::new());
     let task = Steering {
         switch,
         state: state.clone(),
         check_interval: config.check_interval,
         desired: desired_receiver,
-        statuses,
+        statuses: status_sender,
     };
     // Use a dedicated thread so that queries and database updates cannot delay flow repair.
     let thread = TaskThread::start("steering").context("cannot start the steering thread")?;
+    // Carries what the steering thread finds in ovnkube-node's flows.
     let (managers_sender, managers) = watch::channel(Managers::new());
     let steering_failed = thread.supervise(task.run_and_report(managers_sender));
 
@@ -168,13 +179,13 @@ pub(crate) async fn run_with(
         let client = databases.southbound.client.clone();
         let lock = client.lock(lock_name("mirror", &databases.chassis))?;
         let mut mirrors = Mirrors::new(client, Some(lock), clock.clone(), config.mirror);
-        mirrors.ipv4_only = host.is_some();
+        mirrors.ipv4_only = dpu_host.is_some();
         Some(mirrors)
     } else {
         None
     };
-    let neighbours = Neighbours::from_config(&config, clock.clone());
-    let reporter = config
+    let monitor = NeighbourMonitor::from_config(&config, clock.clone());
+    let event_reporter = config
         .nodes
         .source
         .as_ref()
@@ -190,50 +201,52 @@ pub(crate) async fn run_with(
         None
     };
 
-    let followed = [&databases.ovs, &databases.northbound, &databases.southbound];
+    let monitored = [&databases.ovs, &databases.northbound, &databases.southbound];
     let connected = DatabaseStatus {
         synced: true,
         connected: true,
         ..DatabaseStatus::default()
     };
-    let statuses = followed.map(|followed| (followed.database.name(), connected.clone()));
+    let database_statuses =
+        monitored.map(|monitored| (monitored.database.name(), connected.clone()));
     let mut driver = Driver {
         lookup,
-        scans: Scans::start(&config, &databases.chassis),
+        scans: ScanLimiter::start(&config, &databases.chassis),
         config,
         databases,
         model,
         routing,
         monitored_datapaths: BTreeSet::new(),
-        dpu_host: host,
-        link_watch: links,
+        dpu_host,
+        link_watch,
         mirrors,
         nodes,
-        neighbours,
-        event_reporter: reporter,
+        monitor,
+        event_reporter,
         resolvers,
         redirector,
         healers,
         repair_log: RepairLog::default(),
         attachments,
         desired,
-        steering_statuses: steering,
+        steering_statuses,
         managers,
         flow_losses: Losses::default(),
-        database_statuses: statuses.into(),
+        database_statuses: database_statuses.into(),
         logged_groups: GroupSummaries::new(),
         control,
         state,
-        duties,
+        operating_state,
         health_checks: HealthChecks::new(),
-        suspended: Suspended::new(),
+        suspended: SuspendedBridges::new(),
     };
 
     if driver.state.paused() {
-        commands::log_pause(true);
+        commands::log_paused();
     }
     driver.update_datapath_conditions();
     driver.on_groups_changed();
+    // If the signal arrived during startup, its future has completed and must not be polled again.
     let shutdown = async {
         if !is_stopping {
             shutdown.await;

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_ovn::stand_down::Duties;
+use neighsteer_ovn::stand_down::OperatingState;
 use tokio::{
     task::JoinSet,
     time::{Interval, MissedTickBehavior, interval},
@@ -15,14 +15,14 @@ use tokio::{
 
 use super::Driver;
 use crate::{
-    agent::{bindings::obstacle::Obstacle, db::transact::Heartbeat, tasks::pass_on_panic},
+    agent::{bindings::obstacle::Obstacle, db::transact::Heartbeat, tasks::propagate_panic},
     ids::OfPort,
     rows::Database,
     topology::BridgeGroup,
 };
 
 /// Maps each suspended bridge to the reason for its suspension.
-pub(super) type Suspended = BTreeMap<Arc<str>, Obstacle>;
+pub(super) type SuspendedBridges = BTreeMap<Arc<str>, Obstacle>;
 
 /// The timer and southbound heartbeat used to track mirror health.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ impl HealthChecks {
         tokio::select! {
             biased;
             Some(result) = self.heartbeat.join_next() => HealthEvent::Heartbeat(
-                result.map_err(pass_on_panic).unwrap_or(Heartbeat::Unanswered),
+                result.map_err(propagate_panic).unwrap_or(Heartbeat::Unanswered),
             ),
             _ = self.ticks.tick() => HealthEvent::Tick,
         }
@@ -85,6 +85,7 @@ impl Driver {
         if self.disconnected_database().is_some() {
             return;
         }
+        // `managers` describes ovnkube-node's flows, which name the routers' ports.
         let managers = self.managers.borrow();
         let excluded_ports = self.model.topology().groups.iter().filter_map(|group| {
             let ports = managers.get(&group.bridge)?.routers_outside(group);
@@ -103,22 +104,24 @@ impl Driver {
         if heartbeat.is_empty() && mirrors.health.take_heartbeat() {
             heartbeat.spawn(mirrors.heartbeat());
         }
-        if self.recompute_suspended_bridges(&self.duties.clone()) {
+        if self.recompute_suspended_bridges(&self.operating_state.clone()) {
             self.reconcile();
         }
     }
 
     /// Recomputes which bridges are suspended. Returns `true` if the set changed.
-    pub(super) fn recompute_suspended_bridges(&mut self, duties: &Duties) -> bool {
+    pub(super) fn recompute_suspended_bridges(&mut self, operating_state: &OperatingState) -> bool {
         let grace = self.config.mirror_grace;
-        let southbound = self
+        let southbound_obstacle = self
             .mirrors
             .as_ref()
             .and_then(|mirrors| mirrors.health.obstacle(grace));
-        let mut suspended = Suspended::new();
+        let mut suspended = SuspendedBridges::new();
         for group in &self.model.topology().groups {
-            if duties.expects_steering(&group.bridge)
-                && let Some(obstacle) = southbound.clone().or_else(|| self.obstacle_of(group))
+            if operating_state.expects_steering(&group.bridge)
+                && let Some(obstacle) = southbound_obstacle
+                    .clone()
+                    .or_else(|| self.bridge_obstacle(group))
             {
                 suspended.insert(Arc::clone(&group.bridge), obstacle);
             }
@@ -131,13 +134,13 @@ impl Driver {
         for (bridge, reason) in &self.suspended {
             if !previous.contains_key(bridge) {
                 tracing::warn!(%bridge, %reason, "the agent cannot mirror, and stops steering until it can");
-                self.neighbours.node_checks.note_steering(bridge);
+                self.monitor.node_checks.on_steering_changed(bridge);
             }
         }
         for bridge in previous.keys() {
-            if !self.suspended.contains_key(bridge) && duties.expects_steering(bridge) {
+            if !self.suspended.contains_key(bridge) && operating_state.expects_steering(bridge) {
                 tracing::info!(%bridge, "the agent can mirror again, and resumes steering");
-                self.neighbours.node_checks.note_steering(bridge);
+                self.monitor.node_checks.on_steering_changed(bridge);
             }
         }
         true
@@ -146,21 +149,21 @@ impl Driver {
     /// Returns a bridge-specific reason to suspend steering, if any. Losing the northbound or Open
     /// vSwitch database only matters once a new router appears, since the cached rows cover the
     /// existing ones.
-    fn obstacle_of(&self, group: &BridgeGroup) -> Option<Obstacle> {
+    fn bridge_obstacle(&self, group: &BridgeGroup) -> Option<Obstacle> {
         if !self.resolvers.is_connected(&group.bridge) {
             return Some(Obstacle::NoPacketIns);
         }
-        let lost = self.disconnected_database()?;
-        let outside = self
+        let database = self.disconnected_database()?;
+        let ungrouped_ports = self
             .managers
             .borrow()
             .get(&group.bridge)?
             .routers_outside(group);
         let excluded_ports = self.health_checks.excluded_ports.get(&group.bridge);
-        if outside.is_subset(excluded_ports.unwrap_or(&BTreeSet::new())) {
+        if ungrouped_ports.is_subset(excluded_ports.unwrap_or(&BTreeSet::new())) {
             return None;
         }
-        Some(Obstacle::UnknownRouter(lost))
+        Some(Obstacle::UnknownRouter(database))
     }
 
     /// Returns the name of a disconnected database that is needed to discover new routers.

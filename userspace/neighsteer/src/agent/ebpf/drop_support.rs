@@ -19,9 +19,9 @@ pub(crate) fn why_cannot_drop(group: &BridgeGroup, config: &Config) -> Option<&'
             "no eBPF program can drop frames on a port of type dpdk; use --validate count",
         );
     }
-    let in_tc = config.validate == Validate::Drop && config.hook == Some(Hook::Tc);
+    let drops_in_tc = config.validate == Validate::Drop && config.hook == Some(Hook::Tc);
     let is_netdev = !group.has_kernel_datapath();
-    if in_tc && is_netdev {
+    if drops_in_tc && is_netdev {
         Some(
             "its datapath (netdev) takes frames before tc, so invalid frames are counted as dropped but still \
          reach the bridge; use --datapath xdp",

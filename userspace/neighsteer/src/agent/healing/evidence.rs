@@ -1,5 +1,8 @@
 //! Collects healing input from an uplink's eBPF program: reports of unanswered traffic, and replies
 //! to probes.
+//!
+//! A *path* is a neighbour's IP address together with the MAC that packets for it are sent to. A
+//! path that carries no return traffic suggests that the MAC is stale.
 
 use std::{
     collections::BTreeMap,
@@ -25,6 +28,7 @@ use crate::{
 /// drains everything queued before it began.
 const MAX_REPORTS: usize = 8_192;
 
+/// Reads the path reports from one uplink's eBPF maps.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     /// Identifies the uplink's maps, and holds the open handle to them.
@@ -66,6 +70,7 @@ impl Evidence {
         let blind_spot = attachments.path_blind_spot(group);
         if let Some((_, paths)) = &mut self.open_maps {
             let result = match blind_spot {
+                // Return traffic would be missed, so track neither subnets nor neighbours.
                 Some(_) => paths.get_mut().track(&[], false),
                 None => paths.get_mut().track(&subnets(group), track_neighbours),
             };
@@ -120,9 +125,10 @@ impl Evidence {
     }
 }
 
-/// Returns the node's addresses and their prefix lengths.
+/// Returns the node's addresses and their prefix lengths. The length is `u8::MAX` for an address
+/// outside every on-link subnet.
 fn subnets(group: &BridgeGroup) -> Vec<(IpAddr, u8)> {
-    let length = |ip| {
+    let prefix_length = |ip| {
         let network = group
             .on_link
             .networks()
@@ -132,6 +138,6 @@ fn subnets(group: &BridgeGroup) -> Vec<(IpAddr, u8)> {
     group
         .node_addresses
         .iter()
-        .map(|ip| (*ip, length(*ip)))
+        .map(|ip| (*ip, prefix_length(*ip)))
         .collect()
 }

@@ -21,7 +21,7 @@ pub(crate) use self::{
 use super::{
     clock::Clock,
     ebpf::attach::Attachments,
-    tasks::{if_any, pass_on_panic},
+    tasks::{or_pending, propagate_panic},
 };
 use crate::{
     datapath::paths::PathReport, ids::Mac, openflow::Switch, time::Millis, topology::BridgeGroup,
@@ -47,11 +47,12 @@ pub(crate) struct Healers {
 #[derive(Debug)]
 struct Bridge {
     healer: Healer,
+    /// Reads the eBPF program's reports of unanswered traffic and replies.
     evidence: Evidence,
     /// Dropping this stops the bridge's sender task.
     frames: mpsc::Sender<PacketOuts>,
     send_results: mpsc::Receiver<SendResult>,
-    /// When the healer should next run. New input sets this to zero so that it runs immediately.
+    /// When the healer should next run. New input sets this to [`IMMEDIATELY`].
     run_at: Option<Millis>,
     /// The addresses being probed, as of the last run.
     awaited_replies: BTreeMap<IpAddr, Mac>,
@@ -73,12 +74,12 @@ impl Healers {
     }
 
     /// Creates or removes healers to match `groups` and picks up changes to the eBPF attachments.
-    /// Each bridge enters the `wanted` state, provided that its uplink supports healing.
+    /// Each bridge enters `desired_state`, provided that its uplink supports healing.
     pub(crate) fn configure(
         &mut self,
         groups: &[BridgeGroup],
         attachments: &Attachments,
-        wanted: State,
+        desired_state: State,
     ) {
         self.bridges
             .retain(|name, _| groups.iter().any(|group| group.bridge == *name));
@@ -107,14 +108,15 @@ impl Healers {
                     }
                 });
 
+            // The reason why healing is unavailable on this uplink, if it is.
             let reason = bridge
                 .evidence
-                .sync_maps(group, attachments, wanted == State::Active)
+                .sync_maps(group, attachments, desired_state == State::Active)
                 .err();
-            let state = if wanted == State::Active && reason.is_some() {
+            let state = if desired_state == State::Active && reason.is_some() {
                 State::Unavailable
             } else {
-                wanted
+                desired_state
             };
             if state != bridge.status.state {
                 tracing::info!(bridge = %group.bridge, reason, "healing is {state}");
@@ -142,7 +144,7 @@ impl Healers {
     }
 
     /// Records replies that the resolver received as packet-ins.
-    pub(crate) fn note_replies(
+    pub(crate) fn record_replies(
         &mut self,
         bridge: &str,
         replies: impl Iterator<Item = (IpAddr, Mac)>,
@@ -167,24 +169,29 @@ impl Healers {
         };
         let due = deadlines.chain(next_read_at).min();
 
+        // Completes when any bridge has a send result or eBPF reports.
         let input = poll_fn(|context| {
             let mut poll = Poll::Pending;
             for bridge in self.bridges.values_mut() {
-                if let Poll::Ready(Some(result)) = bridge.send_results.poll_recv(context) {
-                    bridge.healer.on_send_result(result, self.clock.now().at);
-                } else if !may_read || !bridge.evidence.has_reports(context) {
-                    continue;
+                let has_input = match bridge.send_results.poll_recv(context) {
+                    Poll::Ready(Some(result)) => {
+                        bridge.healer.on_send_result(result, self.clock.now().at);
+                        true
+                    }
+                    _ => may_read && bridge.evidence.has_reports(context),
+                };
+                if has_input {
+                    bridge.run_at = Some(IMMEDIATELY);
+                    poll = Poll::Ready(());
                 }
-                bridge.run_at = Some(IMMEDIATELY);
-                poll = Poll::Ready(());
             }
             poll
         });
         tokio::select! {
             biased;
             () = input => {}
-            () = if_any(due.map(|due| sleep_until(self.clock.instant(due).into()))) => {}
-            Some(Err(error)) = self.senders.join_next() => pass_on_panic(error),
+            () = or_pending(due.map(|due| sleep_until(self.clock.instant(due).into()))) => {}
+            Some(Err(error)) = self.senders.join_next() => propagate_panic(error),
         }
     }
 
@@ -197,6 +204,7 @@ impl Healers {
             return None;
         }
 
+        // Feed the eBPF reports and packet-ins to the healer.
         let mut reports = bridge.evidence.take_reports();
         if !reports.is_empty() {
             self.next_read_at = now.after(READ_INTERVAL_MS);
@@ -221,6 +229,7 @@ impl Healers {
             }
         }
 
+        // Send the healer's frames, unless the replies to them would be missed.
         let output = healer.poll(&node, now);
         bridge.awaited_replies = healer.awaited_replies();
         let sees_replies = bridge.evidence.set_probed(&bridge.awaited_replies);

@@ -11,7 +11,7 @@ use neighsteer_ovn::healing::{Node, OtherClaim, Path, Traffic};
 
 use super::evidence::Evidence;
 use crate::{
-    agent::monitor::{Known, Neighbours},
+    agent::monitor::{AgentView, NeighbourMonitor},
     diagnosis::incidents::Bindings,
     ids::{Mac, OfPort},
     mirror::Mirror,
@@ -22,8 +22,8 @@ use crate::{
 /// The parts of the agent that a bridge's healer reads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sources<'a> {
-    pub(crate) known: Known<'a>,
-    pub(crate) monitor: &'a Neighbours,
+    pub(crate) agent: AgentView<'a>,
+    pub(crate) monitor: &'a NeighbourMonitor,
     pub(crate) routing: &'a Routing,
     /// Whether `routing` is current.
     pub(crate) has_northbound: bool,
@@ -41,6 +41,7 @@ pub(super) struct View<'a> {
     evidence: &'a Evidence,
     mirror: Option<&'a Mirror>,
     bindings: Option<Bindings<'a>>,
+    /// Whether every router's `MAC_Binding` rows are loaded. Computed on first use.
     has_all_rows: OnceCell<bool>,
     egress_ips: OnceCell<BTreeSet<IpAddr>>,
 }
@@ -52,11 +53,11 @@ impl<'a> Sources<'a> {
             group,
             evidence,
             mirror: self
-                .known
+                .agent
                 .mirrors
-                .and_then(|mirrors| mirrors.of_bridge(&group.bridge)),
+                .and_then(|mirrors| mirrors.for_bridge(&group.bridge)),
             bindings: if self.has_southbound {
-                self.monitor.bindings(group, self.known)
+                self.monitor.bindings(group, self.agent)
             } else {
                 None
             },
@@ -76,6 +77,7 @@ impl Node for View<'_> {
     }
 
     fn fans_out_replies(&self) -> bool {
+        // A bridge that nobody steers copies each reply to every router.
         !self.sources.is_mirrored && !self.sources.is_steered_by_other
     }
 
@@ -89,8 +91,10 @@ impl Node for View<'_> {
 
     fn macs_in_use(&self, ip: IpAddr) -> BTreeSet<Mac> {
         let mut macs = self.bindings.map(|rows| rows.macs(ip)).unwrap_or_default();
-        macs.extend(self.mirror.and_then(|mirror| mirror.shared_mac(ip)));
-        if let Some(nodes) = self.sources.known.nodes {
+        if let Some(mac) = self.mirror.and_then(|mirror| mirror.shared_mac(ip)) {
+            macs.insert(mac);
+        }
+        if let Some(nodes) = self.sources.agent.nodes {
             macs.extend(nodes.probes.failovers.mac(&self.group.bridge, ip));
         }
         let has_all_rows = || {
@@ -133,7 +137,7 @@ impl Node for View<'_> {
     }
 
     fn awaits_probe(&self, ip: IpAddr, mac: Mac) -> bool {
-        let nodes = self.sources.known.nodes;
+        let nodes = self.sources.agent.nodes;
         self.mirror
             .is_some_and(|mirror| mirror.awaits_probe(ip, mac))
             || nodes.is_some_and(|nodes| nodes.probes.awaits(&self.group.bridge, ip, mac))

@@ -15,6 +15,7 @@ const CONTROLLER_ID: u16 = 0x6e7f;
 /// An idle connection is closed after this time, before ovs-vswitchd would send an echo request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// A batch of Ethernet frames, each with the way it is injected into the bridge.
 pub(super) type PacketOuts = Vec<(Via, Vec<u8>)>;
 
 /// Sends each batch and reports whether ovs-vswitchd processed it. Exits when `batches` is closed.
@@ -25,7 +26,7 @@ pub(super) async fn run(
     results: mpsc::Sender<SendResult>,
 ) {
     let mut connection = None;
-    let mut has_failed = false;
+    let mut last_send_failed = false;
     loop {
         let batch = if let Ok(batch) = timeout(IDLE_TIMEOUT, batches.recv()).await {
             batch
@@ -38,13 +39,14 @@ pub(super) async fn run(
         };
         match send(&switch, &bridge, connection.take(), batch).await {
             Ok(open) => connection = Some(open),
-            Err(_) if has_failed => {}
+            // Only log the first failure in a row.
+            Err(_) if last_send_failed => {}
             Err(error) => {
                 tracing::warn!(%bridge, error = %chain(&error), "cannot send probes; retrying")
             }
         }
-        has_failed = connection.is_none();
-        let result = if has_failed {
+        last_send_failed = connection.is_none();
+        let result = if last_send_failed {
             SendResult::Failed
         } else {
             SendResult::Sent
@@ -67,7 +69,7 @@ async fn send(
     };
     for (via, frame) in batch {
         match via {
-            Via::Normal(port) => connection.switch(port, &frame)?,
+            Via::Normal(port) => connection.output_normal(port, &frame)?,
             Via::Output(Port::Number(port)) => connection.output(port, &frame)?,
             Via::Output(Port::Local) => connection.output_local(&frame)?,
         }

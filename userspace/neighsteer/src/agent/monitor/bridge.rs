@@ -11,12 +11,12 @@ use neighsteer_ovn::node_checks::Urgency;
 
 use super::{
     counters::{BridgeReading, InterfaceCounts, sender_counts},
-    frame_log::Events,
+    frame_log::EventLog,
 };
 use crate::{
     datapath::Direction,
     diagnosis::incidents::{
-        AgentMode, Attempts, BindingGrowth, Bindings, BlindSpot, Carrier, Destinations, Forwarding,
+        AgentMode, Attempts, BindingGrowth, Bindings, BlindSpot, Carrier, Destinations, FdbHistory,
         HostTraffic, NeighborTable, OwnAddresses, RequestTable, UplinkCounts,
     },
     gateway::{Gateway, NextHops},
@@ -62,7 +62,7 @@ pub(super) struct Bridge {
     /// Addresses with unanswered requests. These may turn out to belong to a service.
     unanswered_addresses: BTreeMap<IpAddr, ServiceCheck>,
     pub(super) next_hops: NextHops,
-    pub(super) neighbors: NeighborTable,
+    pub(super) neighbours: NeighborTable,
     /// This node's ARP requests and NS; `None` if they or their replies cannot be counted on the
     /// uplink.
     pub(super) requests: Option<RequestTable>,
@@ -70,6 +70,7 @@ pub(super) struct Bridge {
     /// Unanswered TCP SYNs and echo requests from `destinations` that cannot be attributed to a
     /// firewall.
     pub(super) attempts: Vec<Attempts>,
+    /// Why the eBPF program misses some of the uplink's traffic, if it does.
     pub(super) blind_spot: Option<BlindSpot>,
     pub(super) carrier: Carrier,
     pub(super) own_addresses: OwnAddresses,
@@ -83,7 +84,7 @@ pub(super) struct Bridge {
     /// The kernel's resolved neighbours on the bridge's own interface.
     pub(super) kernel_neighbours: BTreeMap<IpAddr, Mac>,
     /// The history of the bridge's forwarding table (FDB).
-    pub(super) forwarding: Forwarding,
+    pub(super) forwarding: FdbHistory,
     pub(super) binding_growth: BindingGrowth,
 }
 
@@ -91,12 +92,12 @@ impl Bridge {
     pub(super) fn new(group: &BridgeGroup) -> Self {
         Self {
             mode: AgentMode::default(),
-            configured_gateway: Gateway::of(group),
-            gateway: Gateway::of(group),
+            configured_gateway: Gateway::for_group(group),
+            gateway: Gateway::for_group(group),
             service_addresses: Arc::default(),
             unanswered_addresses: BTreeMap::new(),
             next_hops: NextHops::default(),
-            neighbors: NeighborTable::default(),
+            neighbours: NeighborTable::default(),
             requests: None,
             destinations: Destinations::default(),
             attempts: Vec::new(),
@@ -107,7 +108,7 @@ impl Bridge {
             uplink_counts: UplinkCounts::default(),
             interface_counts: BTreeMap::new(),
             kernel_neighbours: BTreeMap::new(),
-            forwarding: Forwarding::default(),
+            forwarding: FdbHistory::default(),
             binding_growth: BindingGrowth::default(),
         }
     }
@@ -119,11 +120,11 @@ impl Bridge {
         mode: AgentMode,
         is_local_gateway: bool,
     ) {
-        self.configured_gateway = Gateway::of(group)
+        self.configured_gateway = Gateway::for_group(group)
             .with_nat_addresses(rows)
             .with_local_mode(is_local_gateway);
         self.mode = mode;
-        self.binding_growth = BindingGrowth::of(group, rows);
+        self.binding_growth = BindingGrowth::detect(group, rows);
     }
 
     /// Updates the bridge's neighbours, unanswered requests and carrier from a reading taken at
@@ -135,7 +136,7 @@ impl Bridge {
         reading: BridgeReading,
         bindings: Option<Bindings<'_>>,
         nodes: Option<(&Inventory, Option<&Arc<str>>)>,
-        events: &mut Events,
+        events: &mut EventLog,
         time: ReadingTime,
     ) {
         let ReadingTime { read_at, now } = time;
@@ -145,7 +146,7 @@ impl Bridge {
         } else {
             None
         };
-        self.destinations.read(destinations.unwrap_or_default());
+        self.destinations.update(destinations.unwrap_or_default());
         self.gateway = self
             .configured_gateway
             .clone()
@@ -154,7 +155,7 @@ impl Bridge {
             .with_host_addresses(reading.host_addresses);
         // Forget all neighbours if no interface could be read.
         if reading.interfaces.is_empty() {
-            self.neighbors = NeighborTable::default();
+            self.neighbours = NeighborTable::default();
         }
 
         // Split each interface's reading into events, senders and totals.
@@ -167,7 +168,7 @@ impl Bridge {
                 std::mem::take(&mut counts.events),
                 now,
             );
-            let claims = std::mem::take(&mut counts.senders)
+            let interface_senders = std::mem::take(&mut counts.senders)
                 .into_iter()
                 .map(|sender| {
                     let port = if sender.direction == Direction::Ingress {
@@ -177,10 +178,11 @@ impl Bridge {
                     };
                     sender_counts(&sender, port)
                 });
-            senders.push((Arc::clone(&interface), claims.collect()));
+            senders.push((Arc::clone(&interface), interface_senders.collect()));
             interface_counts.insert(interface, counts);
         }
         self.own_addresses.interfaces = reading.host_interfaces;
+        // Remove the host's own traffic from `senders`, and note its frame count per interface.
         let host_frames =
             self.host_traffic
                 .remove(group, &self.own_addresses.interfaces, &mut senders);
@@ -189,11 +191,12 @@ impl Bridge {
         let mut incoming = Vec::new();
         let mut outgoing = Vec::new();
         let mut frames = 0;
-        let mut behind_uplink = Vec::new();
+        let mut uplink_member_senders = Vec::new();
         for (interface, senders) in senders {
             let is_uplink = group.counted_interfaces().any(|name| *name == interface);
+            // Interfaces behind a bond or patch port are merged into one uplink below.
             if is_uplink && group.uplink_path.is_some() {
-                behind_uplink.push((interface, senders));
+                uplink_member_senders.push((interface, senders));
                 continue;
             }
             // Ignore egress on non-uplink ports. Those frames were either counted on ingress or
@@ -209,34 +212,43 @@ impl Bridge {
             let total = interface_counts
                 .get(&interface)
                 .map_or(0, InterfaceCounts::frames);
-            let before = self
+            let previous_total = self
                 .interface_counts
                 .get(&interface)
                 .map_or(total, InterfaceCounts::frames);
-            let new_frames = total.checked_sub(before).unwrap_or(total);
+            let new_frames = total.checked_sub(previous_total).unwrap_or(total);
             frames +=
                 new_frames.saturating_sub(host_frames.get(&interface).copied().unwrap_or_default());
         }
-        let (merged, uplink_frames) = self.uplink_counts.read(group, behind_uplink);
+        let (merged, uplink_frames) = self
+            .uplink_counts
+            .merge_senders(group, uplink_member_senders);
         let senders = incoming.into_iter().chain(merged).chain(outgoing);
 
         // Without the uplink's senders, every request would look unanswered.
-        let is_complete = group
+        let has_all_uplink_counts = group
             .counted_interfaces()
             .all(|name| interface_counts.contains_key(name));
         let request_counts = match reading.requests {
-            Some(counts) if is_complete => Some(UplinkCounts::requests(group, counts)),
+            Some(counts) if has_all_uplink_counts => {
+                Some(UplinkCounts::merge_requests(group, counts))
+            }
             _ => None,
         };
-        self.neighbors.read_requests(request_counts.as_deref());
-        self.neighbors
-            .read(senders, frames + uplink_frames, read_at);
-        self.neighbors
-            .follow_repairs(bindings, &self.kernel_neighbours, read_at);
+        self.neighbours.update_requests(request_counts.as_deref());
+        self.neighbours
+            .update(senders, frames + uplink_frames, read_at);
+        // A dispute is an address that several MACs claim.
+        self.neighbours
+            .close_repaired_disputes(bindings, &self.kernel_neighbours, read_at);
         self.own_addresses
-            .read_identity((group, &self.gateway), nodes, read_at);
-        self.own_addresses
-            .read(&self.neighbors, &self.gateway, group.bridge_mac, read_at);
+            .update_identity(group, &self.gateway, nodes, read_at);
+        self.own_addresses.update_conflicts(
+            &self.neighbours,
+            &self.gateway,
+            group.bridge_mac,
+            read_at,
+        );
 
         // Update the carrier state, then the unanswered requests and connection attempts.
         let last_frame = group
@@ -245,14 +257,16 @@ impl Bridge {
             .filter_map(InterfaceCounts::last_frame)
             .max();
         let last_frame = last_frame.max(self.destinations.last_answered());
-        if self.carrier.read(reading.links, last_frame, read_at) {
+        // Requests sent without a carrier must not be blamed on the neighbours.
+        let carrier_was_lost = self.carrier.update(reading.links, last_frame, read_at);
+        if carrier_was_lost {
             self.destinations.ignore_until(read_at);
             self.requests = None;
         }
         match request_counts {
             Some(counts) => {
                 let requests = self.requests.get_or_insert_default();
-                requests.read(counts, &self.neighbors, &self.gateway, bindings, read_at);
+                requests.update(counts, &self.neighbours, &self.gateway, bindings, read_at);
             }
             None => self.requests = None,
         }
@@ -279,8 +293,10 @@ impl Bridge {
             .values()
             .all(|check| *check == ServiceCheck::Done)
         {
+            // Every address has been checked, so the periodic refresh is enough.
             Some(Urgency::Timer)
         } else {
+            // An unchecked address justifies an early refresh.
             Some(Urgency::Evidence)
         }
     }
@@ -295,7 +311,7 @@ impl Bridge {
     /// Appends the latest incoming ARP and NDP frame rate to `rates`, keeping at most `MAX_RATES`
     /// samples.
     pub(super) fn record_rate(&self, rates: &mut Rates, now: Now) {
-        rates.push_back((now.wall_ms, self.neighbors.rate().frames));
+        rates.push_back((now.wall_ms, self.neighbours.rate().frames));
         if rates.len() > MAX_RATES {
             rates.pop_front();
         }

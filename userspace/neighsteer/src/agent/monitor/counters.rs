@@ -25,6 +25,7 @@ pub struct Reading {
     pub(super) bridges: BTreeMap<Arc<str>, BridgeReading>,
     /// When the reading was taken, in `CLOCK_MONOTONIC_COARSE` nanoseconds.
     pub(super) now_ns: u64,
+    /// How full the kernel's neighbour tables are.
     pub(super) kernel: Vec<KernelTableUse>,
 }
 
@@ -95,8 +96,11 @@ pub(super) const fn millis_from_ns(ns: u64) -> Millis {
     Millis(ns / 1_000_000)
 }
 
+/// Converts an entry of the eBPF sender map. `port` is where the frames arrived, or `None` for
+/// outgoing frames.
 pub(super) fn sender_counts(sender: &Sender, port: Option<&Arc<str>>) -> SenderCounts {
     SenderCounts {
+        // The sender's IP address and the VLAN it was seen on.
         place: VlanAddress {
             vlan: sender.vlan,
             address: sender.address,
@@ -104,6 +108,7 @@ pub(super) fn sender_counts(sender: &Sender, port: Option<&Arc<str>>) -> SenderC
         mac: sender.mac,
         is_proxied: sender.is_proxied,
         port: port.cloned(),
+        // Requests, replies and announcements.
         frames: [sender.asked, sender.answered, sender.announced],
         first: millis_from_ns(sender.first_seen_ns),
         last: millis_from_ns(sender.last_seen_ns),
@@ -111,96 +116,107 @@ pub(super) fn sender_counts(sender: &Sender, port: Option<&Arc<str>>) -> SenderC
     }
 }
 
-pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) -> Reading {
-    let read_interface = |interface: &str| {
-        Ok::<_, DatapathError>(InterfaceCounts {
-            senders: datapath::senders(interface, bpffs)?,
-            events: datapath::events(interface, bpffs)?,
-            counters: datapath::counters(interface, bpffs)?,
-            checks: datapath::checks(interface, bpffs)?,
-        })
-    };
+/// The part of a bridge's reading that comes from netlink.
+struct NetlinkReading {
+    kernel_neighbours: BTreeMap<IpAddr, Mac>,
+    host_addresses: Vec<IpAddr>,
+    host_interfaces: HostInterfaces,
+    links: BTreeMap<Arc<str>, LinkState>,
+}
 
+pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) -> Reading {
     // Netlink reads can block on the RTNL lock for a long time. Do them first so that `now_ns`
     // reflects when the counters were read.
-    let namespace = Host::read();
+    let host = Host::read();
     let netlink_readings: Vec<_> = bridges
         .iter()
-        .map(|(bridge, interfaces)| {
-            let kernel_neighbours = netlink::neighbours(bridge).unwrap_or_else(|error| {
-                tracing::debug!(%bridge, %error, "cannot read the host's neighbour table");
-                BTreeMap::new()
-            });
-            let host_interfaces = namespace.other_interfaces(
-                bridge,
-                interfaces.uplink.iter().chain(&interfaces.other_ports),
-            );
-            (
-                kernel_neighbours,
-                host_interfaces,
-                read_links(&interfaces.links).unwrap_or_default(),
-            )
-        })
+        .map(|(bridge, interfaces)| read_netlink(&host, bridge, interfaces))
         .collect();
 
     let now_ns = read::now_ns();
-    let bridges = bridges.into_iter().zip(netlink_readings).map(
-        |((bridge, interfaces), (kernel_neighbours, host_interfaces, links))| {
-            // Read requests before senders so that we never see a request but miss its reply.
-            let Interfaces {
-                uplink,
-                other_ports,
-                ..
-            } = interfaces;
-            let requests: Option<Vec<_>> = uplink
-                .iter()
-                .map(|name| read_requests(name, bpffs))
-                .collect();
-            let requests = requests
-                .filter(|lists| !lists.is_empty())
-                .map(|lists| lists.concat());
-            let destinations = match uplink.as_slice() {
-                [only] => read_destinations(only, bpffs),
-                _ => None,
-            };
-
-            let mut interfaces = Vec::new();
-            let mut uplink_error = None;
-            for name in uplink.iter().chain(&other_ports) {
-                match read_interface(name) {
-                    Ok(counts) => interfaces.push((Arc::clone(name), counts)),
-                    // Debug level is enough, since `status` already reports attach failures.
-                    Err(error) => {
-                        tracing::debug!(interface = %name, %error, "cannot read the eBPF maps");
-                        if uplink.contains(name) {
-                            uplink_error = Some(error.to_string());
-                        }
-                    }
-                }
-            }
-            let reading = BridgeReading {
-                interfaces,
-                uplink_error,
-                kernel_neighbours,
-                host_addresses: namespace.addresses(&bridge),
-                host_interfaces,
-                requests,
-                destinations,
-                links,
-            };
-            (bridge, reading)
-        },
-    );
-
+    let mut readings = BTreeMap::new();
+    for ((bridge, interfaces), netlink) in bridges.into_iter().zip(netlink_readings) {
+        readings.insert(bridge, read_bridge(interfaces, netlink, bpffs));
+    }
     Reading {
-        bridges: bridges.collect(),
+        bridges: readings,
         now_ns,
         kernel: kernel::tables(),
     }
 }
 
+fn read_netlink(host: &Host, bridge: &str, interfaces: &Interfaces) -> NetlinkReading {
+    let kernel_neighbours = netlink::neighbours(bridge).unwrap_or_else(|error| {
+        tracing::debug!(%bridge, %error, "cannot read the host's neighbour table");
+        BTreeMap::new()
+    });
+    let ports = interfaces.uplink.iter().chain(&interfaces.other_ports);
+    NetlinkReading {
+        kernel_neighbours,
+        host_addresses: host.addresses(bridge),
+        host_interfaces: host.other_interfaces(bridge, ports),
+        links: read_links(&interfaces.links).unwrap_or_default(),
+    }
+}
+
+/// Reads the eBPF maps of a bridge's interfaces, and combines them with the `netlink` reading.
+fn read_bridge(interfaces: Interfaces, netlink: NetlinkReading, bpffs: &Path) -> BridgeReading {
+    let Interfaces {
+        uplink,
+        other_ports,
+        ..
+    } = interfaces;
+    // Read requests before senders so that we never see a request but miss its reply.
+    let requests: Option<Vec<_>> = uplink
+        .iter()
+        .map(|name| read_requests(name, bpffs))
+        .collect();
+    let requests = requests
+        .filter(|lists| !lists.is_empty())
+        .map(|lists| lists.concat());
+    let destinations = match uplink.as_slice() {
+        [only] => read_destinations(only, bpffs),
+        _ => None,
+    };
+
+    let mut interfaces = Vec::new();
+    let mut uplink_error = None;
+    for name in uplink.iter().chain(&other_ports) {
+        match read_interface(name, bpffs) {
+            Ok(counts) => interfaces.push((Arc::clone(name), counts)),
+            // Debug level is enough, since `status` already reports attach failures.
+            Err(error) => {
+                tracing::debug!(interface = %name, %error, "cannot read the eBPF maps");
+                if uplink.contains(name) {
+                    uplink_error = Some(error.to_string());
+                }
+            }
+        }
+    }
+
+    BridgeReading {
+        interfaces,
+        uplink_error,
+        kernel_neighbours: netlink.kernel_neighbours,
+        host_addresses: netlink.host_addresses,
+        host_interfaces: netlink.host_interfaces,
+        requests,
+        destinations,
+        links: netlink.links,
+    }
+}
+
+fn read_interface(interface: &str, bpffs: &Path) -> Result<InterfaceCounts, DatapathError> {
+    Ok(InterfaceCounts {
+        senders: datapath::senders(interface, bpffs)?,
+        events: datapath::events(interface, bpffs)?,
+        counters: datapath::counters(interface, bpffs)?,
+        checks: datapath::checks(interface, bpffs)?,
+    })
+}
+
 fn read_requests(uplink: &str, bpffs: &Path) -> Option<Vec<RequestCounts>> {
-    let requested = read::requested(uplink, bpffs).inspect_err(
+    let requested = read::sent_requests(uplink, bpffs).inspect_err(
         |error| tracing::debug!(interface = uplink, %error, "cannot read the request counters"),
     );
     let counts = requested.ok()?.into_iter().map(|counts| RequestCounts {
@@ -239,23 +255,25 @@ fn read_destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
         |error| tracing::debug!(interface = uplink, %error, "cannot read the connection attempts"),
     );
     let destinations = entries.ok()?.into_iter().map(|entry| {
-        let all = entry.attempts;
+        let attempts = entry.attempts;
+        // The attempts that should have succeeded, because the service has answered before.
         let expected = entry.expected;
-        let answered_by = if all.answered_by == [0; 6] {
+        let answered_by = if attempts.answered_by == [0; 6] {
             None
         } else {
-            Some(Mac(all.answered_by))
+            Some(Mac(attempts.answered_by))
         };
         Destination {
             all: Attempts {
-                address: Ipv6Addr::from(all.address).to_canonical(),
-                mac: Mac(all.mac),
-                count: all.count.into(),
-                first: millis_from_ns(all.first_ns),
-                last: millis_from_ns(all.last_ns),
+                address: Ipv6Addr::from(attempts.address).to_canonical(),
+                mac: Mac(attempts.mac),
+                count: attempts.count.into(),
+                first: millis_from_ns(attempts.first_ns),
+                last: millis_from_ns(attempts.last_ns),
                 has_answered: answered_by.is_some(),
                 silent_since: entry.silent_ns.map(millis_from_ns),
             },
+            // Their count, and the times of the first and the last.
             expected: (
                 expected.count.into(),
                 millis_from_ns(expected.first_ns),

@@ -56,15 +56,18 @@ impl DaemonClient {
             Daemon::Controller => ovn_directories(connection),
             Daemon::Southbound | Daemon::SwitchDatabase => BTreeSet::new(),
         };
-        let is_local = connection
+
+        // Without a local database socket to locate OVN's run directory, try the defaults.
+        let has_local_northbound = connection
             .northbound
             .iter()
             .any(|remote| matches!(remote, Remote::Unix(_)));
-        if daemon == Daemon::Controller && !is_local {
-            let usual = OVN_RUN_DIRECTORIES
+        if daemon == Daemon::Controller && !has_local_northbound {
+            let default_directories = OVN_RUN_DIRECTORIES
                 .into_iter()
                 .chain([OPENSHIFT_RUN_DIRECTORY]);
-            directories.extend(usual.filter_map(|path| Path::new(path).canonicalize().ok()));
+            directories
+                .extend(default_directories.filter_map(|path| Path::new(path).canonicalize().ok()));
         }
         Self {
             daemon,
@@ -86,18 +89,19 @@ impl DaemonClient {
         }
         if let Some(session) = self.session.take() {
             match self.query(session).await {
+                // The daemon may have restarted, so look for its new socket below.
                 DaemonState::Gone => {}
                 state => return state,
             }
         }
         // Daemons remove their pid file on exit, but a missing file could also mean that we cannot
         // see OVN's run directory. Finding ovn-northd's pid file rules that out.
-        let mut is_visible = self.has_answered || self.daemon == Daemon::Switch;
+        let mut sees_run_directory = self.has_answered || self.daemon == Daemon::Switch;
         for directory in self.directories.clone() {
-            is_visible |= UnixCtl::of_daemon(&directory, "ovn-northd").is_ok();
-            let state = match UnixCtl::of_daemon(&directory, self.daemon.name()) {
+            sees_run_directory |= UnixCtl::for_daemon(&directory, "ovn-northd").is_ok();
+            let state = match UnixCtl::for_daemon(&directory, self.daemon.name()) {
                 Ok(control) => {
-                    is_visible = true;
+                    sees_run_directory = true;
                     match control.with_timeout(self.timeout).connect().await {
                         Ok(session) => self.query(session).await,
                         Err(error) => state_from_error(&error),
@@ -109,7 +113,7 @@ impl DaemonClient {
                 return state;
             }
         }
-        if is_visible {
+        if sees_run_directory {
             DaemonState::Gone
         } else {
             DaemonState::Unknown
@@ -123,6 +127,7 @@ impl DaemonClient {
         // Query concurrently, because a pod may have several paths to the same socket.
         let mut calls = JoinSet::new();
         for remote in &self.remotes {
+            // A database server has a single health command, which needs a Unix socket.
             let (Remote::Unix(path), [method]) = (remote, self.daemon.commands()) else {
                 return DaemonState::Unknown;
             };
@@ -140,11 +145,13 @@ impl DaemonClient {
         }
     }
 
+    /// Runs the daemon's health commands and returns the first unhealthy state, if any. Keeps the
+    /// session if the daemon responds.
     async fn query(&mut self, mut session: UnixCtlSession) -> DaemonState {
         let mut state = DaemonState::Works;
         for command in self.daemon.commands() {
             match session.call(command, &[]).await {
-                Ok(reply) if state == DaemonState::Works => state = DaemonState::of_reply(&reply),
+                Ok(reply) if state == DaemonState::Works => state = DaemonState::from_reply(&reply),
                 // Even a version that rejects the command has shown that it is responsive.
                 Ok(_) | Err(UnixCtlError::Command { .. }) => {}
                 Err(error) => return state_from_error(&error),

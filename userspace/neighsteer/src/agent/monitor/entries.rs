@@ -1,12 +1,12 @@
 //! Builds the neighbour list returned by the agent's API.
 
-use super::{Known, Neighbours};
-use crate::diagnosis::incidents::{Bindings, Listed, Record};
+use super::{AgentView, NeighbourMonitor};
+use crate::diagnosis::incidents::{Bindings, ListedNeighbour, Record};
 
 /// Everything the agent has recorded about a neighbour.
 #[derive(Debug)]
 pub(crate) struct Entry {
-    pub listed: Listed,
+    pub listed: ListedNeighbour,
     /// Number of gateway routers omitted from the counts in `listed` because their rows are not
     /// monitored.
     pub routers_not_read: usize,
@@ -15,12 +15,12 @@ pub(crate) struct Entry {
     pub record: Record,
 }
 
-impl Neighbours {
+impl NeighbourMonitor {
     /// Lists the neighbours on all bridges. An address is included if a host claims it or a router
     /// has a binding for it.
-    pub(crate) fn entries(&self, known: Known<'_>) -> Vec<Entry> {
+    pub(crate) fn entries(&self, agent: AgentView<'_>) -> Vec<Entry> {
         let mut entries = Vec::new();
-        for inspection in self.inspections(known) {
+        for inspection in self.inspections(agent) {
             let group = inspection.evidence.group;
             let Some(bridge) = self.bridges.get(&group.bridge) else {
                 continue;

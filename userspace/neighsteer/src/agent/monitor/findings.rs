@@ -1,11 +1,16 @@
 //! Turns a reading of the eBPF counters into findings, and updates the incidents.
+//!
+//! A *finding* is a problem that is visible in one reading. An *incident* tracks that problem
+//! across readings, from when it opens until it closes. An *inspection* holds the evidence from
+//! which one bridge's findings are diagnosed.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_ovn::node_checks::{Input, Read, Unchecked};
 
 use super::{
-    Known, Neighbours, Reading, bindings, bridge::ReadingTime, counters::millis_from_ns, services,
+    AgentView, NeighbourMonitor, Reading, bindings, bridge::ReadingTime, counters::millis_from_ns,
+    services,
 };
 use crate::{
     agent::bindings::node_ips::NodeBindings,
@@ -14,21 +19,27 @@ use crate::{
     time::Millis,
 };
 
-impl Neighbours {
+impl NeighbourMonitor {
     /// Applies the counters, and updates the incidents. Returns those that started or ended, within
     /// the log's rate limit.
-    pub(crate) fn apply_counters(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
+    pub(crate) fn apply_counters(
+        &mut self,
+        reading: Reading,
+        agent: AgentView<'_>,
+    ) -> Vec<Incident> {
         let read_at = millis_from_ns(reading.now_ns);
         let now = self.clock.now();
         self.detect_stall(now.at);
-        let inventory = known.nodes.and_then(NodeBindings::inventory);
-        let own_name = known.nodes.and_then(|nodes| nodes.own_name(known.topology));
-        let nodes = inventory.as_deref().map(|all| (all, own_name.as_ref()));
+        let inventory = agent.nodes.and_then(NodeBindings::inventory);
+        let own_name = agent.nodes.and_then(|nodes| nodes.own_name(agent.topology));
+        let nodes = inventory
+            .as_deref()
+            .map(|inventory| (inventory, own_name.as_ref()));
 
         // Apply each bridge's reading, and record which inputs were unavailable.
         for (name, mut bridge_reading) in reading.bridges {
             let (Some(bridge), Some(group)) =
-                (self.bridges.get_mut(&name), known.topology.group(&name))
+                (self.bridges.get_mut(&name), agent.topology.group(&name))
             else {
                 continue;
             };
@@ -36,20 +47,20 @@ impl Neighbours {
             bridge.blind_spot = if lacks_request_counts {
                 Some(BlindSpot::NoProgram)
             } else {
-                BlindSpot::of(known.topology, group)
+                BlindSpot::detect(agent.topology, group)
             };
             if bridge.blind_spot.is_some_and(BlindSpot::hides_replies) {
                 bridge_reading.requests = None;
             }
 
-            let bindings = bindings(group, known, self.southbound.as_ref());
+            let bindings = bindings(group, agent, self.southbound.as_ref());
             let unchecked = &mut self.node_checks.unchecked;
-            let error = if bindings.is_none() {
+            let bindings_error = if bindings.is_none() {
                 Some("the southbound database has not sent them")
             } else {
                 None
             };
-            unchecked.note(&name, Input::Bindings, error, now.at);
+            unchecked.note(&name, Input::Bindings, bindings_error, now.at);
             unchecked.note(
                 &name,
                 Input::Counters,
@@ -66,84 +77,46 @@ impl Neighbours {
             );
             bridge.record_rate(self.rates.entry(name).or_default(), now);
         }
-        self.schedule_service_dumps(known, now.at);
+        self.schedule_service_dumps(agent, now.at);
 
+        // Start with the kernel's neighbour tables, which all bridges share.
         let mut findings: Vec<_> = reading
             .kernel
             .into_iter()
             .filter_map(|table| self.overflows.since_last(table).finding())
             .collect();
 
-        // Diagnose each bridge.
-        let mut previous = std::mem::take(&mut self.unrepaired);
-        let mut unrepaired = BTreeMap::new();
-        for mut inspection in self.inspections(known) {
-            // Only treat a node MAC as stale if a frame once confirmed it, since the fabric may
-            // answer on behalf of all nodes.
-            let bridge = &inspection.evidence.group.bridge;
-            inspection.evidence.nodes = known.nodes.and_then(|nodes| nodes.confirmed(bridge));
-            let mut found = inspection.diagnose();
-            // Don't wait for a repair on bridges with a blind spot, where we would never see it.
-            if let Some(state) = self
-                .bridges
-                .get(bridge)
-                .filter(|state| state.blind_spot.is_none())
-            {
-                let mut pending_repairs = previous.remove(bridge).unwrap_or_default();
-                pending_repairs.keep(
-                    &inspection,
-                    &state.destinations,
-                    &self.incidents,
-                    &mut found,
-                );
-                unrepaired.insert(Arc::clone(bridge), pending_repairs);
-            }
-            findings.extend(found);
-        }
-        self.unrepaired = unrepaired;
+        findings.extend(self.diagnose_bridges(agent));
         findings.retain(|finding| !self.may_heal(finding));
 
+        // Check for drops on OVN's meters, and for too many MAC bindings.
         let mut meters = std::mem::take(&mut self.meters);
-        let inspections: Vec<_> = self.inspections(known).collect();
+        let inspections: Vec<_> = self.inspections(agent).collect();
         findings.extend(meters.assess(&inspections, &findings));
         self.meters = meters;
-        findings.extend(self.check_binding_growth(known));
+        findings.extend(self.check_binding_growth(agent));
 
-        // Inspections cannot see that static bindings have switched to a node's new MAC, so
-        // failover findings take precedence.
-        let failovers: Vec<_> = known
-            .nodes
-            .iter()
-            .flat_map(|nodes| nodes.probes.failovers.active())
-            .map(Diagnosis::from)
-            .collect();
-        let is_same = |one: &Diagnosis, other: &Diagnosis| {
-            (one.cause, &one.bridge, &one.subject) == (other.cause, &other.bridge, &other.subject)
-        };
-        findings.retain(|found| {
-            !failovers
-                .iter()
-                .any(|failover| is_same(failover, &found.diagnosis))
-        });
-        findings.extend(failovers.into_iter().map(Finding::from));
+        add_node_failovers(&mut findings, agent);
 
         // Attribute findings to faults on this node or to a lost carrier, where possible.
         self.node_checks
             .history
             .explain(&mut findings, &self.incidents, now);
-        for group in &known.topology.groups {
+        for group in &agent.topology.groups {
             if let Some(bridge) = self.bridges.get(&group.bridge) {
                 let sees_requests = bridge.requests.is_some();
                 bridge
                     .carrier
-                    .explain(group, &mut findings, sees_requests, read_at);
+                    .replace_symptoms(group, &mut findings, sees_requests, read_at);
             }
         }
 
-        // Open and close incidents. Those that could not be checked stay open.
+        // Update the assessment of whether each bridge needs steering.
         self.node_checks.needs.observe(&findings, &self.meters);
+
+        // Open and close incidents. Those that could not be checked stay open.
         let unchecked = &mut self.node_checks.unchecked;
-        unchecked.retain(|bridge| known.topology.group(bridge).is_some(), now.at);
+        unchecked.retain(|bridge| agent.topology.group(bridge).is_some(), now.at);
         let is_unchecked = |incident: &Incident| {
             unchecked.keeps_open(incident)
                 || Unchecked::follows_stall(incident, self.last_stall, now.at)
@@ -153,13 +126,46 @@ impl Neighbours {
             self.node_checks
                 .on_incident_opened(incident.cause(), now.at);
         }
+        // Log the changes, and keep those that the rate limit let through.
         changes.retain(|incident| self.log.log(incident, now.at));
         changes
     }
 
+    /// Returns every bridge's findings, including earlier ones that still await a repair.
+    fn diagnose_bridges(&mut self, agent: AgentView<'_>) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        let mut previous = std::mem::take(&mut self.unrepaired);
+        let mut unrepaired = BTreeMap::new();
+        for mut inspection in self.inspections(agent) {
+            // Only treat a node MAC as stale if a frame once confirmed it, since the fabric may
+            // answer on behalf of all nodes.
+            let bridge = &inspection.evidence.group.bridge;
+            inspection.evidence.nodes = agent.nodes.and_then(|nodes| nodes.confirmed(bridge));
+            let mut bridge_findings = inspection.diagnose();
+            // Don't wait for a repair on bridges with a blind spot, where we would never see it.
+            if let Some(state) = self
+                .bridges
+                .get(bridge)
+                .filter(|state| state.blind_spot.is_none())
+            {
+                let mut pending_repairs = previous.remove(bridge).unwrap_or_default();
+                pending_repairs.carry_over(
+                    &inspection,
+                    &state.destinations,
+                    &self.incidents,
+                    &mut bridge_findings,
+                );
+                unrepaired.insert(Arc::clone(bridge), pending_repairs);
+            }
+            findings.extend(bridge_findings);
+        }
+        self.unrepaired = unrepaired;
+        findings
+    }
+
     /// Selects the bridges whose service flows should be dumped on the next switch poll.
-    fn schedule_service_dumps(&mut self, known: Known<'_>, now: Millis) {
-        let unanswered = self.inspections(known).map(|inspection| {
+    fn schedule_service_dumps(&mut self, agent: AgentView<'_>, now: Millis) {
+        let unanswered = self.inspections(agent).map(|inspection| {
             (
                 Arc::clone(&inspection.evidence.group.bridge),
                 inspection.unanswered_addresses(),
@@ -167,27 +173,28 @@ impl Neighbours {
         });
         let mut scopes = services::Scopes::new();
         for (name, addresses) in unanswered.collect::<Vec<_>>() {
-            if let Some(group) = known.topology.group(&name)
+            if let Some(group) = agent.topology.group(&name)
                 && let Some(bridge) = self.bridges.get_mut(&name)
                 && let Some(urgency) = bridge.track_unanswered(addresses)
                 && self.budget.allows(Read::Services, urgency, now)
             {
-                scopes.insert(name, ServiceScope::of(group));
+                scopes.insert(name, ServiceScope::from_group(group));
             }
         }
         self.poller.service_scopes.send_replace(scopes);
     }
 
-    fn check_binding_growth(&self, known: Known<'_>) -> Vec<Finding> {
+    fn check_binding_growth(&self, agent: AgentView<'_>) -> Vec<Finding> {
         let southbound = self.southbound.as_ref();
         let mut findings = Vec::new();
-        for group in &known.topology.groups {
+        for group in &agent.topology.groups {
             let Some(bridge) = self.bridges.get(&group.bridge) else {
                 continue;
             };
             let count_rows = || {
-                let bindings = bindings(group, known, southbound);
+                let bindings = bindings(group, agent, southbound);
                 let is_partial = bindings.is_none_or(|rows| rows.routers_not_read() > 0);
+                // If there were too many rows to monitor, start from the counts at that time.
                 let mut by_port = match southbound {
                     Some(southbound) if is_partial => southbound.rows_at_overflow().clone(),
                     _ => BTreeMap::new(),
@@ -202,4 +209,24 @@ impl Neighbours {
         }
         findings
     }
+}
+
+/// Adds a finding for each node whose MAC has failed over. It replaces the equivalent finding from
+/// an inspection, which cannot see that the static bindings have switched to the new MAC.
+fn add_node_failovers(findings: &mut Vec<Finding>, agent: AgentView<'_>) {
+    let failovers: Vec<_> = agent
+        .nodes
+        .iter()
+        .flat_map(|nodes| nodes.probes.failovers.active())
+        .map(Diagnosis::from)
+        .collect();
+    let is_same = |one: &Diagnosis, other: &Diagnosis| {
+        (one.cause, &one.bridge, &one.subject) == (other.cause, &other.bridge, &other.subject)
+    };
+    findings.retain(|finding| {
+        !failovers
+            .iter()
+            .any(|failover| is_same(failover, &finding.diagnosis))
+    });
+    findings.extend(failovers.into_iter().map(Finding::from));
 }

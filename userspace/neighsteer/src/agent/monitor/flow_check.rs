@@ -1,5 +1,9 @@
 //! Checks each bridge's flows for faults by dumping them and tracing as many sample frames as the
 //! budget allows.
+//!
+//! The cost of a trace is measured in *resubmits*, which are OpenFlow table lookups. A periodic
+//! *round* traces a few frames in rotation, whereas a *retrace* traces all of them after a change.
+//! A [`Subject`] describes the bridge being checked. *Foreign* flows were added by other programs.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,7 +13,7 @@ use neighsteer_ovn::node_checks::{
 };
 use tokio::task::JoinSet;
 
-use super::resubmits::{Missed, trace_node_requests, trace_probes};
+use super::resubmits::{MissedRouters, trace_node_requests, trace_probes};
 use crate::{
     agent::errors::chain,
     audit::FollowerNoFlood,
@@ -25,7 +29,7 @@ const ACTIONS_PER_ENTRY: usize = 32;
 /// Optional work for this check. Every check dumps the common flows and retraces lost frames
 /// regardless.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Allowance {
+pub(super) struct OptionalWork {
     /// The round number, if a periodic round of traces is due.
     pub(super) round: Option<usize>,
     /// Whether to retrace all frames on bridges with outdated traces.
@@ -40,8 +44,10 @@ pub(super) struct FlowResults {
     /// The error for each bridge that could not be checked.
     pub(super) errors: BTreeMap<Arc<str>, String>,
     pub(super) resubmits: BTreeMap<Arc<str>, Resubmits>,
+    /// Each bridge's input for deciding whether it needs steering.
     pub(super) loads: BTreeMap<Arc<str>, Load>,
-    pub(super) missed: Missed,
+    /// The router ports that a frame does not reach before the resubmit limit.
+    pub(super) missed: MissedRouters,
     pub(super) costs: Costs,
 }
 
@@ -57,12 +63,12 @@ pub(super) struct Costs {
 pub(super) async fn check_flows(
     switch: &Switch,
     bridges: Vec<(Subject, Traces)>,
-    allowance: Allowance,
+    optional_work: OptionalWork,
 ) -> FlowResults {
     let mut results = FlowResults::default();
     for (mut subject, mut traces) in bridges {
         let costs = &mut results.costs;
-        let result = check_bridge(switch, &mut subject, &mut traces, allowance, costs).await;
+        let result = check_bridge(switch, &mut subject, &mut traces, optional_work, costs).await;
         let bridge = &subject.group.bridge;
         match result {
             Ok(faults) => results.faults.extend(faults),
@@ -78,7 +84,7 @@ pub(super) async fn check_flows(
                 .loads
                 .insert(Arc::clone(bridge), load(&subject, &traces));
         }
-        let missed = traces.beyond_limit(&subject.group);
+        let missed = traces.ports_beyond_limit(&subject.group);
         results.missed.insert(Arc::clone(bridge), missed);
         results.traces.insert(Arc::clone(bridge), traces);
     }
@@ -89,7 +95,7 @@ async fn check_bridge(
     switch: &Switch,
     subject: &mut Subject,
     traces: &mut Traces,
-    allowance: Allowance,
+    optional_work: OptionalWork,
     costs: &mut Costs,
 ) -> anyhow::Result<Vec<Fault>> {
     let group = &subject.group;
@@ -105,25 +111,28 @@ async fn check_bridge(
     let ports = ports?;
     let foreign = foreign?;
     let mut flows = flows?;
-    costs.flows += Cost::of_dump(2 * ports.len() + foreign.len());
-    flows.extend(foreign);
-    traces.note_bridge(&flows, &ports);
 
-    let mut resubmits = 0;
+    // The ports count twice, because they were dumped twice (`blocked_ports` and `ports`).
+    costs.flows += Cost::for_dump(2 * ports.len() + foreign.len());
+    flows.extend(foreign);
+    traces.invalidate_if_changed(&flows, &ports);
+
+    // Decide how much to trace, and which cost to charge it to.
+    let mut resubmit_budget = 0;
     let mut cost = &mut costs.flows;
-    if let Some(round) = allowance.round {
-        resubmits = ROUND_RESUBMITS;
+    if let Some(round) = optional_work.round {
+        resubmit_budget = ROUND_RESUBMITS;
         cost = costs.round.get_or_insert_default();
         flows.extend(dump(switch, bridge, follower_matches(group, round), cost).await?);
     }
-    let is_retrace = traces.are_outdated && allowance.may_retrace;
+    let is_retrace = traces.are_outdated && optional_work.may_retrace;
     if is_retrace {
-        resubmits = usize::MAX;
+        resubmit_budget = usize::MAX;
         cost = &mut costs.retraces;
     }
-    if resubmits > 0 || traces.has_losses(group) {
-        let mut control = UnixCtl::of_vswitchd(switch.rundir())?.connect().await?;
-        *cost += trace_probes(subject, &flows, traces, resubmits, &mut control).await?;
+    if resubmit_budget > 0 || traces.has_losses(group) {
+        let mut control = UnixCtl::for_vswitchd(switch.rundir())?.connect().await?;
+        *cost += trace_probes(subject, &flows, traces, resubmit_budget, &mut control).await?;
         if is_retrace {
             *cost += trace_node_requests(subject, traces, &mut control).await?;
         }
@@ -132,15 +141,16 @@ async fn check_bridge(
         traces.are_outdated = false;
     }
 
+    // If frames are lost and no port fault explains it, check whether no-flood flags do.
     let mut faults = port_faults(subject, &flows);
-    let mut flags = None;
-    let has_flags = ports.iter().any(|port| port.no_flood);
-    if has_flags && faults.is_empty() && !traces.lost(group).is_empty() {
-        let all = switch.dump_flows(bridge, None).await?;
-        costs.flows += Cost::of_dump(dump_size(&all));
-        flags = FollowerNoFlood::find(group, &all, &ports);
+    let mut harmful_flags = None;
+    let has_no_flood_ports = ports.iter().any(|port| port.no_flood);
+    if has_no_flood_ports && faults.is_empty() && !traces.lost(group).is_empty() {
+        let all_flows = switch.dump_flows(bridge, None).await?;
+        costs.flows += Cost::for_dump(dump_size(&all_flows));
+        harmful_flags = FollowerNoFlood::find(group, &all_flows, &ports);
     }
-    traces.add_faults(subject, flags.as_ref(), &mut faults);
+    traces.add_faults(subject, harmful_flags.as_ref(), &mut faults);
     Ok(faults)
 }
 
@@ -153,6 +163,7 @@ pub(super) async fn dump(
     cost: &mut Cost,
 ) -> anyhow::Result<Vec<InstalledFlow>> {
     let mut dumps = JoinSet::new();
+    // `turns` counts ovs-vswitchd main loop iterations. Charge one for each additional dump.
     cost.turns += filters.len().saturating_sub(1);
     for matches in filters {
         let switch = switch.clone();
@@ -163,7 +174,7 @@ pub(super) async fn dump(
     while let Some(dumped) = dumps.join_next().await {
         flows.extend(dumped??);
     }
-    *cost += Cost::of_dump(dump_size(&flows));
+    *cost += Cost::for_dump(dump_size(&flows));
     Ok(flows)
 }
 

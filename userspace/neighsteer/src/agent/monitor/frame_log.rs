@@ -79,12 +79,12 @@ impl Deref for LoggedEvent {
 
 /// The last [`MAX_EVENTS`] entries of `neighsteer events`.
 #[derive(Debug, Default)]
-pub(super) struct Events {
+pub(super) struct EventLog {
     entries: VecDeque<LoggedEvent>,
     last_number: u64,
 }
 
-impl Events {
+impl EventLog {
     /// Stores the events reported by the eBPF program on `interface`.
     pub(super) fn record_frames(
         &mut self,
@@ -104,7 +104,7 @@ impl Events {
                 notes: event.verdict.notes.names().collect(),
                 length: event.length,
                 lost: event.lost,
-                frame: hex(&event),
+                frame: frame_as_hex(&event),
                 ..KeptEvent::default()
             });
         }
@@ -156,7 +156,7 @@ impl Events {
 
 /// Hex-encodes the frame as it appeared on the wire, restoring the VLAN tag that the kernel
 /// stripped.
-fn hex(event: &Event) -> String {
+fn frame_as_hex(event: &Event) -> String {
     let (addresses, rest) = event.bytes.split_at(event.bytes.len().min(VLAN_TAG_OFFSET));
     let tag = event
         .outer_tag
@@ -197,7 +197,7 @@ mod tests {
             at: Millis(3_000),
             wall_ms: 10_000,
         };
-        let mut events = Events::default();
+        let mut events = EventLog::default();
         events.record_frames(
             &"br-ex".into(),
             &"eth1".into(),
@@ -211,7 +211,7 @@ mod tests {
         );
         assert_eq!(entries[0].frame, "000102030405060708090a0b810000050c0d");
         assert_eq!(entries[0].notes, ["odd-sender"]);
-        assert_eq!(events.after(2_009).count(), 1);
+        assert_eq!(events.after(MAX_EVENTS as u64 + 9).count(), 1);
         assert_eq!(events.after(9_999).count(), 0);
     }
 }

@@ -5,21 +5,21 @@ use std::{net::IpAddr, sync::Arc};
 
 use neighsteer_ovn::healing::{OtherClaim, Repair};
 
-use super::{Known, Neighbours, bindings, frame_log::LoggedEvent};
+use super::{AgentView, NeighbourMonitor, bindings, frame_log::LoggedEvent};
 use crate::{
     diagnosis::incidents::{Bindings, Cause, Finding, VlanAddress},
     ids::Mac,
     topology::BridgeGroup,
 };
 
-impl Neighbours {
+impl NeighbourMonitor {
     /// The `MAC_Binding` rows of a group's routers, whether or not the bridge has a mirror.
     pub(crate) fn bindings<'a>(
         &'a self,
         group: &'a BridgeGroup,
-        known: Known<'a>,
+        agent: AgentView<'a>,
     ) -> Option<Bindings<'a>> {
-        bindings(group, known, self.southbound.as_ref())
+        bindings(group, agent, self.southbound.as_ref())
     }
 
     /// The addresses of a bridge's own interface at the last reading.
@@ -42,7 +42,7 @@ impl Neighbours {
         let neighbour = self
             .bridges
             .get(&group.bridge)?
-            .neighbors
+            .neighbours
             .get(VlanAddress { vlan, address })?;
         let claim = neighbour.claims.iter().find(|claim| claim.mac != mac)?;
         Some(OtherClaim {
@@ -56,7 +56,7 @@ impl Neighbours {
     }
 
     /// Records a repair in the event log.
-    pub(crate) fn note_repair(&mut self, bridge: Arc<str>, repair: Repair) {
+    pub(crate) fn record_repair(&mut self, bridge: Arc<str>, repair: Repair) {
         self.events.record_repair(bridge, repair, self.clock.now());
     }
 
@@ -69,16 +69,18 @@ impl Neighbours {
     /// it.
     pub(super) fn may_heal(&self, finding: &Finding) -> bool {
         let diagnosis = &finding.diagnosis;
-        let Some(key) = diagnosis.bridge.clone().zip(diagnosis.subject.address()) else {
+        let Some(bridge_and_ip) = diagnosis.bridge.clone().zip(diagnosis.subject.address()) else {
             return false;
         };
-        matches!(
+        let is_healable = matches!(
             diagnosis.cause,
             Cause::SilentHost | Cause::NoAnswer | Cause::OldMac
-        ) && self.addresses_being_healed.contains(&key)
-            && !self
-                .incidents
+        );
+        let has_open_incident = || {
+            self.incidents
                 .open()
                 .any(|open| open.issue.subject == diagnosis.subject)
+        };
+        is_healable && self.addresses_being_healed.contains(&bridge_and_ip) && !has_open_incident()
     }
 }

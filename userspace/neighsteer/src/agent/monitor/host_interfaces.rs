@@ -26,14 +26,16 @@ struct Interface {
 
 /// A snapshot of the interfaces in this network namespace.
 #[derive(Debug)]
-pub(super) struct Host(BTreeMap<Arc<str>, Interface>);
+pub(super) struct Host {
+    interfaces: BTreeMap<Arc<str>, Interface>,
+}
 
 impl Host {
     pub(super) fn read() -> Self {
-        let all = getifaddrs()
+        let entries = getifaddrs()
             .inspect_err(|error| tracing::debug!(%error, "cannot read the host's addresses"));
         let mut interfaces = BTreeMap::<Arc<str>, Interface>::new();
-        for entry in all.into_iter().flatten() {
+        for entry in entries.into_iter().flatten() {
             let Some(address) = entry.address else {
                 continue;
             };
@@ -54,7 +56,7 @@ impl Host {
                 interface.networks.push(Prefix { address, length });
             }
         }
-        Self(interfaces)
+        Self { interfaces }
     }
 
     /// The addresses of one interface.
@@ -63,7 +65,7 @@ impl Host {
     }
 
     fn networks(&self, name: &str) -> impl Iterator<Item = &Prefix> {
-        self.0
+        self.interfaces
             .get(name)
             .into_iter()
             .flat_map(|interface| &interface.networks)
@@ -80,7 +82,11 @@ impl Host {
         let shares_subnet = |other: &Prefix| {
             other.address.is_ipv4() && self.networks(bridge).any(|own| own.contains(other.address))
         };
-        for (name, interface) in self.0.iter().filter(|(name, _)| ***name != *bridge) {
+        for (name, interface) in self
+            .interfaces
+            .iter()
+            .filter(|(name, _)| name.as_ref() != bridge)
+        {
             host.addresses
                 .extend(interface.networks.iter().map(|network| network.address));
             let Some(mac) = interface.mac else { continue };
@@ -91,7 +97,7 @@ impl Host {
             }
             if interface.has_arp
                 && interface.networks.iter().any(shares_subnet)
-                && answers_for_others(name)
+                && answers_arp_for_other_interfaces(name)
             {
                 let neighbours = netlink::all_neighbours(name).unwrap_or_default();
                 host.responders.push(ArpResponder {
@@ -104,22 +110,24 @@ impl Host {
         // Skip the query if the 8021q module is not loaded. There can be no VLAN interfaces, and
         // the kernel would list every other interface instead.
         if fs::exists("/proc/thread-self/net/vlan").unwrap_or(true) {
-            let ports: BTreeMap<_, _> = ports
+            let ports_by_index: BTreeMap<_, _> = ports
                 .filter_map(|name| Some((if_nametoindex(&**name).ok()?, name)))
                 .collect();
             let vlans = netlink::vlans()
                 .inspect_err(|error| tracing::debug!(%error, "cannot read the host's VLANs"))
                 .into_iter()
                 .flatten();
-            host.vlans.extend(
-                vlans.filter_map(|(parent, id)| Some((Arc::clone(ports.get(&parent)?), id))),
-            );
+            for (parent_index, vlan_id) in vlans {
+                if let Some(port) = ports_by_index.get(&parent_index) {
+                    host.vlans.insert((Arc::clone(port), vlan_id));
+                }
+            }
         }
         host
     }
 
     pub(super) fn into_addresses(self) -> BTreeMap<String, Vec<IpAddr>> {
-        self.0
+        self.interfaces
             .keys()
             .map(|name| (name.to_string(), self.addresses(name)))
             .collect()
@@ -135,7 +143,7 @@ fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
 
 /// Returns `true` if `interface` answers ARP requests for another interface's address, even when
 /// the route to the sender uses that other interface.
-fn answers_for_others(interface: &str) -> bool {
+fn answers_arp_for_other_interfaces(interface: &str) -> bool {
     // The kernel uses the maximum of the `all` and per-interface values.
     let setting = |name: &str| {
         let read = |scope: &str| {

@@ -45,11 +45,14 @@ impl IncidentLog {
 /// Formats an incident as one line, with its effect, advice and link.
 fn format_incident(incident: &Incident) -> String {
     let issue = &incident.issue;
-    let what = &issue.what;
+    let description = &issue.what;
     let effect = &issue.effect;
     let advice = &issue.advice;
     let runbook = incident.cause().runbook();
-    on_one_line(&format!("{what}; {effect}; to do: {advice}; see {runbook}")).into_owned()
+    on_one_line(&format!(
+        "{description}; {effect}; to do: {advice}; see {runbook}"
+    ))
+    .into_owned()
 }
 
 /// Returns a more cautious closing message for incidents that can close without being fixed. For
@@ -57,7 +60,7 @@ fn format_incident(incident: &Incident) -> String {
 fn uncertain_end_message(incident: &Incident) -> Option<&'static str> {
     if incident.cause() == Cause::AddressDisputed {
         Some(
-            "no conflict is seen any more, but quiet hosts show none; `neighsteer why` checks how \
+            "the conflict is no longer visible, but the hosts may just be quiet; `neighsteer why` checks how \
              many hosts answer",
         )
     } else {

@@ -10,10 +10,29 @@ use crate::{
     diagnosis::incidents::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
 };
 
-/// `(family, display name, file in /proc/net/stat, directory in /proc/sys/net)`.
-const FAMILIES: [(AddressFamily, &str, &str, &str); 2] = [
-    (AddressFamily::Inet, "IPv4", "arp_cache", "ipv4"),
-    (AddressFamily::Inet6, "IPv6", "ndisc_cache", "ipv6"),
+/// How the kernel identifies one IP family's neighbour table.
+struct Family {
+    address_family: AddressFamily,
+    name: &'static str,
+    /// The file in `/proc/net/stat`.
+    stat_file: &'static str,
+    /// The directory in `/proc/sys/net`.
+    sysctl_directory: &'static str,
+}
+
+const FAMILIES: [Family; 2] = [
+    Family {
+        address_family: AddressFamily::Inet,
+        name: "IPv4",
+        stat_file: "arp_cache",
+        sysctl_directory: "ipv4",
+    },
+    Family {
+        address_family: AddressFamily::Inet6,
+        name: "IPv6",
+        stat_file: "ndisc_cache",
+        sysctl_directory: "ipv6",
+    },
 ];
 
 /// Returns IPv4 and IPv6 neighbour table usage, including overflows since boot. The result is empty
@@ -24,20 +43,24 @@ const FAMILIES: [(AddressFamily, &str, &str, &str); 2] = [
 pub(super) fn tables() -> Vec<KernelTableUse> {
     FAMILIES
         .into_iter()
-        .filter_map(|(address_family, family, cache, sysctl)| {
-            let text = fs::read_to_string(format!("/proc/thread-self/net/stat/{cache}")).ok()?;
-            let limit_path = format!("/proc/sys/net/{sysctl}/neigh/default/gc_thresh3");
-            let most = fs::read_to_string(limit_path).ok()?.trim().parse().ok()?;
+        .filter_map(|family| {
+            let stat_path = format!("/proc/thread-self/net/stat/{}", family.stat_file);
+            let text = fs::read_to_string(stat_path).ok()?;
+            let limit_path = format!(
+                "/proc/sys/net/{}/neigh/default/gc_thresh3",
+                family.sysctl_directory
+            );
+            let limit = fs::read_to_string(limit_path).ok()?.trim().parse().ok()?;
             // Each CPU's line repeats the number of entries.
             let entries = column(&text, "entries").next()?;
             Some(KernelTableUse {
                 table: KernelTable {
-                    family,
+                    family: family.name,
                     entries,
-                    most,
+                    most: limit,
                 },
-                host: if entries * 2 >= most {
-                    host_entries(address_family)
+                host: if entries * 2 >= limit {
+                    host_entries(family.address_family)
                 } else {
                     None
                 },
@@ -49,24 +72,26 @@ pub(super) fn tables() -> Vec<KernelTableUse> {
 
 /// The IPv4 and IPv6 neighbour tables with a breakdown of their entries; `overflows` is always 0.
 /// This uses netlink, and works in any network namespace.
-pub(crate) fn listed_tables() -> Vec<KernelTableUse> {
+pub(crate) fn tables_from_netlink() -> Vec<KernelTableUse> {
     FAMILIES
         .into_iter()
-        .filter_map(|(address_family, family, ..)| {
-            let (entries, most) = neighbour_tables::size(address_family).ok()?;
+        .filter_map(|family| {
+            let (entries, limit) = neighbour_tables::size(family.address_family).ok()?;
             Some(KernelTableUse {
                 table: KernelTable {
-                    family,
+                    family: family.name,
                     entries,
-                    most,
+                    most: limit,
                 },
-                host: host_entries(address_family),
+                host: host_entries(family.address_family),
                 overflows: 0,
             })
         })
         .collect()
 }
 
+/// Breaks down the host's entries into those that count towards the table's limit and those that
+/// are exempt, and finds the interface with the most counted entries.
 fn host_entries(family: AddressFamily) -> Option<HostEntries> {
     let interfaces = neighbour_tables::by_interface(family)
         .inspect_err(|error| tracing::debug!(%error, "cannot count the host's neighbours"))
@@ -94,12 +119,12 @@ fn host_entries(family: AddressFamily) -> Option<HostEntries> {
 pub(super) struct Overflows(BTreeMap<&'static str, u64>);
 
 impl Overflows {
-    /// Replaces `table.overflows` with the increase since the last call for that IP family. The
+    /// Replaces `usage.overflows` with the increase since the last call for that IP family. The
     /// first call yields 0, because earlier overflows could have happened at any time.
-    pub(super) fn since_last(&mut self, mut table: KernelTableUse) -> KernelTableUse {
-        let before = self.0.insert(table.table.family, table.overflows);
-        table.overflows = before.map_or(0, |before| table.overflows.saturating_sub(before));
-        table
+    pub(super) fn since_last(&mut self, mut usage: KernelTableUse) -> KernelTableUse {
+        let before = self.0.insert(usage.table.family, usage.overflows);
+        usage.overflows = before.map_or(0, |before| usage.overflows.saturating_sub(before));
+        usage
     }
 }
 
@@ -108,12 +133,12 @@ pub(crate) fn addresses() -> BTreeMap<String, Vec<IpAddr>> {
     Host::read().into_addresses()
 }
 
-/// Parses the column `title` of a file in `/proc/net/stat`, which has one hex value for each CPU.
-fn column(text: &str, title: &str) -> impl Iterator<Item = u64> {
+/// Parses the column `header` of a file in `/proc/net/stat`, which has one hex value for each CPU.
+fn column(text: &str, header: &str) -> impl Iterator<Item = u64> {
     let mut lines = text.lines().map(str::split_whitespace);
     let position = lines
         .next()
-        .and_then(|mut titles| titles.position(|other| other == title));
+        .and_then(|mut headers| headers.position(|other| other == header));
     lines.filter_map(move |mut values| u64::from_str_radix(values.nth(position?)?, 16).ok())
 }
 
@@ -124,7 +149,7 @@ mod tests {
     #[test]
     fn parses_hex_column_by_header() {
         let text = "entries  allocs table_fulls\n0000001f  0000038c 0000000a\n0000001f 0 2\n";
-        let values = |text, title| column(text, title).collect::<Vec<_>>();
+        let values = |text, header| column(text, header).collect::<Vec<_>>();
         assert_eq!(values(text, "entries"), [31, 31]);
         assert_eq!(values(text, "table_fulls"), [10, 2]);
         assert!(values(text, "hits").is_empty() && values("entries\n", "entries").is_empty());
@@ -132,20 +157,22 @@ mod tests {
 
     #[test]
     fn only_new_overflows_are_reported() {
-        let mut last = Overflows::default();
-        let new = [7, 7, 9, 9].map(|overflows| {
+        let mut tracker = Overflows::default();
+        let totals_since_boot = [7, 7, 9, 9];
+        let increases = totals_since_boot.map(|overflows| {
             let table = KernelTable {
                 family: "IPv4",
                 entries: 1,
                 most: 1_024,
             };
-            last.since_last(KernelTableUse {
-                table,
-                host: None,
-                overflows,
-            })
-            .overflows
+            tracker
+                .since_last(KernelTableUse {
+                    table,
+                    host: None,
+                    overflows,
+                })
+                .overflows
         });
-        assert_eq!(new, [0, 0, 2, 0]);
+        assert_eq!(increases, [0, 0, 2, 0]);
     }
 }

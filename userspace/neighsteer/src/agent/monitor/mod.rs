@@ -33,11 +33,11 @@ use neighsteer_ovn::node_checks::{Budget, Daemon, Read, Urgency, not_mirrored};
 use self::{
     bridge::{Bridge, Rates},
     counters::millis_from_ns,
-    frame_log::{Events, KeptEvent},
+    frame_log::{EventLog, KeptEvent},
     incident_log::IncidentLog,
     node_checks::NodeChecks,
     poller::Poller,
-    resubmits::Missed,
+    resubmits::MissedRouters,
     southbound::Southbound,
     switch::DropTotals,
 };
@@ -51,7 +51,7 @@ use super::{
     clock::Clock,
     config::Config,
     messages::Probe,
-    tasks::if_any,
+    tasks::or_pending,
 };
 use crate::{
     audit::PortNames,
@@ -78,7 +78,7 @@ const STALL_MS: u64 = 4_000;
 /// The topology, mirrors and node addresses that incident detection borrows from the agent's main
 /// loop.
 #[derive(Clone, Copy, Debug)]
-pub struct Known<'a> {
+pub struct AgentView<'a> {
     /// The bridges with their gateway routers.
     pub topology: &'a Topology,
     /// The mirror of each bridge; `None` if the agent runs without steering (`--steer` or its
@@ -89,7 +89,7 @@ pub struct Known<'a> {
     pub nodes: Option<&'a NodeBindings>,
 }
 
-/// The result of an [update](Neighbours::update).
+/// The result of an [update](NeighbourMonitor::update).
 #[derive(Debug, Default)]
 pub(super) struct Update {
     /// Whether this update read the counters.
@@ -107,7 +107,7 @@ enum Pending {
 
 /// Tracks neighbours and incidents across all bridges.
 #[derive(Debug)]
-pub struct Neighbours {
+pub struct NeighbourMonitor {
     clock: Clock,
     pub(crate) poller: Poller,
     pub(super) node_checks: NodeChecks,
@@ -131,8 +131,9 @@ pub struct Neighbours {
     last_stall: Millis,
     bridges: BTreeMap<Arc<str>, Bridge>,
     /// The routers that fan-out fails to reach, by bridge.
-    missed_routers: Missed,
-    /// Findings that are kept open after pods stop retrying, by bridge.
+    missed_routers: MissedRouters,
+    /// Findings by bridge that stay open until a repair is seen, even if pods have stopped trying
+    /// to reach the affected address.
     unrepaired: BTreeMap<Arc<str>, Unrepaired>,
     /// The status of each bridge's redirects, as of this update.
     pub(super) redirects: BTreeMap<String, redirect::Status>,
@@ -140,12 +141,12 @@ pub struct Neighbours {
     pub(super) addresses_being_healed: BTreeSet<(Arc<str>, IpAddr)>,
     pub(super) incidents: Incidents,
     log: IncidentLog,
-    events: Events,
+    events: EventLog,
     /// Per-bridge ARP and NDP frame rates for the last hour.
     pub(super) rates: BTreeMap<Arc<str>, Rates>,
 }
 
-impl Neighbours {
+impl NeighbourMonitor {
     /// Starts with no bridges, neighbours or incidents.
     #[must_use]
     pub(crate) fn from_config(config: &Config, clock: Clock) -> Self {
@@ -166,12 +167,12 @@ impl Neighbours {
             last_stall: now,
             bridges: BTreeMap::new(),
             unrepaired: BTreeMap::new(),
-            missed_routers: Missed::new(),
+            missed_routers: MissedRouters::new(),
             redirects: BTreeMap::new(),
             addresses_being_healed: BTreeSet::new(),
             incidents: Incidents::default(),
             log: IncidentLog::default(),
-            events: Events::default(),
+            events: EventLog::default(),
             rates: BTreeMap::new(),
         }
     }
@@ -181,36 +182,37 @@ impl Neighbours {
         if self.pending.is_none() {
             self.pending = Some(tokio::select! {
                 result = self.poller.next() => Pending::Poll(result),
-                event = if_any(self.southbound.as_mut().map(Southbound::next)) => Pending::Southbound(event),
+                event = or_pending(self.southbound.as_mut().map(Southbound::next)) => Pending::Southbound(event),
             });
         }
     }
 
-    /// Starts any reads that are due, or applies a completed one. `southbound` lists the current
-    /// southbound remotes.
+    /// Starts any reads that are due, or applies a completed one.
     pub(super) fn update(
         &mut self,
-        known: Known<'_>,
+        agent: AgentView<'_>,
         rows: &Rows,
         routing: &Routing,
-        southbound: &[Remote],
-        mode_of: impl Fn(&str) -> AgentMode,
+        southbound_remotes: &[Remote],
+        bridge_mode: impl Fn(&str) -> AgentMode,
     ) -> Update {
         let mut update = Update::default();
         match self.pending.take() {
             Some(Pending::Poll(PollResult::Due)) => {
-                self.start_reads(known.topology, rows, mode_of);
-                self.update_next_hops(known, routing);
-                self.update_binding_monitor(known.topology, southbound);
-                self.node_checks.poll_daemons(southbound, &mut self.budget);
-                self.check_rows(known, rows, routing);
+                self.start_reads(agent.topology, rows, bridge_mode);
+                self.update_next_hops(agent, routing);
+                self.update_binding_monitor(agent.topology, southbound_remotes);
+                self.node_checks
+                    .poll_daemons(southbound_remotes, &mut self.budget);
+                self.check_rows(agent, rows, routing);
             }
             Some(Pending::Poll(PollResult::Reading(reading))) => {
                 update.has_new_counters = true;
-                update.incidents = self.apply_counters(reading, known);
+                update.incidents = self.apply_counters(reading, agent);
             }
+            // `Tables` carries everything read from the switch: FDBs, meters and service addresses.
             Some(Pending::Poll(PollResult::Tables(stats))) => self.apply_switch_stats(stats, rows),
-            Some(Pending::Poll(PollResult::Missed(missed))) => self.apply_trace(missed),
+            Some(Pending::Poll(PollResult::Missed(missed))) => self.set_missed_routers(missed),
             Some(Pending::Southbound(event)) => {
                 if let Some(southbound) = &mut self.southbound {
                     southbound.apply(event, self.clock.now().at);
@@ -221,11 +223,12 @@ impl Neighbours {
         update
     }
 
+    /// Syncs the monitored bridges with `topology`, and starts the background reads.
     pub(crate) fn start_reads(
         &mut self,
         topology: &Topology,
         rows: &Rows,
-        mode_of: impl Fn(&str) -> AgentMode,
+        bridge_mode: impl Fn(&str) -> AgentMode,
     ) {
         let groups = &topology.groups;
         self.bridges
@@ -236,7 +239,7 @@ impl Neighbours {
                 .bridges
                 .entry(Arc::clone(&group.bridge))
                 .or_insert_with(|| Bridge::new(group));
-            let mode = mode_of(&group.bridge);
+            let mode = bridge_mode(&group.bridge);
             if bridge.mode != mode {
                 self.node_checks.request_retrace();
             }
@@ -248,7 +251,7 @@ impl Neighbours {
         self.poller.start_counter_read(groups);
         self.start_switch_read(rows);
         if let Some(missed) = self.node_checks.poll(topology, rows, &mut self.budget) {
-            self.apply_trace(missed);
+            self.set_missed_routers(missed);
         }
         // Ignore misses on steered bridges, where the trace may have run while the steering flows
         // were briefly absent.
@@ -264,6 +267,7 @@ impl Neighbours {
             .values()
             .any(|bridge| bridge.forwarding.may_have_fault());
         let is_allowed = |read| {
+            // Evidence of a fault allows a read sooner than the periodic timer would.
             let urgency = match read {
                 Read::Fdb if has_fdb_fault => Urgency::Evidence,
                 Read::Meters if self.meters.has_drops() => Urgency::Evidence,
@@ -276,33 +280,37 @@ impl Neighbours {
             .start_switch_read(names, rows, self.drop_totals.as_ref(), is_allowed, now);
     }
 
-    fn check_rows(&mut self, known: Known<'_>, rows: &Rows, routing: &Routing) {
-        let mirroring = known.topology.groups.iter().filter_map(|group| {
+    /// Checks the database rows for faults. Where another program steers a bridge, this includes
+    /// bindings that it has failed to mirror.
+    fn check_rows(&mut self, agent: AgentView<'_>, rows: &Rows, routing: &Routing) {
+        let mirror_faults = agent.topology.groups.iter().filter_map(|group| {
             if self.bridges.get(&group.bridge)?.mode != AgentMode::StandingDown {
                 return None;
             }
-            let nodes = known.nodes.and_then(|nodes| nodes.of_bridge(&group.bridge));
-            let nodes = nodes.into_iter().flat_map(|nodes| nodes.bindings.keys());
+            let nodes = agent
+                .nodes
+                .and_then(|nodes| nodes.for_bridge(&group.bridge));
+            let node_ips = nodes.into_iter().flat_map(|nodes| nodes.bindings.keys());
             not_mirrored(
                 group,
-                bindings(group, known, self.southbound.as_ref())?,
+                bindings(group, agent, self.southbound.as_ref())?,
                 routing,
-                nodes.copied(),
+                node_ips.copied(),
             )
         });
 
-        let error = known
+        let storage_error = agent
             .mirrors
             .and_then(|mirrors| mirrors.storage_error.as_deref());
         let lacks_bindings = |bridge: &str| {
-            let group = known.topology.group(bridge);
-            group.is_some_and(|group| bindings(group, known, self.southbound.as_ref()).is_none())
+            let group = agent.topology.group(bridge);
+            group.is_some_and(|group| bindings(group, agent, self.southbound.as_ref()).is_none())
         };
-        let storage = error.map(|error| Daemon::Southbound.cannot_write(error));
+        let storage_fault = storage_error.map(|error| Daemon::Southbound.storage_fault(error));
         self.node_checks.check_rows(
-            known.topology,
+            agent.topology,
             rows,
-            mirroring.chain(storage),
+            mirror_faults.chain(storage_fault),
             lacks_bindings,
         );
     }
@@ -317,13 +325,17 @@ impl Neighbours {
             .collect()
     }
 
-    fn update_next_hops(&mut self, known: Known<'_>, routing: &Routing) {
+    fn update_next_hops(&mut self, agent: AgentView<'_>, routing: &Routing) {
         let now = self.clock.now().at;
-        for group in &known.topology.groups {
-            let nodes = known.nodes.and_then(|nodes| nodes.of_bridge(&group.bridge));
-            let nodes = nodes.into_iter().flat_map(|nodes| nodes.bindings.keys());
+        for group in &agent.topology.groups {
+            let nodes = agent
+                .nodes
+                .and_then(|nodes| nodes.for_bridge(&group.bridge));
+            let node_ips = nodes.into_iter().flat_map(|nodes| nodes.bindings.keys());
             if let Some(bridge) = self.bridges.get_mut(&group.bridge) {
-                bridge.next_hops.update(routing, group, nodes.copied(), now);
+                bridge
+                    .next_hops
+                    .update(routing, group, node_ips.copied(), now);
             }
         }
     }
@@ -339,26 +351,29 @@ impl Neighbours {
         southbound.set_groups(&groups, remotes, self.clock.now().at);
     }
 
-    pub(crate) fn apply_trace(&mut self, missed: Missed) {
+    pub(crate) fn set_missed_routers(&mut self, missed: MissedRouters) {
         self.missed_routers = missed;
     }
 
     pub(crate) fn apply_switch_stats(&mut self, stats: SwitchStats, rows: &Rows) {
         let now = self.clock.now().at;
         self.detect_stall(now);
-        if !stats.tables.is_empty() {
+        let has_read_fdb = !stats.tables.is_empty();
+        if has_read_fdb {
             self.switch_answered_at = now;
         }
-        self.note_switch_errors(&stats, now);
+        self.record_switch_errors(&stats, now);
         for (read, cost) in stats.costs {
             self.budget
                 .charge(read, cost, self.poller.switch_read_started_at);
         }
-        for (name, (mut fdb, entries)) in stats.tables {
-            fdb.ports = entries
-                .map(|entries| switch::port_names_by_key(entries, &PortNames::of(rows, &name)));
+        let fdbs = stats.tables;
+        for (name, (mut fdb, entries)) in fdbs {
+            fdb.ports = entries.map(|entries| {
+                switch::port_names_by_key(entries, &PortNames::from_rows(rows, &name))
+            });
             if let Some(bridge) = self.bridges.get_mut(&name) {
-                bridge.forwarding.take(fdb, &bridge.neighbors, now);
+                bridge.forwarding.update(fdb, &bridge.neighbours, now);
             }
         }
         for (name, addresses) in stats.services {
@@ -367,7 +382,8 @@ impl Neighbours {
             }
         }
         if stats.drop_totals.is_some() {
-            self.meters.read(&stats.new_drops, &stats.rates, now);
+            self.meters
+                .record_drops(&stats.new_drops, &stats.rates, now);
             self.drop_totals = stats.drop_totals;
         }
     }
@@ -388,7 +404,7 @@ impl Neighbours {
         let vlan = group.gateway_vlan.unwrap_or_default();
         let bridge = self.bridges.get(&group.bridge);
         let neighbour =
-            bridge.and_then(|bridge| bridge.neighbors.get(VlanAddress { vlan, address }));
+            bridge.and_then(|bridge| bridge.neighbours.get(VlanAddress { vlan, address }));
         neighbour
             .into_iter()
             .flat_map(|neighbour| neighbour.claims.iter().rev())
@@ -396,16 +412,16 @@ impl Neighbours {
             .map(|claim| (claim.mac, claim.last))
     }
 
-    /// Records a probe sent by `why`. Replies to it can show that an address dispute is resolved,
-    /// and are treated as answering all of the probe's requests.
+    /// Records a probe sent by `neighsteer why`. Replies to it can show that an address dispute is
+    /// resolved, and are treated as answering all of the probe's requests.
     pub(super) fn note_probe(&mut self, probe: &Probe) {
         if let Some(bridge) = self.bridges.get_mut(&probe.bridge) {
-            let place = VlanAddress {
+            let neighbour = VlanAddress {
                 vlan: bridge.gateway.vlan(),
                 address: probe.address,
             };
-            bridge.neighbors.note_broadcast(
-                place,
+            bridge.neighbours.note_broadcast(
+                neighbour,
                 millis_from_ns(probe.began_ns),
                 millis_from_ns(read::now_ns()),
             );
@@ -435,13 +451,14 @@ impl Neighbours {
     }
 
     /// Records the start or end of a redirect in the event log.
-    pub(crate) fn note_redirect(&mut self, bridge: Arc<str>, event: crate::redirect::Event) {
+    pub(crate) fn record_redirect(&mut self, bridge: Arc<str>, event: crate::redirect::Event) {
         self.events.record_redirect(bridge, event, self.clock.now());
     }
 
-    fn inspections<'a>(&'a self, known: Known<'a>) -> impl Iterator<Item = Inspection<'a>> {
+    /// Gathers the evidence for each bridge into an [`Inspection`], which can diagnose it.
+    fn inspections<'a>(&'a self, agent: AgentView<'a>) -> impl Iterator<Item = Inspection<'a>> {
         let now = self.clock.now();
-        known.topology.groups.iter().filter_map(move |group| {
+        agent.topology.groups.iter().filter_map(move |group| {
             let name = &group.bridge;
             let bridge = self.bridges.get(name)?;
             let redirects = self
@@ -451,20 +468,22 @@ impl Neighbours {
             Some(Inspection {
                 evidence: Evidence {
                     group,
-                    book: &bridge.neighbors,
-                    mirror: known.mirrors.and_then(|mirrors| mirrors.of_bridge(name)),
+                    // The table of neighbours seen in ARP and NDP frames.
+                    book: &bridge.neighbours,
+                    mirror: agent.mirrors.and_then(|mirrors| mirrors.for_bridge(name)),
                     missed: self.missed_routers.get(name).map_or(&[], Vec::as_slice),
                     forwarding: &bridge.forwarding,
                     host: &bridge.kernel_neighbours,
-                    nodes: known.nodes.and_then(|nodes| nodes.of_bridge(name)),
+                    nodes: agent.nodes.and_then(|nodes| nodes.for_bridge(name)),
                 },
                 gateway: &bridge.gateway,
-                bindings: bindings(group, known, self.southbound.as_ref())
+                bindings: bindings(group, agent, self.southbound.as_ref())
                     .map(|rows| rows.with_redirects(redirects)),
                 requests: bridge.requests.as_ref(),
                 attempts: &bridge.attempts,
                 own: &bridge.own_addresses,
                 mode: bridge.mode,
+                // When the agent or ovs-vswitchd last stalled.
                 stalled: self.last_stall,
                 now,
             })
@@ -475,12 +494,12 @@ impl Neighbours {
 /// Returns a group's MAC bindings from the bridge's mirror, falling back to the read-only copy.
 fn bindings<'a>(
     group: &'a BridgeGroup,
-    known: Known<'a>,
+    agent: AgentView<'a>,
     southbound: Option<&'a Southbound>,
 ) -> Option<Bindings<'a>> {
-    known
+    agent
         .mirrors
-        .and_then(|mirrors| mirrors.of_bridge(&group.bridge))
+        .and_then(|mirrors| mirrors.for_bridge(&group.bridge))
         .map(Bindings::from)
-        .or_else(|| southbound?.table()?.of_group(group))
+        .or_else(|| southbound?.table()?.for_group(group))
 }

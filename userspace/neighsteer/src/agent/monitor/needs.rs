@@ -1,5 +1,8 @@
 //! Assesses whether each bridge needs steering, for display in `status`. The verdict is based on
 //! the bridge's load, OVN's meter configuration and the faults observed so far.
+//!
+//! A bridge's `Load` is the traced cost of its ARP and NDP frames, its `Setup` is the gateway mode
+//! and OVN's meter, and `Observed` records the symptoms that steering would have prevented.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,7 +23,7 @@ const READ_INTERVAL_MS: u64 = 30_000;
 /// Collects the inputs for each bridge's verdict. Meters are only read while some bridge is
 /// unsteered or after a new incident.
 #[derive(Debug)]
-pub(crate) struct Needs {
+pub(crate) struct SteeringNeeds {
     connection: Connection,
     /// Each bridge's load as of its last check. `setups` and `observed` are merged in later.
     pub(super) loads: BTreeMap<Arc<str>, Load>,
@@ -33,7 +36,7 @@ pub(crate) struct Needs {
     next_read_at: Millis,
 }
 
-impl Needs {
+impl SteeringNeeds {
     pub(super) fn new(connection: &Connection) -> Self {
         Self {
             connection: connection.clone(),
@@ -49,16 +52,19 @@ impl Needs {
     /// Collects the result of a completed meter read and starts the next one if it is due.
     pub(super) fn poll(&mut self, groups: &[BridgeGroup], now: Millis) {
         if let Some(Ok(meters)) = self.meter_task.try_join_next() {
-            let setup_entry = |group: &BridgeGroup| (Arc::clone(&group.bridge), meters.of(group));
+            let setup_entry =
+                |group: &BridgeGroup| (Arc::clone(&group.bridge), meters.setup_for_bridge(group));
             let previous =
                 std::mem::replace(&mut self.setups, groups.iter().map(setup_entry).collect());
             // Forget earlier losses if the meter's rate has changed.
             self.observed.retain(|bridge, _| {
-                let old = previous
+                let old_meter = previous
                     .get(bridge)
                     .map_or(Meter::NotRead, |setup| setup.meter);
                 self.setups.get(bridge).is_some_and(|new| {
-                    new.meter == old || [old, new.meter].contains(&Meter::NotRead)
+                    new.meter == old_meter
+                        || old_meter == Meter::NotRead
+                        || new.meter == Meter::NotRead
                 })
             });
         }
@@ -67,8 +73,8 @@ impl Needs {
             let load = self.loads.get(&group.bridge);
             load.is_some_and(|load| load.is_steered == Some(true))
         };
-        let is_needed = self.has_new_incident || !groups.iter().all(is_steered);
-        if now >= self.next_read_at && self.meter_task.is_empty() && is_needed {
+        let needs_meters = self.has_new_incident || !groups.iter().all(is_steered);
+        if now >= self.next_read_at && self.meter_task.is_empty() && needs_meters {
             self.has_new_incident = false;
             self.next_read_at = now.after(READ_INTERVAL_MS);
             let connection = self.connection.clone();
@@ -85,14 +91,14 @@ impl Needs {
     /// remembered after its incident closes.
     pub(super) fn observe(&mut self, findings: &[Finding], meters: &MeterHistory) {
         for (bridge, load) in &self.loads {
-            let mut bridge_findings = findings.iter().filter(|finding| {
-                load.is_steered != Some(true)
-                    && finding
-                        .diagnosis
-                        .bridge
-                        .as_ref()
-                        .is_none_or(|name| name == bridge)
-            });
+            let is_steered = load.is_steered == Some(true);
+            let affects_bridge = |finding: &Finding| {
+                let name = finding.diagnosis.bridge.as_ref();
+                name.is_none_or(|name| name == bridge)
+            };
+            let mut bridge_findings = findings
+                .iter()
+                .filter(|finding| !is_steered && affects_bridge(finding));
             let observed = self.observed.entry(Arc::clone(bridge)).or_default();
             observed.stale_macs = bridge_findings.clone().any(Finding::has_stale_routers);
             observed.meter_loss |= bridge_findings.any(|finding| meters.has_caused(finding));
@@ -117,7 +123,7 @@ impl Needs {
 /// Reads the meters. Returns an empty set on failure, which the verdict reports as not checked.
 pub(crate) async fn read(connection: &Connection) -> Meters {
     match oneshot::read(connection, Meters::request()).await {
-        Ok(snapshot) => Meters::read(&snapshot),
+        Ok(snapshot) => Meters::from_snapshot(&snapshot),
         Err(error) => {
             tracing::debug!(error = %chain(&error), "cannot read OVN's meters");
             Meters::default()

@@ -1,5 +1,10 @@
 //! Schedules read-only background health checks of the node's flows, daemons, ports and MAC
 //! bindings.
+//!
+//! Every check costs the OVS and OVN daemons CPU time, so it only starts when the shared [`Budget`]
+//! allows it. More urgent checks are allowed sooner: `Urgency::Timer` is a routine check, and
+//! `Urgency::Change` follows a change or a new incident. To *retrace* is to run `ofproto/trace`
+//! again for every sample frame, which is charged to the budget's reserve.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -11,9 +16,9 @@ use tokio::task::JoinSet;
 
 use super::{
     daemons::DaemonClient,
-    flow_check::{Allowance, FlowResults, check_flows},
-    needs::Needs,
-    resubmits::Missed,
+    flow_check::{FlowResults, OptionalWork, check_flows},
+    needs::SteeringNeeds,
+    resubmits::MissedRouters,
 };
 use crate::{
     agent::{clock::Clock, config::Connection},
@@ -44,10 +49,10 @@ pub(crate) struct NodeChecks {
     /// The running flow check. Its result includes its `[start, end]` times.
     flow_task: JoinSet<(FlowResults, [Millis; 2])>,
     /// The earliest time at which the next flow check may start.
-    flows_due: Millis,
+    next_flow_check_at: Millis,
     /// Number of trace rounds completed.
     round: usize,
-    rows_due: Millis,
+    next_row_check_at: Millis,
     /// The bridges at the last tick.
     groups: Vec<BridgeGroup>,
     /// The number of interfaces at the last tick, if a bridge has a localnet network.
@@ -64,9 +69,10 @@ pub(crate) struct NodeChecks {
     untraced_bridges: BTreeMap<Arc<str>, Millis>,
     ports: KnownPorts,
     pub(super) history: FaultHistory,
+    /// The inputs that could not be read, by bridge.
     pub(super) unchecked: Unchecked,
     pub(crate) resubmits: BTreeMap<Arc<str>, Resubmits>,
-    pub(crate) needs: Needs,
+    pub(crate) needs: SteeringNeeds,
 }
 
 impl NodeChecks {
@@ -86,8 +92,8 @@ impl NodeChecks {
             daemon_queries: JoinSet::new(),
             flow_task: JoinSet::new(),
             round: 0,
-            flows_due: Millis::default(),
-            rows_due: Millis::default(),
+            next_flow_check_at: Millis::default(),
+            next_row_check_at: Millis::default(),
             groups: Vec::new(),
             interface_count: None,
             settle_deadline: None,
@@ -99,7 +105,7 @@ impl NodeChecks {
             history: FaultHistory::default(),
             unchecked: Unchecked::default(),
             resubmits: BTreeMap::new(),
-            needs: Needs::new(connection),
+            needs: SteeringNeeds::new(connection),
         }
     }
 
@@ -110,15 +116,15 @@ impl NodeChecks {
 
     /// Call this when steering starts or stops on a bridge. Hides its resubmit counts and verdict
     /// until it has been traced again.
-    pub(crate) fn note_steering(&mut self, bridge: &Arc<str>) {
+    pub(crate) fn on_steering_changed(&mut self, bridge: &Arc<str>) {
         let now = self.clock.now().at;
         self.untraced_bridges.insert(Arc::clone(bridge), now);
-        self.withhold_untraced();
+        self.hide_untraced_results();
         self.needs_retrace = true;
-        self.flows_due = now;
+        self.next_flow_check_at = now;
     }
 
-    fn withhold_untraced(&mut self) {
+    fn hide_untraced_results(&mut self) {
         for bridge in self.untraced_bridges.keys() {
             self.resubmits.remove(bridge);
             self.needs.loads.remove(bridge);
@@ -148,20 +154,20 @@ impl NodeChecks {
         topology: &Topology,
         rows: &Rows,
         budget: &mut Budget,
-    ) -> Option<Missed> {
+    ) -> Option<MissedRouters> {
         let now = self.clock.now().at;
         let missed = self.finish_flow_check(budget);
         self.needs.poll(&topology.groups, now);
         if self.flow_task.is_empty() {
             self.detect_topology_change(topology, rows, now);
-            if now >= self.flows_due {
+            if now >= self.next_flow_check_at {
                 self.start_flow_check(rows, budget, now);
             }
         }
         missed
     }
 
-    fn finish_flow_check(&mut self, budget: &mut Budget) -> Option<Missed> {
+    fn finish_flow_check(&mut self, budget: &mut Budget) -> Option<MissedRouters> {
         let (results, [started_at, finished_at]) = self.flow_task.try_join_next()?.ok()?;
         budget.charge(Read::Flows, results.costs.flows, started_at);
         if let Some(cost) = results.costs.round {
@@ -175,7 +181,8 @@ impl NodeChecks {
             self.unchecked
                 .note(bridge, Input::Flows, error, finished_at);
         }
-        let has_failed = |fault: &Fault| {
+        // Faults on a bridge that could not be checked keep their previous state.
+        let is_unchecked = |fault: &Fault| {
             fault
                 .bridge
                 .as_ref()
@@ -184,15 +191,17 @@ impl NodeChecks {
         self.history.update_partly(
             &Check::Flows,
             results.faults,
-            has_failed,
+            is_unchecked,
             [started_at, finished_at],
         );
-        if self
+
+        // If steering changed while this check ran, the next check stays due.
+        let saw_all_changes = self
             .untraced_bridges
             .values()
-            .all(|changed_at| *changed_at <= started_at)
-        {
-            self.flows_due = finished_at.after(CHECK_INTERVAL_MS);
+            .all(|changed_at| *changed_at <= started_at);
+        if saw_all_changes {
+            self.next_flow_check_at = finished_at.after(CHECK_INTERVAL_MS);
         }
 
         self.traces = results.traces;
@@ -202,7 +211,7 @@ impl NodeChecks {
             let traces = self.traces.get(bridge);
             started_at < *changed_at || traces.is_some_and(|traces| traces.are_outdated)
         });
-        self.withhold_untraced();
+        self.hide_untraced_results();
         Some(results.missed)
     }
 
@@ -210,12 +219,13 @@ impl NodeChecks {
         let groups = &topology.groups;
         // Each port of a localnet network adds resubmits to a broadcast.
         let has_localnet = groups.iter().any(|group| !group.secondary.is_empty());
-        let interfaces = if has_localnet {
+        let interface_count = if has_localnet {
             Some(rows.interfaces.len())
         } else {
             None
         };
-        if *groups == self.groups && interfaces == self.interface_count {
+        if *groups == self.groups && interface_count == self.interface_count {
+            // Nothing new. Trace once more when the flows have settled after the last change.
             if self.settle_deadline.is_some_and(|deadline| now >= deadline) {
                 self.settle_deadline = None;
                 self.needs_retrace = true;
@@ -227,13 +237,13 @@ impl NodeChecks {
         // a neighbour.
         let uplink = |group: &BridgeGroup| group.uplink.ofport;
         if groups.iter().map(uplink).ne(self.groups.iter().map(uplink)) {
-            self.flows_due = now;
+            self.next_flow_check_at = now;
         }
         if !self.groups.is_empty() {
             self.settle_deadline = Some(now.after(SETTLE_MS));
         }
         self.groups.clone_from(groups);
-        self.interface_count = interfaces;
+        self.interface_count = interface_count;
         self.needs_retrace = true;
     }
 
@@ -242,13 +252,13 @@ impl NodeChecks {
         if self.needs_retrace || self.traces.values().any(|traces| traces.are_outdated) {
             urgency = urgency.max(Urgency::Change);
         }
-        let has_round = budget.allows(Read::Traces, Urgency::Timer, now);
-        if !has_round && !budget.allows(Read::Flows, urgency, now) {
+        let is_round_due = budget.allows(Read::Traces, Urgency::Timer, now);
+        if !is_round_due && !budget.allows(Read::Flows, urgency, now) {
             return;
         }
 
-        let allowance = Allowance {
-            round: if has_round { Some(self.round) } else { None },
+        let optional_work = OptionalWork {
+            round: if is_round_due { Some(self.round) } else { None },
             may_retrace: budget.has_reserve(Urgency::Change, now),
         };
         let needs_retrace = std::mem::take(&mut self.needs_retrace);
@@ -264,7 +274,7 @@ impl NodeChecks {
         let switch = self.switch.clone();
         let clock = self.clock.clone();
         self.flow_task.spawn(async move {
-            let results = check_flows(&switch, bridges, allowance).await;
+            let results = check_flows(&switch, bridges, optional_work).await;
             (results, [now, clock.now().at])
         });
     }
@@ -276,9 +286,10 @@ impl NodeChecks {
         {
             // Charge for every daemon, since their main loop iterations also become more expensive
             // on larger nodes.
-            budget.charge(Read::Daemon(client.daemon), Cost::of_dump(0), started_at);
+            budget.charge(Read::Daemon(client.daemon), Cost::for_dump(0), started_at);
             let fault = client.daemon.fault(state);
-            let pause = if fault.is_some() {
+            // Query a faulty daemon again without delay.
+            let delay_ms = if fault.is_some() {
                 0
             } else {
                 CHECK_INTERVAL_MS
@@ -287,14 +298,15 @@ impl NodeChecks {
             // duration.
             let started_at =
                 started_at.max(Millis(finished_at.0.saturating_sub(DAEMON_TIMEOUT_MS)));
-            let is_unknown = |_: &Fault| state == DaemonState::Unknown;
+            let is_unchecked = |_: &Fault| state == DaemonState::Unknown;
             self.history.update_partly(
                 &Check::Daemon(client.daemon),
                 fault,
-                is_unknown,
+                is_unchecked,
                 [started_at, finished_at],
             );
-            self.idle_clients.push((client, finished_at.after(pause)));
+            self.idle_clients
+                .push((client, finished_at.after(delay_ms)));
         }
         let now = self.clock.now().at;
         for (mut client, earliest) in std::mem::take(&mut self.idle_clients) {
@@ -314,23 +326,23 @@ impl NodeChecks {
         }
     }
 
-    /// Checks the ports and MAC bindings when due. `mirroring` is lazy, so the bindings are only
+    /// Checks the ports and MAC bindings when due. `mirror_faults` is lazy, so the bindings are only
     /// examined when it is consumed.
     pub(super) fn check_rows(
         &mut self,
         topology: &Topology,
         rows: &Rows,
-        mirroring: impl Iterator<Item = Fault>,
+        mirror_faults: impl Iterator<Item = Fault>,
         lacks_bindings: impl Fn(&str) -> bool,
     ) {
         let now = self.clock.now().at;
-        if now >= self.rows_due {
-            self.rows_due = now.after(CHECK_INTERVAL_MS);
+        if now >= self.next_row_check_at {
+            self.next_row_check_at = now.after(CHECK_INTERVAL_MS);
             let faults = self
                 .ports
                 .check(topology, rows)
                 .into_iter()
-                .chain(mirroring);
+                .chain(mirror_faults);
             let is_unchecked = |fault: &Fault| {
                 fault.is(Cause::NotMirrored) && fault.bridge.as_deref().is_some_and(&lacks_bindings)
             };

@@ -12,7 +12,7 @@ use tokio::{
 
 use super::{
     counters::{Interfaces, Reading, read_all},
-    resubmits::Missed,
+    resubmits::MissedRouters,
     services,
     switch::{self, DropTotals, FdbReader, SwitchStats, integration_bridge},
 };
@@ -34,7 +34,7 @@ pub enum PollResult {
     Tables(SwitchStats),
     /// The gateway routers that a fanned-out frame does not reach. Never returned: the monitor
     /// applies these itself.
-    Missed(Missed),
+    Missed(MissedRouters),
 }
 
 /// Runs the periodic reads in the background. Each kind of read runs independently, with at most
@@ -77,15 +77,15 @@ impl Poller {
     /// Waits for a finished read or the next tick. Cancel-safe.
     pub(crate) async fn next(&mut self) -> PollResult {
         loop {
-            let done = tokio::select! {
-                Some(done) = self.counter_task.join_next() => done,
-                Some(done) = self.switch_task.join_next() => done.map(|(fdb, stats)| {
-                    self.fdb_reader = fdb;
+            let joined = tokio::select! {
+                Some(joined) = self.counter_task.join_next() => joined,
+                Some(joined) = self.switch_task.join_next() => joined.map(|(fdb_reader, stats)| {
+                    self.fdb_reader = fdb_reader;
                     PollResult::Tables(stats)
                 }),
                 _ = self.tick.tick() => return PollResult::Due,
             };
-            match done {
+            match joined {
                 Ok(result) => return result,
                 Err(error) => tracing::error!(%error, "a background monitoring task failed"),
             }
@@ -138,15 +138,17 @@ impl Poller {
         let previous_drops = previous_drops.cloned();
         let run_directory = self.ovs_run_directory.clone();
         let scopes = self.service_scopes.subscribe();
-        let may_list = is_allowed(Read::Fdb);
+        let may_dump_fdb = is_allowed(Read::Fdb);
         let may_read_meters = is_allowed(Read::Meters);
-        let mut fdb = std::mem::take(&mut self.fdb_reader);
+        let mut fdb_reader = std::mem::take(&mut self.fdb_reader);
         self.switch_read_started_at = now;
         self.switch_task.spawn(async move {
             // Run midway between counter reads, so that the FDB is only compared with frames that
             // predate it.
             sleep(PERIOD / 2).await;
-            let mut stats = fdb.read(&run_directory, &bridges, may_list).await;
+            let mut stats = fdb_reader
+                .read(&run_directory, &bridges, may_dump_fdb)
+                .await;
             if may_read_meters {
                 switch::read_meters(
                     &run_directory,
@@ -161,7 +163,7 @@ impl Poller {
                 let cost = stats.costs.entry(Read::Services).or_default();
                 stats.services = services::read(&run_directory, scopes, cost).await;
             }
-            (fdb, stats)
+            (fdb_reader, stats)
         });
     }
 }

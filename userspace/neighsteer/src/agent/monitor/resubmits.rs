@@ -1,5 +1,9 @@
 //! Uses `ofproto/trace` to find out which routers a frame would reach and how many resubmits it
 //! would take. Tracing does not send packets, trigger learning or modify the bridge.
+//!
+//! A resubmit is one OpenFlow table lookup, and Open vSwitch limits how many a frame may take. A
+//! *translation* is the parsed result of a trace, and a *probe* is a sample frame to trace. A
+//! [`Subject`] describes the bridge being checked.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,24 +24,24 @@ use crate::{
 };
 
 /// A source of `ofproto/trace` output: ovs-vswitchd, or a recording in a bundle.
-pub(crate) trait Tracing {
+pub(crate) trait TraceSource {
     async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String>;
 }
 
-impl Tracing for UnixCtlSession {
+impl TraceSource for UnixCtlSession {
     async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
         Ok(self.trace(bridge, flow).await?)
     }
 }
 
 /// A caching wrapper that traces each distinct frame only once.
-pub(crate) struct Cached<'a, T> {
+pub(crate) struct TraceCache<'a, T> {
     control: &'a mut T,
     /// The output of each trace, by bridge and flow.
     traces: BTreeMap<[String; 2], String>,
 }
 
-impl<'a, T> Cached<'a, T> {
+impl<'a, T> TraceCache<'a, T> {
     pub(crate) const fn new(control: &'a mut T) -> Self {
         Self {
             control,
@@ -46,7 +50,7 @@ impl<'a, T> Cached<'a, T> {
     }
 }
 
-impl<T: Tracing> Tracing for Cached<'_, T> {
+impl<T: TraceSource> TraceSource for TraceCache<'_, T> {
     async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
         let key = [bridge, flow].map(str::to_owned);
         if let Some(text) = self.traces.get(&key) {
@@ -75,7 +79,7 @@ pub(crate) async fn observe(
         flows: switch.dump_flows(bridge, None).await?,
         ports: switch.ports(bridge).await?,
         fdb: control.fdb_show(bridge).await?,
-        names: PortNames::of(rows, bridge),
+        names: PortNames::from_rows(rows, bridge),
     })
 }
 
@@ -83,7 +87,7 @@ pub(crate) async fn observe(
 pub(crate) async fn measure(
     group: &BridgeGroup,
     names: &PortNames,
-    control: &mut impl Tracing,
+    control: &mut impl TraceSource,
 ) -> anyhow::Result<Vec<Lookups>> {
     measure_frames(group, names, probes(group), control).await
 }
@@ -93,16 +97,16 @@ pub(crate) async fn measure_frames(
     group: &BridgeGroup,
     names: &PortNames,
     frames: Vec<(TrafficKind, Vec<u8>)>,
-    control: &mut impl Tracing,
+    control: &mut impl TraceSource,
 ) -> anyhow::Result<Vec<Lookups>> {
     let mut measurements = Vec::new();
     let in_port = Port::Number(group.uplink.ofport);
     for (kind, frame) in frames {
-        let fields = Fields::of(&frame);
+        let fields = Fields::from_frame(&frame);
         let datapath = DatapathPorts::default();
         let (translation, deliveries) =
             translate(group, names, in_port, &fields, &datapath, control).await?;
-        // A flow may output to the source and also flood to it.
+        // A flow may output to the source and also flood to it, so count distinct routers.
         let routers = unrequested(&translation, &deliveries).map(|delivery| &delivery.router);
         measurements.push(Lookups {
             frame: kind,
@@ -116,17 +120,17 @@ pub(crate) async fn measure_frames(
 }
 
 /// The external ports of the gateway routers that a fanned-out frame does not reach, by bridge.
-pub(crate) type Missed = BTreeMap<Arc<str>, Vec<Arc<str>>>;
+pub(crate) type MissedRouters = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
 /// Traces the bridge's probes. New and previously lost probes are always traced, so that a stale
-/// result cannot keep a fault open. The rest are traced round-robin until `budget` resubmits have
-/// been spent.
+/// result cannot keep a fault open. The rest are traced round-robin until `resubmit_budget`
+/// resubmits have been spent.
 pub(crate) async fn trace_probes(
     subject: &Subject,
     flows: &[InstalledFlow],
     traces: &mut Traces,
-    mut budget: usize,
-    control: &mut impl Tracing,
+    mut resubmit_budget: usize,
+    control: &mut impl TraceSource,
 ) -> anyhow::Result<Cost> {
     let mut cost = Cost::default();
     let group = &subject.group;
@@ -134,10 +138,11 @@ pub(crate) async fn trace_probes(
     let lost = traces.lost(group);
     let mut probes = subject.probes(flows, &lost);
     traces.retain(&probes.iter().map(|(probe, ..)| *probe).collect());
-    probes.sort_by_key(|(probe, ..)| traces.turn(*probe));
+    // New probes come first, then the least recently traced.
+    probes.sort_by_key(|(probe, ..)| traces.sequence_number(*probe));
     for (probe, port, fields) in probes {
-        let is_round_robin = traces.turn(probe).is_some() && !lost.contains(&probe);
-        if budget > 0 || !is_round_robin {
+        let is_round_robin = traces.sequence_number(probe).is_some() && !lost.contains(&probe);
+        if resubmit_budget > 0 || !is_round_robin {
             let (translation, deliveries) = translate(
                 group,
                 &subject.names,
@@ -148,13 +153,14 @@ pub(crate) async fn trace_probes(
             )
             .await?;
             if is_round_robin {
-                budget = budget.saturating_sub(translation.lookups);
+                resubmit_budget = resubmit_budget.saturating_sub(translation.lookups);
             }
-            cost += Cost::of_trace(translation.lookups);
+            cost += Cost::for_trace(translation.lookups);
             traces.insert(subject, probe, &translation, &deliveries);
         }
     }
 
+    // Trace replies to the followers, the gateway routers other than the source.
     for reply in traces.follower_replies(subject) {
         for (kind, fields) in &reply.frames {
             let bridge = &reply.bridge;
@@ -164,8 +170,9 @@ pub(crate) async fn trace_probes(
                 .await
                 .with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
             let translation = Translation::parse(&text);
-            cost += Cost::of_trace(translation.lookups);
-            if !traces.insert_follower(&reply, *kind, &translation) {
+            cost += Cost::for_trace(translation.lookups);
+            let should_continue = traces.insert_follower(&reply, *kind, &translation);
+            if !should_continue {
                 break;
             }
         }
@@ -178,7 +185,7 @@ pub(crate) async fn trace_probes(
 pub(crate) async fn trace_node_requests(
     subject: &Subject,
     traces: &mut Traces,
-    control: &mut impl Tracing,
+    control: &mut impl TraceSource,
 ) -> anyhow::Result<Cost> {
     let group = &subject.group;
     let datapath = DatapathPorts::default();
@@ -188,7 +195,7 @@ pub(crate) async fn trace_node_requests(
         let uplink = group.uplink.ofport.into();
         let (translation, deliveries) =
             translate(group, &subject.names, uplink, &fields, &datapath, control).await?;
-        cost += Cost::of_trace(translation.lookups);
+        cost += Cost::for_trace(translation.lookups);
         requests.push(node_request_cost(&translation, &deliveries));
     }
     traces.node_request = requests.into_iter().max_by_key(|request| request.resubmits);
@@ -202,7 +209,7 @@ pub(crate) async fn translate(
     in_port: Port,
     fields: &Fields,
     datapath: &DatapathPorts,
-    control: &mut impl Tracing,
+    control: &mut impl TraceSource,
 ) -> anyhow::Result<(Translation, Vec<Delivery>)> {
     let bridge = &group.bridge;
     let text = control

@@ -1,31 +1,35 @@
 //! Exports the monitor's incident, resubmit and frame counts as metrics.
 
-use super::{Neighbours, bridge::Bridge};
+use super::{NeighbourMonitor, bridge::Bridge};
 use crate::{
     agent::api::metrics::{self, Samples},
     diagnosis::incidents::Cause,
     gateway::Role,
 };
 
-impl Neighbours {
+impl NeighbourMonitor {
     /// Adds the incident metrics and the latest frame counts to `samples`.
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
     pub fn sample(&self, samples: &mut Samples) {
         for cause in Cause::all() {
             let name = cause.to_string();
-            let open = || {
+            let open_incidents = || {
                 self.incidents
                     .open()
                     .filter(|incident| incident.cause() == cause)
             };
-            samples.add(metrics::INCIDENTS, [&name], open().count() as f64);
+            samples.add(metrics::INCIDENTS, [&name], open_incidents().count() as f64);
             if matches!(
                 cause,
                 Cause::AddressDisputed | Cause::OldMac | Cause::NoAnswer | Cause::AnswerLost
             ) {
-                let figures = open().filter_map(|incident| incident.figures.as_ref());
-                let hops = figures.filter(|figures| figures.is_next_hop).count();
-                samples.add(metrics::NEXT_HOP_INCIDENTS, [&name], hops as f64);
+                let figures = open_incidents().filter_map(|incident| incident.figures.as_ref());
+                let next_hop_incidents = figures.filter(|figures| figures.is_next_hop).count();
+                samples.add(
+                    metrics::NEXT_HOP_INCIDENTS,
+                    [&name],
+                    next_hop_incidents as f64,
+                );
             }
             let opened = self.incidents.opened(cause);
             samples.add(metrics::INCIDENTS_OPENED, [&name], opened as f64);
@@ -37,7 +41,7 @@ impl Neighbours {
 
         for (bridge, state) in &self.bridges {
             let Bridge {
-                neighbors,
+                neighbours,
                 interface_counts,
                 gateway,
                 ..
@@ -49,17 +53,17 @@ impl Neighbours {
                 )
             };
             // Duplicate address detection sends from the unspecified address.
-            let neighbours = neighbors
+            let neighbour_count = neighbours
                 .neighbours()
                 .map(|(key, _)| key)
                 .filter(|key| !key.address.is_unspecified())
                 .filter(|key| key.vlan != gateway.vlan() || !is_own(key.address))
                 .count();
-            samples.add(metrics::NEIGHBOURS, [bridge], neighbours as f64);
+            samples.add(metrics::NEIGHBOURS, [bridge], neighbour_count as f64);
             samples.add(
                 metrics::FRAME_RATE,
                 [bridge],
-                neighbors.rate().frames as f64,
+                neighbours.rate().frames as f64,
             );
             for (interface, counts) in interface_counts {
                 for counter in &counts.counters {

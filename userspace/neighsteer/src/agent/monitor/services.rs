@@ -22,7 +22,7 @@ pub(super) type Addresses = BTreeMap<Arc<str>, BTreeSet<IpAddr>>;
 /// Reads the service addresses for each bridge in `scopes`, skipping bridges that do not respond.
 pub(super) async fn read(run_directory: &Path, scopes: Scopes, cost: &mut Cost) -> Addresses {
     let switch = Switch::new(run_directory);
-    let mut found = Addresses::new();
+    let mut addresses_by_bridge = Addresses::new();
     for (bridge, scope) in scopes {
         let matches = scope.matches().into_iter().flatten().collect();
         match dump(&switch, &bridge, matches, cost).await {
@@ -30,12 +30,12 @@ pub(super) async fn read(run_directory: &Path, scopes: Scopes, cost: &mut Cost) 
                 let addresses = flows
                     .iter()
                     .filter_map(|installed| scope.service_address(&installed.flow));
-                found.insert(bridge, addresses.collect());
+                addresses_by_bridge.insert(bridge, addresses.collect());
             }
             Err(error) => {
                 tracing::debug!(%bridge, error = %chain(&*error), "cannot read the service addresses");
             }
         }
     }
-    found
+    addresses_by_bridge
 }

@@ -29,6 +29,8 @@ const MAX_ROWS: usize = 20_000;
 /// How long to wait before monitoring more routers after exceeding `MAX_ROWS`. This matches the
 /// time it takes for rows to age out.
 const BACKOFF_MS: u64 = 300_000;
+/// How much the number of monitored routers may grow in one step.
+const MAX_GROWTH_FACTOR: usize = 8;
 
 /// A southbound connection and the `MAC_Binding` rows it has received.
 #[derive(Debug)]
@@ -38,6 +40,7 @@ pub(super) struct Southbound {
     /// Aborts the connection's task when it is dropped.
     _task: JoinSet<()>,
     remotes: Vec<Remote>,
+    /// Tracks whether the server has sent the rows for all requested ports.
     covered_ports: CoveredPorts,
     /// The router external ports we would like to monitor, sources first. Only a prefix of this
     /// list is used if the rows would exceed [`MAX_ROWS`].
@@ -53,6 +56,7 @@ pub(super) struct Southbound {
 
 impl Southbound {
     pub(super) fn connect(remotes: &[Remote], tls: Option<&TlsFiles>) -> Self {
+        // Match no rows until `set_groups` selects the routers.
         let table = TableRequest::new(TABLE, COLUMNS).filter(MonitorCondition::AnyOf(Vec::new()));
         let request = MonitorRequest {
             tables: vec![table],
@@ -69,7 +73,7 @@ impl Southbound {
             monitor,
             _task: task,
             remotes: remotes.to_vec(),
-            covered_ports: CoveredPorts::of(TABLE),
+            covered_ports: CoveredPorts::new(TABLE),
             candidate_ports: Vec::new(),
             requested_ports: BTreeSet::new(),
             budget: RouterBudget::default(),
@@ -135,7 +139,8 @@ impl Southbound {
                 _ => self.table.remove(change.uuid),
             }
         }
-        if self.covered_ports.reached(batch.conditions) {
+        let requested_rows_arrived = self.covered_ports.on_batch_applied(batch.conditions);
+        if requested_rows_arrived {
             self.table.ports.clone_from(&self.requested_ports);
         } else if self.table.rows() <= MAX_ROWS {
             return;
@@ -146,7 +151,7 @@ impl Southbound {
     /// Recomputes how many routers fit within `MAX_ROWS` and updates the monitor condition. Does
     /// nothing while an earlier update is pending.
     fn update_condition(&mut self, now: Millis) {
-        if !self.covered_ports.are_known() {
+        if !self.covered_ports.has_all_rows() {
             return;
         }
         if self.table.rows() > MAX_ROWS {
@@ -157,15 +162,15 @@ impl Southbound {
         let router_count = self.table.ports.len();
         self.budget
             .adjust(router_count, self.table.rows(), self.table.addresses(), now);
-        let wanted: BTreeSet<_> = self
+        let ports: BTreeSet<_> = self
             .candidate_ports
             .iter()
             .take(self.budget.routers)
             .cloned()
             .collect();
-        self.table.ports.retain(|port| wanted.contains(port));
-        self.requested_ports.clone_from(&wanted);
-        if let Err(error) = self.covered_ports.cover(&self.client, wanted) {
+        self.table.ports.retain(|port| ports.contains(port));
+        self.requested_ports.clone_from(&ports);
+        if let Err(error) = self.covered_ports.cover(&self.client, ports) {
             tracing::error!(%error, "MAC bindings are not monitored");
         }
     }
@@ -175,6 +180,7 @@ impl Southbound {
 #[derive(Debug, Default)]
 struct RouterBudget {
     routers: usize,
+    /// `routers` may not grow before this time.
     frozen_until: Millis,
 }
 
@@ -192,7 +198,8 @@ impl RouterBudget {
         } else if now >= self.frozen_until {
             // Grow gradually, since additional followers may have rows for addresses we have not
             // seen yet.
-            self.routers = self.routers.max(max_routers.min(router_count * 8).max(1));
+            let target = max_routers.min(router_count * MAX_GROWTH_FACTOR).max(1);
+            self.routers = self.routers.max(target);
         }
     }
 }
@@ -203,13 +210,13 @@ mod tests {
 
     /// Simulates 500 routers with `addresses` rows each, and returns how many are monitored once
     /// the budget settles.
-    fn settle(budget: &mut RouterBudget, addresses: usize, now: Millis) -> usize {
+    fn settled_router_count(budget: &mut RouterBudget, addresses: usize, now: Millis) -> usize {
         for _ in 0..10 {
             let router_count = budget.routers.min(500);
             budget.adjust(
                 router_count,
                 router_count * addresses,
-                addresses * router_count.min(1),
+                if router_count == 0 { 0 } else { addresses },
                 now,
             );
         }
@@ -221,10 +228,21 @@ mod tests {
     #[test]
     fn budget_limits_routers_to_row_capacity() {
         let mut budget = RouterBudget::default();
-        let router_count = [10, 500, 10].map(|addresses| settle(&mut budget, addresses, Millis(1)));
+        let router_count =
+            [10, 500, 10].map(|addresses| settled_router_count(&mut budget, addresses, Millis(1)));
+        // With 500 addresses only 20 routers fit, and the limit stays there during the backoff.
         assert_eq!(router_count, [500, 20, 20]);
-        assert_eq!(settle(&mut budget, 10, Millis(1 + BACKOFF_MS)), 500);
-        assert_eq!(settle(&mut budget, 100_000, Millis(1 + BACKOFF_MS)), 0);
-        assert_eq!(settle(&mut RouterBudget::default(), 500, Millis(1)), 20);
+        assert_eq!(
+            settled_router_count(&mut budget, 10, Millis(1 + BACKOFF_MS)),
+            500
+        );
+        assert_eq!(
+            settled_router_count(&mut budget, 100_000, Millis(1 + BACKOFF_MS)),
+            0
+        );
+        assert_eq!(
+            settled_router_count(&mut RouterBudget::default(), 500, Millis(1)),
+            20
+        );
     }
 }

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// FDBs with more entries than this are not dumped with `fdb/show`; only their size is read.
-const MAX_LISTED: u64 = 20_000;
+const MAX_DUMPED_ENTRIES: u64 = 20_000;
 
 /// Cumulative drop counts for ovn-controller's meters, keyed by OpenFlow meter ID.
 pub(super) type DropTotals = BTreeMap<u32, u64>;
@@ -72,16 +72,16 @@ pub(crate) fn integration_bridge(rows: &Rows) -> Arc<str> {
 
 impl FdbReader {
     /// Reads the size of each FDB, which doubles as a liveness check for ovs-vswitchd. If
-    /// `may_list` is set, also dumps any FDBs that have changed. Unreadable bridges are omitted.
+    /// `may_dump_fdb` is set, also dumps any FDBs that have changed. Unreadable bridges are omitted.
     pub(super) async fn read(
         &mut self,
         directory: &Path,
         bridges: &[Arc<str>],
-        may_list: bool,
+        may_dump_fdb: bool,
     ) -> SwitchStats {
         let mut snapshot = SwitchStats::default();
         if let Err(error) = self
-            .read_tables(directory, bridges, may_list, &mut snapshot)
+            .read_fdbs(directory, bridges, may_dump_fdb, &mut snapshot)
             .await
         {
             tracing::debug!(error = %chain(&*error), "cannot read the forwarding tables");
@@ -90,17 +90,17 @@ impl FdbReader {
         snapshot
     }
 
-    async fn read_tables(
+    async fn read_fdbs(
         &mut self,
         directory: &Path,
         bridges: &[Arc<str>],
-        may_list: bool,
+        may_dump_fdb: bool,
         snapshot: &mut SwitchStats,
     ) -> anyhow::Result<()> {
         let mut previous = std::mem::take(&mut self.listings);
         let mut control = match self.session.take() {
             Some(session) => session,
-            None => UnixCtl::of_vswitchd(directory)?.connect().await?,
+            None => UnixCtl::for_vswitchd(directory)?.connect().await?,
         };
         for bridge in bridges {
             let stats = control.call("fdb/stats-show", &[bridge]).await?;
@@ -108,10 +108,11 @@ impl FdbReader {
                 continue;
             };
             let entries = match previous.remove(bridge) {
-                Some((before, entries)) if before == stats => Some(entries),
-                _ if may_list && size.entries <= MAX_LISTED => {
+                Some((previous_stats, entries)) if previous_stats == stats => Some(entries),
+                _ if may_dump_fdb && size.entries <= MAX_DUMPED_ENTRIES => {
                     let entries = control.fdb_show(bridge).await?;
                     let cost = snapshot.costs.entry(Read::Fdb).or_default();
+                    // The dump takes one iteration of ovs-vswitchd's main loop.
                     cost.turns += 1;
                     cost.entries += entries.len();
                     Some(entries)
@@ -164,10 +165,10 @@ pub(crate) fn fdb_size(text: &str) -> Option<FdbSnapshot> {
         let (_, value) = line.rsplit_once(':')?;
         Some(value.trim())
     };
-    let (entries, most) = value("Current/maximum MAC entries")?.split_once('/')?;
+    let (entries, capacity) = value("Current/maximum MAC entries")?.split_once('/')?;
     Some(FdbSnapshot {
         entries: entries.parse().ok()?,
-        most: most.parse().ok()?,
+        most: capacity.parse().ok()?,
         ports: None,
     })
 }
@@ -182,7 +183,8 @@ async fn try_read_meters(
     let mut meters = switch.meters(bridge).await?;
     snapshot
         .costs
-        .insert(Read::Meters, Cost::of_dump(meters.len()));
+        .insert(Read::Meters, Cost::for_dump(meters.len()));
+    // Ignore the agent's own meters, which belong to the shared lookup.
     meters.retain(|meter| !neighsteer_ovn::shared_lookup::is_meter(meter.number));
     snapshot.drop_totals = Some(
         meters
@@ -199,13 +201,16 @@ async fn try_read_meters(
     let drops: BTreeMap<_, _> = meters
         .iter()
         .map(|meter| {
-            let before = previous_drops
+            let previous_total = previous_drops
                 .get(&meter.number)
                 .copied()
                 .unwrap_or_default();
             (
                 meter.number,
-                meter.dropped.checked_sub(before).unwrap_or(meter.dropped),
+                meter
+                    .dropped
+                    .checked_sub(previous_total)
+                    .unwrap_or(meter.dropped),
             )
         })
         .filter(|(_, new)| *new > 0)
@@ -242,13 +247,14 @@ async fn read_meter_names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, 
     let control = [run_directory]
         .into_iter()
         .chain(defaults)
-        .find_map(|directory| UnixCtl::of_daemon(directory, "ovn-controller").ok())
+        .find_map(|directory| UnixCtl::for_daemon(directory, "ovn-controller").ok())
         .ok_or_else(|| anyhow::anyhow!("ovn-controller has no control socket"))?;
     let text = control.call("meter-table-list", &[]).await?;
     Ok(parse_meter_names(&text))
 }
 
-/// Parses lines such as `arp-rate-limiter: 3`, stripping the `__` suffix from fair meters.
+/// Parses lines such as `arp-rate-limiter: 3`, stripping the `__` suffix that OVN adds to
+/// each instance of a "fair" (per-ACL) meter.
 fn parse_meter_names(text: &str) -> BTreeMap<u32, String> {
     text.lines()
         .filter_map(|line| {
@@ -275,6 +281,7 @@ mod tests {
             let start = format!("Statistics for bridge \"{bridge}\":\n{line}");
             let table = fdb_size(&format!("{start}{max}\n  Total number of learned MAC entries: 7\n")).unwrap();
             proptest::prop_assert_eq!(format!("{}/{}", table.entries, table.most), format!("{entries}/{max}"));
+            // Output that is truncated before the capacity must be rejected.
             let cut = start.floor_char_boundary(end.index(start.len()));
             proptest::prop_assert_eq!(fdb_size(&start[..cut]), None);
         }

@@ -19,7 +19,7 @@ use nix::{
 use crate::plain_file;
 
 /// The name of the lock file in a state directory.
-const LOCK: &str = "agent.lock";
+const LOCK_FILE_NAME: &str = "agent.lock";
 /// Directory for per-switch lock files. It is the same regardless of the state directory.
 const SWITCH_LOCKS: &str = "/run/neighsteer";
 
@@ -67,13 +67,13 @@ impl NodeLock {
     }
 
     fn acquire_in(
-        switches: &Path,
+        switch_locks: &Path,
         directory: &Path,
-        ovs: Option<&Path>,
+        ovs_run_directory: Option<&Path>,
     ) -> Result<Self, LockError> {
-        let mut locks = vec![try_lock_file(directory, LOCK)?];
-        if let Some(name) = ovs.and_then(switch_lock_name) {
-            match try_lock_file(switches, &name) {
+        let mut locks = vec![try_lock_file(directory, LOCK_FILE_NAME)?];
+        if let Some(name) = ovs_run_directory.and_then(switch_lock_name) {
+            match try_lock_file(switch_locks, &name) {
                 Ok(switch) => locks.push(switch),
                 Err(error @ LockError::Held { .. }) => return Err(error),
                 // The mirror's database lock still keeps a second agent from writing rows.
@@ -136,7 +136,7 @@ fn try_lock_file(directory: &Path, name: &str) -> Result<Flock<File>, LockError>
         Err((mut file, Errno::EAGAIN)) => {
             let mut holder = String::new();
             if file.read_to_string(&mut holder).is_err() || holder.is_empty() {
-                "unknown".clone_into(&mut holder);
+                holder = String::from("unknown");
             }
             Err(LockError::Held { path, holder })
         }
@@ -178,8 +178,13 @@ fn write_pid(file: &mut File) -> io::Result<()> {
 /// Returns the PID recorded in `directory`'s lock file. That process may have since exited.
 #[must_use]
 pub fn holder_in(directory: &Path) -> Option<u32> {
-    let path = directory.join(LOCK);
-    plain_file::read_text(&path, 64).ok()?.trim().parse().ok()
+    let path = directory.join(LOCK_FILE_NAME);
+    let max_bytes = 64;
+    plain_file::read_text(&path, max_bytes)
+        .ok()?
+        .trim()
+        .parse()
+        .ok()
 }
 
 #[cfg(test)]
@@ -194,10 +199,10 @@ mod tests {
 
     #[test]
     fn lock_conflict_reports_holder_pid() {
-        let [state, switch, switches] = directories();
+        let [state, switch, switch_locks] = directories();
         let other = tempfile::tempdir().unwrap();
         let acquire =
-            |state: &Path, switch| NodeLock::acquire_in(switches.path(), state, Some(switch));
+            |state: &Path, switch| NodeLock::acquire_in(switch_locks.path(), state, Some(switch));
         let assert_conflict = |state, switch| {
             let error = acquire(state, switch).unwrap_err().to_string();
             let own_pid = format!("pid {}", std::process::id());
@@ -212,11 +217,11 @@ mod tests {
 
     #[test]
     fn lock_files_are_owner_only() {
-        let [state, switch, switches] = directories();
+        let [state, switch, switch_locks] = directories();
         let _lock =
-            NodeLock::acquire_in(switches.path(), state.path(), Some(switch.path())).unwrap();
+            NodeLock::acquire_in(switch_locks.path(), state.path(), Some(switch.path())).unwrap();
         let mut files = 0;
-        for directory in [&state, &switches] {
+        for directory in [&state, &switch_locks] {
             for entry in fs::read_dir(directory.path()).unwrap() {
                 let metadata = entry.unwrap().metadata().unwrap();
                 assert_eq!(metadata.mode() & 0o7777, 0o600);
@@ -228,13 +233,14 @@ mod tests {
 
     #[test]
     fn directory_lock_does_not_block_agent() {
-        let [state, switch, switches] = directories();
+        let [state, switch, switch_locks] = directories();
         let held =
-            [&state, &switch, &switches].map(|directory| File::open(directory.path()).unwrap());
+            [&state, &switch, &switch_locks].map(|directory| File::open(directory.path()).unwrap());
         for directory in &held {
             directory.try_lock().unwrap();
         }
-        let acquire = || NodeLock::acquire_in(switches.path(), state.path(), Some(switch.path()));
+        let acquire =
+            || NodeLock::acquire_in(switch_locks.path(), state.path(), Some(switch.path()));
         for _ in 0..2 {
             let lock = acquire().unwrap();
             assert!(matches!(acquire(), Err(LockError::Held { .. })));
@@ -244,9 +250,10 @@ mod tests {
 
     #[test]
     fn fifo_or_symlink_is_not_mistaken_for_held_lock() {
-        let [state, switch, switches] = directories();
-        let acquire = || NodeLock::acquire_in(switches.path(), state.path(), Some(switch.path()));
-        let path = state.path().join(LOCK);
+        let [state, switch, switch_locks] = directories();
+        let acquire =
+            || NodeLock::acquire_in(switch_locks.path(), state.path(), Some(switch.path()));
+        let path = state.path().join(LOCK_FILE_NAME);
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let error = acquire().unwrap_err().to_string();
         assert!(

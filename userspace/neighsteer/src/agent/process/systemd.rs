@@ -44,7 +44,7 @@ impl Heartbeat {
 
     /// Feeds the watchdogs when due and yields to other tasks every 50 ms. Call this after each
     /// iteration, since a busy loop may never go idle.
-    pub(crate) async fn end_turn(&mut self) {
+    pub(crate) async fn end_iteration(&mut self) {
         self.feed();
         if self.last_yield.elapsed() >= MAX_BUSY {
             tokio::task::yield_now().await;

@@ -9,7 +9,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::watchdog::{MAX_SILENT_CHECKS, PERIOD};
+use super::watchdog::{MAX_MISSED_CHECKS, PERIOD};
 
 /// How long `drop` waits for the thread, in case it is hung.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,6 +35,7 @@ impl TaskThread {
         thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
+                // Hold the sender until the runtime is gone, since dropping it signals completion.
                 let _ack_tx = runtime.block_on(stop_rx);
                 drop(runtime);
             })?;
@@ -56,7 +57,7 @@ impl TaskThread {
         async move {
             tokio::select! {
                 result = task => anyhow!("the {name} task has ended: {result:?}"),
-                () = self.wait_for_hang() => anyhow!("the {name} thread has not run for {MAX_SILENT_CHECKS} s"),
+                () = self.wait_for_hang() => anyhow!("the {name} thread has not run for {MAX_MISSED_CHECKS} s"),
             }
         }
     }
@@ -64,13 +65,13 @@ impl TaskThread {
     async fn wait_for_hang(&self) {
         // An empty task finishes only if the thread is running.
         let mut probe = self.runtime.spawn(async {});
-        let mut silent_checks = 0;
-        while silent_checks < MAX_SILENT_CHECKS {
+        let mut missed_checks = 0;
+        while missed_checks < MAX_MISSED_CHECKS {
             sleep(PERIOD).await;
-            silent_checks += 1;
+            missed_checks += 1;
             if probe.is_finished() {
                 probe = self.runtime.spawn(async {});
-                silent_checks = 0;
+                missed_checks = 0;
             }
         }
     }
@@ -80,6 +81,7 @@ impl Drop for TaskThread {
     fn drop(&mut self) {
         let (ack_tx, ack_rx) = mpsc::channel();
         if let Some(stop) = self.stop.take() {
+            // Sending fails only if the thread has already exited.
             drop(stop.send(ack_tx));
         }
         let _result = ack_rx.recv_timeout(STOP_TIMEOUT);

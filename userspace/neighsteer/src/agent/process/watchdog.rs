@@ -19,7 +19,7 @@ use std::{
 pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 /// The process aborts after this many checks in a row without a feed. Counting checks instead of
 /// time avoids an abort after the machine was suspended.
-pub(super) const MAX_SILENT_CHECKS: u32 = 30;
+pub(super) const MAX_MISSED_CHECKS: u32 = 30;
 /// The main loop is considered stalled after this many checks without a feed.
 pub(super) const STALL_CHECKS: u32 = 3;
 /// How long logging the hang may delay the abort: the stalled thread may hold the log's lock.
@@ -27,7 +27,7 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time between the main loop hanging and the process aborting.
 #[cfg(test)]
 pub(crate) const LONGEST_HANG: Duration = PERIOD
-    .saturating_mul(MAX_SILENT_CHECKS + 1)
+    .saturating_mul(MAX_MISSED_CHECKS + 1)
     .saturating_add(LOG_TIMEOUT);
 
 /// The number of checks since the main loop last ran.
@@ -41,10 +41,12 @@ static ACTIVITY: Mutex<&str> = Mutex::new("running a background task");
 /// If the thread cannot be spawned.
 pub(crate) fn start() -> io::Result<()> {
     let watch = || {
-        wait_for_silence(|| {
+        wait_for_hang(|| {
             thread::sleep(PERIOD);
             CHECKS_SINCE_FEED.fetch_add(1, Ordering::Relaxed) == 0
         });
+
+        // Log from another thread, so that a blocked logger cannot prevent the abort.
         let (done_tx, done_rx) = mpsc::channel::<()>();
         let _result = thread::Builder::new().spawn(move || {
             log_hang();
@@ -69,14 +71,14 @@ pub(crate) fn is_stalled() -> bool {
     CHECKS_SINCE_FEED.load(Ordering::Relaxed) >= STALL_CHECKS
 }
 
-/// Returns once `was_fed` has returned `false` [`MAX_SILENT_CHECKS`] times in a row.
-fn wait_for_silence(mut was_fed: impl FnMut() -> bool) {
-    let mut silent_checks = 0;
-    while silent_checks < MAX_SILENT_CHECKS {
+/// Returns once `was_fed` has returned `false` [`MAX_MISSED_CHECKS`] times in a row.
+fn wait_for_hang(mut was_fed: impl FnMut() -> bool) {
+    let mut missed_checks = 0;
+    while missed_checks < MAX_MISSED_CHECKS {
         if was_fed() {
-            silent_checks = 0;
+            missed_checks = 0;
         } else {
-            silent_checks += 1;
+            missed_checks += 1;
         }
     }
 }
@@ -92,7 +94,7 @@ fn log_hang() {
         activity,
         thread_state = state.unwrap_or_default().trim(),
         wchan,
-        "the main loop has not run for {MAX_SILENT_CHECKS} s: aborting. Check the node's load and disks; if they are fine, \
+        "the main loop has not run for {MAX_MISSED_CHECKS} s: aborting. Check the node's load and disks; if they are fine, \
          report this line, with the core dump if there is one"
     );
 }
@@ -104,17 +106,22 @@ fn activity() -> MutexGuard<'static, &'static str> {
 /// A guard that labels what the main thread is doing, for the watchdog's log message. Do not hold
 /// it across an `await`; use [`task`] instead.
 #[must_use]
-pub(crate) struct Activity(&'static str);
+pub(crate) struct Activity {
+    /// The label to restore on drop.
+    previous: &'static str,
+}
 
 impl Activity {
     pub(crate) fn begin(name: &'static str) -> Self {
-        Self(std::mem::replace(&mut activity(), name))
+        Self {
+            previous: std::mem::replace(&mut activity(), name),
+        }
     }
 }
 
 impl Drop for Activity {
     fn drop(&mut self) {
-        *activity() = self.0;
+        *activity() = self.previous;
     }
 }
 
@@ -150,7 +157,7 @@ mod tests {
         // Each feed arrives on the last check before the limit, and restarts the count.
         let fed_at_checks = [30, 60];
         let mut checks = 0;
-        wait_for_silence(|| {
+        wait_for_hang(|| {
             checks += 1;
             fed_at_checks.contains(&checks)
         });

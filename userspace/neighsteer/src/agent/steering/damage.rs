@@ -49,6 +49,7 @@ impl Damage {
             FlowEvent::Added(flow) | FlowEvent::Modified(flow) => {
                 let key = flow.key();
                 match wanted.get(&key) {
+                    // A foreign flow replaced ours; restoring ours would overwrite it.
                     Some(ours) if flow.cookie != ours.cookie => {
                         self.lost.remove(&key);
                         self.needs_comparison = true;
@@ -57,9 +58,11 @@ impl Damage {
                     Some(_) => {
                         self.lost.remove(&key);
                     }
+                    // An unplanned flow with our cookie must be deleted.
                     None => self.needs_comparison |= flow.cookie == COOKIE,
                 }
             }
+            // The switch pauses a monitor that falls behind, so events may have been missed.
             FlowEvent::Paused => {}
             FlowEvent::Resumed => self.needs_comparison = true,
         }
@@ -81,7 +84,8 @@ impl Damage {
     }
 
     fn mark_lost(&mut self, key: FlowKey, ours: &Flow) {
-        // A lasting flow has two halves that each produce an event, so only count the first.
+        // A flow that is built to survive ovnkube-node's syncs is installed as two entries. Each
+        // produces an event, so only count the first.
         let is_new = self.lost.insert(key, ours.clone()).is_none();
         if is_new && ours.cookie == COOKIE {
             self.losses += 1;
@@ -94,9 +98,9 @@ impl Damage {
         match event {
             PortEvent::Added(port) | PortEvent::Modified(port) => {
                 // A recreated port has lost its static FDB entry.
-                let is_host = |fdb: &StaticFdb| fdb.leads_to == Port::Number(port.ofport);
+                let points_to_port = |fdb: &StaticFdb| fdb.leads_to == Port::Number(port.ofport);
                 self.needs_comparison |= matches!(event, PortEvent::Added(_))
-                    && plan.static_fdb.as_ref().is_some_and(is_host);
+                    && plan.static_fdb.as_ref().is_some_and(points_to_port);
                 let must_flood = plan.flood.contains(&port.ofport);
                 let must_not_flood = plan.no_flood.contains(&port.ofport);
                 self.needs_comparison |=
@@ -113,7 +117,7 @@ impl Damage {
 /// returns a single catch-all match.
 #[must_use]
 pub(super) fn covering_matches(plan: &BridgePlan) -> Vec<Match> {
-    let kinds: BTreeSet<Match> = plan
+    let protocol_matches: BTreeSet<Match> = plan
         .flows
         .iter()
         .map(|flow| Match {
@@ -126,9 +130,10 @@ pub(super) fn covering_matches(plan: &BridgePlan) -> Vec<Match> {
         ..Match::default()
     });
 
-    let is_narrow = |kind: &Match| matches!(kind.protocol, Some(Protocol::Arp | Protocol::Icmp6));
-    if kinds.iter().all(is_narrow) {
-        kinds.into_iter().chain(to_node).collect()
+    let is_arp_or_icmp6 =
+        |matches: &Match| matches!(matches.protocol, Some(Protocol::Arp | Protocol::Icmp6));
+    if protocol_matches.iter().all(is_arp_or_icmp6) {
+        protocol_matches.into_iter().chain(to_node).collect()
     } else {
         vec![Match::default()]
     }
@@ -221,9 +226,12 @@ mod tests {
     #[test]
     fn only_mismatched_flags_trigger_comparison() {
         let number = |port: i64| OfPort::from_column(Some(port)).unwrap();
+        let uplink = 1;
+        let source = 2;
+        let follower = 3;
         let plan = BridgePlan {
-            no_flood: [number(3)].into(),
-            flood: [number(2)].into(),
+            no_flood: [number(follower)].into(),
+            flood: [number(source)].into(),
             ..BridgePlan::empty(&"br-ex".into())
         };
         let needs_comparison = |port, no_flood| {
@@ -238,10 +246,11 @@ mod tests {
             );
             damage.needs_comparison
         };
-        assert!(needs_comparison(3, false) && needs_comparison(2, true));
-        assert!(
-            !needs_comparison(3, true) && !needs_comparison(2, false) && !needs_comparison(1, true)
-        );
+        for no_flood in [false, true] {
+            assert_eq!(needs_comparison(follower, no_flood), !no_flood);
+            assert_eq!(needs_comparison(source, no_flood), no_flood);
+        }
+        assert!(!needs_comparison(uplink, true));
     }
 
     #[test]

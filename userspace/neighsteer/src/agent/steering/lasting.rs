@@ -1,5 +1,8 @@
 //! Tracks whether our flows survive the manager's periodic syncs on each bridge. The caller
 //! supplies the current time.
+//!
+//! The manager, ovnkube-node, deletes the flows it does not recognise at each sync. *Lasting* flows
+//! are written in a form that survives this.
 
 use std::{
     collections::BTreeMap,
@@ -20,6 +23,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 pub(crate) enum Lasting {
     /// No flows were removed within [`WINDOW`].
     Yes,
+    /// A flow was removed within [`WINDOW`].
     No,
     /// Lasting flows are disabled.
     Off,
@@ -36,22 +40,25 @@ struct Loss {
 
 /// The bridges that have lost our flows.
 #[derive(Debug, Default)]
-pub(crate) struct Losses(BTreeMap<Arc<str>, Loss>);
+pub(crate) struct Losses {
+    by_bridge: BTreeMap<Arc<str>, Loss>,
+}
 
 impl Losses {
+    /// Copies each bridge's count of lost flows, and timestamps the counts that have changed.
     pub(crate) fn update(&mut self, statuses: &Statuses, now: Instant) {
-        self.0 = statuses
+        self.by_bridge = statuses
             .iter()
             .filter(|(_, status)| status.flows_lost > 0)
             .map(|(bridge, status)| {
-                let previous = self
-                    .0
+                let unchanged_loss = self
+                    .by_bridge
                     .get(bridge)
                     .copied()
                     .filter(|loss| loss.total == status.flows_lost);
                 (
                     Arc::clone(bridge),
-                    previous.unwrap_or(Loss {
+                    unchanged_loss.unwrap_or(Loss {
                         total: status.flows_lost,
                         last_at: now,
                     }),
@@ -72,7 +79,7 @@ impl Losses {
             .iter()
             .filter(|(_, status)| status.flows > 0)
             .map(|(bridge, status)| {
-                let verdict = match self.0.get(bridge) {
+                let verdict = match self.by_bridge.get(bridge) {
                     _ if !enabled => Lasting::Off,
                     Some(loss) if now < loss.last_at + WINDOW => Lasting::No,
                     _ if !status.watched => Lasting::Unknown,
@@ -93,8 +100,8 @@ mod tests {
     fn verdict_recovers_one_minute_after_last_loss() {
         let mut losses = Losses::default();
         let start = Instant::now();
-        let history = [(0, 0), (1, 23), (50, 46), (109, 46), (110, 46)];
-        let verdicts = history.map(|(second, flows_lost)| {
+        let total_lost_by_second = [(0, 0), (1, 23), (50, 46), (109, 46), (110, 46)];
+        let verdicts = total_lost_by_second.map(|(second, flows_lost)| {
             let status = BridgeSteering {
                 flows: 23,
                 watched: true,

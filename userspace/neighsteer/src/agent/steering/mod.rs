@@ -5,6 +5,9 @@
 //! latest desired state through a watch channel, compares it with the switch and writes only the
 //! differences. It also immediately restores anything that another program removes or that expires
 //! with the steering lease. See docs/contributing/architecture.md for the write order.
+//!
+//! The *steering lease* is a flow with a short timeout that the agent keeps renewing. If it
+//! expires, Open vSwitch deletes our steering flows.
 
 mod damage;
 pub(crate) mod lasting;
@@ -47,17 +50,21 @@ impl Steering {
         let mut tasks = JoinSet::new();
         let mut handles: BTreeMap<Arc<str>, AbortHandle> = BTreeMap::new();
         loop {
-            let wanted = Arc::clone(&desired.borrow_and_update());
-            for (bridge, task) in handles.extract_if(.., |name, _| !wanted.contains_key(name)) {
+            let bridges = Arc::clone(&desired.borrow_and_update());
+            for (bridge, task) in handles.extract_if(.., |name, _| !bridges.contains_key(name)) {
                 task.abort();
-                managers.send_modify(|managers| drop(managers.remove(&bridge)));
+                managers.send_modify(|managers| {
+                    managers.remove(&bridge);
+                });
                 steering.statuses.send_modify(|statuses| {
                     statuses.remove(&bridge);
                 });
                 // Our flags and FDB entries were deleted together with the bridge.
-                steering.state.settle(&bridge, BridgeState::default());
+                steering
+                    .state
+                    .record_applied(&bridge, BridgeState::default());
             }
-            for bridge in wanted.keys() {
+            for bridge in bridges.keys() {
                 handles.entry(Arc::clone(bridge)).or_insert_with(|| {
                     let task = BridgeTask::new(
                         Arc::clone(&steering),

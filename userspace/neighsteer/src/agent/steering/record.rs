@@ -1,4 +1,7 @@
 //! Tracks each bridge's steering status and counters, and logs every status transition once.
+//!
+//! A *pass* is one attempt to reconcile a bridge with its plan. The agent *stands down*, removing
+//! its own flows, when another program steers the bridge.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -82,39 +85,43 @@ impl BridgeSteering {
 
     /// Updates this status and its counters from the result of reconciling the bridge, and logs
     /// what changed.
-    pub fn note(&mut self, desired: &DesiredBridge, result: anyhow::Result<Difference>) {
+    pub fn record_pass(&mut self, desired: &DesiredBridge, result: anyhow::Result<Difference>) {
         self.checks += 1;
         self.converged = result.is_ok();
         self.waits_for_manager = result
             .as_ref()
             .is_err_and(|error| error.is::<AwaitsManager>());
-        let bridge = &self.bridge;
-        let changes = match result {
-            Ok(changes) => changes,
-            Err(error) => {
-                let message = chain(&*error);
-                if self.last_error.as_ref() != Some(&message) {
-                    tracing::warn!(bridge, error = %message, "a bridge has not converged");
-                }
-                if self.waits_for_manager || error.is::<Managed>() {
-                    // In both cases, the pass has removed our flows and flags.
-                    self.flows = 0;
-                    self.no_flood_ports = 0;
-                    self.service_addresses = 0;
-                    self.service_addresses_over_max = 0;
-                    self.bypassed = Arc::default();
-                }
-                if self.waits_for_manager {
-                    self.standing_down = false;
-                    self.foreign_flows.clear();
-                } else {
-                    self.failures += 1;
-                }
-                self.last_error = Some(message);
-                return;
-            }
-        };
+        match result {
+            Ok(changes) => self.record_success(desired, &changes),
+            Err(error) => self.record_failure(&error),
+        }
+    }
 
+    fn record_failure(&mut self, error: &anyhow::Error) {
+        let bridge = &self.bridge;
+        let message = chain(&**error);
+        if self.last_error.as_ref() != Some(&message) {
+            tracing::warn!(bridge, error = %message, "a bridge has not converged");
+        }
+        if self.waits_for_manager || error.is::<Managed>() {
+            // In both cases, the pass has removed our flows and flags.
+            self.flows = 0;
+            self.no_flood_ports = 0;
+            self.service_addresses = 0;
+            self.service_addresses_over_max = 0;
+            self.bypassed = Arc::default();
+        }
+        if self.waits_for_manager {
+            self.standing_down = false;
+            self.foreign_flows.clear();
+        } else {
+            self.failures += 1;
+        }
+        self.last_error = Some(message);
+    }
+
+    fn record_success(&mut self, desired: &DesiredBridge, changes: &Difference) {
+        let bridge = &self.bridge;
         let flows = &changes.flows;
         let no_flood = &changes.no_flood;
         let fdb_changed = changes.fdb().count();
@@ -131,7 +138,9 @@ impl BridgeSteering {
 
         let stands_down = changes.stands_down();
         self.foreign_flows = flows.foreign.iter().map(ToString::to_string).collect();
-        match (self.foreign_flows.first(), self.standing_down) {
+        let was_standing_down = self.standing_down;
+        let first_conflict = self.foreign_flows.first();
+        match (first_conflict, was_standing_down) {
             (Some(theirs), false) => tracing::warn!(
                 bridge,
                 flows = self.foreign_flows.len(),

@@ -27,7 +27,8 @@ pub(crate) async fn release_bridges(bridges: &Desired, switch: &Switch, state: &
     for (name, desired) in bridges {
         // Check the record too: after a pause, it still lists any flags that we failed to remove.
         let is_clean = desired.plan.is_empty() && state.bridge(name) == BridgeState::default();
-        if desired.alone || is_clean {
+        let owns_all_flows = desired.alone;
+        if owns_all_flows || is_clean {
             continue;
         }
         let unsteered = DesiredBridge {

@@ -38,7 +38,7 @@ pub(super) struct Watches {
     switch: Switch,
     bridge: String,
     /// The matches that select which flows are monitored.
-    cover: Vec<Match>,
+    matches: Vec<Match>,
     state: State,
     /// Consecutive connection failures, for the backoff.
     failures: u32,
@@ -48,6 +48,7 @@ pub(super) struct Watches {
 enum State {
     /// Watching is disabled.
     Off,
+    /// Disconnected until the next attempt, at this time.
     Waiting(Instant),
     Watching(Box<(FlowWatch, PortWatch)>),
 }
@@ -59,24 +60,24 @@ impl Watches {
         Self {
             switch: switch.clone().with_timeout(CONNECT_TIMEOUT),
             bridge: bridge.to_owned(),
-            cover: Vec::new(),
+            matches: Vec::new(),
             state: State::Off,
             failures: 0,
         }
     }
 
-    /// Watches the ports, and the flows whose match equals or narrows one in `cover` (all flows if
+    /// Watches the ports, and the flows whose match equals or narrows one in `matches` (all flows if
     /// it is empty). `None` stops watching.
-    pub(super) fn set_matches(&mut self, cover: Option<Vec<Match>>) {
-        let Some(cover) = cover else {
+    pub(super) fn set_matches(&mut self, matches: Option<Vec<Match>>) {
+        let Some(matches) = matches else {
             self.state = State::Off;
             return;
         };
-        if matches!(self.state, State::Off) || cover != self.cover {
+        if matches!(self.state, State::Off) || matches != self.matches {
             self.state = State::Waiting(Instant::now());
             self.failures = 0;
         }
-        self.cover = cover;
+        self.matches = matches;
     }
 
     /// Whether the watches are connected.
@@ -128,7 +129,7 @@ impl Watches {
 
     async fn connect(&mut self) -> Result<Event, SwitchError> {
         // Ignore the initial lists: the comparison after `Connected` reads them anyway.
-        let (_, flows) = self.switch.watch_flows(&self.bridge, &self.cover).await?;
+        let (_, flows) = self.switch.watch_flows(&self.bridge, &self.matches).await?;
         let (_, ports) = self.switch.watch_ports(&self.bridge).await?;
         self.failures = 0;
         self.state = State::Watching(Box::new((flows, ports)));

@@ -1,4 +1,9 @@
 //! Defines the agent's command-line flags and converts them into a validated `Config`.
+//!
+//! On each bridge, the *source* is the gateway router that receives ARP and NDP. Its MAC bindings
+//! are mirrored to the other routers, the *followers*.
+//!
+//! `switch()` in an attribute makes a boolean flag that also accepts `=true` or `=false`.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -107,9 +112,9 @@ pub struct AgentSettings {
         value_parser = seconds(1..=3600)
     )]
     startup_timeout: u64,
-    /// If another agent runs on this node, check that this one could take its place, and take over.
-    /// An agent with this flag hands over, and resumes if the new one exits; one without it must
-    /// exit first. If a check fails, the exit code is 2
+    /// Take over from an agent that is already running on this node, after preflight checks. If the
+    /// running agent also has this flag, it hands over, and resumes if the new one exits. Otherwise
+    /// it must exit first. If a check fails, the exit code is 2
     #[arg(long, env = "NEIGHSTEER_WAIT_FOR_LOCK", switch())]
     pub(crate) wait_for_lock: bool,
     /// Give a gateway router that scans for addresses its own meter for ARP requests, so that other
@@ -161,9 +166,9 @@ pub struct AgentSettings {
 fn parse_loopback_address(text: &str) -> Result<SocketAddr, &'static str> {
     match text.parse::<SocketAddr>() {
         Ok(address) if address.ip().is_loopback() => Ok(address),
-        Ok(_) => {
-            Err("others could read it: use 127.0.0.1 or [::1], and a proxy with authentication")
-        }
+        Ok(_) => Err(
+            "other hosts could read it: use 127.0.0.1 or [::1], and a proxy with authentication",
+        ),
         Err(_) => Err("not ADDRESS:PORT, such as 127.0.0.1:9477"),
     }
 }
@@ -354,6 +359,7 @@ mod tests {
     fn node_bindings_default_matches_chart_unless_gates_are_used() {
         use crate::statics::Strategy::{Asked, Static};
         let values = include_str!("../../../../../deploy/helm/neighsteer/values.yaml");
+        // `Asked` means that routers resolve node IPs on demand.
         assert!(values.contains(&format!("node-bindings: {Asked}\n")));
         for (flags, bindings) in [
             ("--steer", Asked),

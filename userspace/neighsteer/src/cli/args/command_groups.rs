@@ -18,6 +18,7 @@ const HELP: &str = "Print help for a command";
 
 /// Replaces the flat subcommand list in the root command's help with a grouped one.
 pub(super) fn apply(command: Command) -> Command {
+    // `{style}` turns a terminal style on, and `{style:#}` resets it.
     let styles = command.get_styles();
     let header = styles.get_header();
     let literal = styles.get_literal();

@@ -91,10 +91,12 @@ impl ConfigFile {
         let command = command.mut_args(|flag| match flag.get_long() {
             Some("keep-rows") if is_cleanup => flag,
             Some(name) => {
-                // In clap, a default value does not satisfy `requires`.
-                let is_satisfied = name == "kube-context" && self.values.contains_key("kubeconfig");
+                // `--kube-context` requires `--kubeconfig`, but clap does not count a default
+                // value. Drop the requirement if the file provides one.
+                let is_requirement_met_by_file =
+                    name == "kube-context" && self.values.contains_key("kubeconfig");
                 let values = self.values.get(name).cloned();
-                let flag = if is_satisfied {
+                let flag = if is_requirement_met_by_file {
                     flag.requires(clap::builder::Resettable::Reset)
                 } else {
                     flag
@@ -110,6 +112,7 @@ impl ConfigFile {
     }
 }
 
+/// Validates the file against the `agent` subcommand, and returns the raw values by flag name.
 fn parse(text: &str, agent: &Command) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
     let table: toml::Table = text.parse().map_err(|error| syntax_error(text, &error))?;
     // Ignore the environment so that an invalid variable is not blamed on the file.
@@ -123,7 +126,7 @@ fn parse(text: &str, agent: &Command) -> anyhow::Result<BTreeMap<String, Vec<Str
                     errors.push(format!("{name} is set twice, in different spellings"));
                 }
             }
-            Err(fault) => errors.push(fault),
+            Err(error) => errors.push(error),
         }
     }
     ensure!(errors.is_empty(), "{}", errors.join("; "));
@@ -157,6 +160,7 @@ fn parse_setting<'a>(
         .filter_map(Arg::get_long)
         .collect();
     let normalised = key.to_ascii_lowercase().replace('_', "-");
+    // Both "neighbor" and "neighbour" are accepted.
     let alternative = spelling::alternative(&normalised);
     let name = names
         .iter()
@@ -171,7 +175,7 @@ fn parse_setting<'a>(
         ),
     })?;
 
-    let text = |value: &toml::Value| match value {
+    let to_text = |value: &toml::Value| match value {
         toml::Value::String(text) => Ok(text.clone()),
         toml::Value::Integer(number) => Ok(number.to_string()),
         // Helm writes whole numbers as floats. These print without a fraction.
@@ -182,23 +186,24 @@ fn parse_setting<'a>(
         )),
     };
     let raw_values = match value {
-        toml::Value::Array(values) => values.iter().map(text).collect::<Result<Vec<_>, _>>()?,
-        value => vec![text(value)?],
+        toml::Value::Array(values) => values.iter().map(to_text).collect::<Result<Vec<_>, _>>()?,
+        value => vec![to_text(value)?],
     };
 
+    // Validate the values by letting clap parse them as flags.
     let flag_args = raw_values.iter().map(|text| format!("--{name}={text}"));
-    let line = ["agent".to_owned()].into_iter().chain(flag_args);
-    match agent.clone().try_get_matches_from(line) {
+    let command_line = ["agent".to_owned()].into_iter().chain(flag_args);
+    match agent.clone().try_get_matches_from(command_line) {
         // Tolerate missing required flags, since they may be supplied on the command line.
         Err(error) if error.kind() != ErrorKind::MissingRequiredArgument => {
-            Err(in_one_line(&error))
+            Err(one_line_message(&error))
         }
         _ => Ok((name, raw_values)),
     }
 }
 
 /// The first paragraph of a clap error, joined into one line.
-pub(super) fn in_one_line(error: &clap::Error) -> String {
+pub(super) fn one_line_message(error: &clap::Error) -> String {
     let text = error.to_string();
     text.trim_start_matches("error: ")
         .split('\n')
@@ -247,8 +252,8 @@ mod tests {
             values: parse_config(text).unwrap(),
         };
         let command = file.apply_as_defaults(Cli::command());
-        let line = ["neighsteer", "agent", "--check-interval", "9"];
-        let matches = command.try_get_matches_from(line).unwrap();
+        let command_line = ["neighsteer", "agent", "--check-interval", "9"];
+        let matches = command.try_get_matches_from(command_line).unwrap();
         let agent = matches.subcommand_matches("agent").unwrap();
         assert_eq!(agent.get_one::<u64>("check_interval"), Some(&9));
         assert!(agent.get_flag("disable_udn_arp_ndp_flood"));
@@ -308,7 +313,7 @@ mod tests {
             "colour is not a setting of the agent",
             "dry-run is not a setting of the agent",
             "'--enable-network-segmentation[=<BOOL>]': expected true or false",
-            "others could read it",
+            "other hosts could read it",
         ] {
             assert!(error.contains(part), "{part}: {error}");
         }
@@ -338,10 +343,10 @@ mod tests {
                 from_running_agent: BTreeSet::new(),
                 values: parse_config(text).unwrap(),
             };
-            let line = format!("neighsteer agent {flags}");
+            let command_line = format!("neighsteer agent {flags}");
             let matches = file
                 .apply_as_defaults(Cli::command())
-                .get_matches_from(line.split_whitespace());
+                .get_matches_from(command_line.split_whitespace());
             let agent = matches.subcommand_matches("agent").unwrap();
             let settings =
                 <AgentSettings as clap::FromArgMatches>::from_arg_matches(agent).unwrap();

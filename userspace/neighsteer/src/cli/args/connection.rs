@@ -6,7 +6,7 @@ use anyhow::bail;
 
 use super::host::HostArgs;
 use crate::{
-    agent::{Connection, config::in_both_folders},
+    agent::{Connection, config::with_alternative_sockets},
     ovsdb::{Remote, TlsFiles},
 };
 
@@ -82,7 +82,7 @@ impl ConnectionArgs {
         }
         Ok(Connection {
             ovs: self.ovs_db.clone(),
-            northbound: in_both_folders(self.ovn_nb.clone(), &self.ovs_rundir),
+            northbound: with_alternative_sockets(self.ovn_nb.clone(), &self.ovs_rundir),
             southbound: self.ovn_sb.clone(),
             ovs_run_directory: self.ovs_rundir.clone(),
             tls,

@@ -15,42 +15,42 @@ struct IgnoredFlag {
     variable: &'static str,
     commands: &'static [&'static str],
     /// Describes the current behaviour, for use in the warning.
-    instead: &'static str,
+    explanation: &'static str,
 }
 
 /// Commands that accept the agent's settings. `show` refers to `config show`.
 const AGENT_COMMANDS: &[&str] = &["agent", "doctor", "show"];
 const STEERING_COMMANDS: &[&str] = &["agent", "doctor", "show", "flows"];
-const BY_HEADERS: &str = "frames are always steered by their headers";
+const STEERED_BY_HEADERS: &str = "frames are always steered by their headers";
 
-const IGNORED: [IgnoredFlag; 3] = [
+const IGNORED_FLAGS: [IgnoredFlag; 3] = [
     IgnoredFlag {
         long: "match",
         variable: "NEIGHSTEER_MATCH",
         commands: STEERING_COMMANDS,
-        instead: BY_HEADERS,
+        explanation: STEERED_BY_HEADERS,
     },
     IgnoredFlag {
         long: "steering-mark",
         variable: "NEIGHSTEER_STEERING_MARK",
         commands: STEERING_COMMANDS,
-        instead: BY_HEADERS,
+        explanation: STEERED_BY_HEADERS,
     },
     IgnoredFlag {
         long: "mirror-first-rows",
         variable: "NEIGHSTEER_MIRROR_FIRST_ROWS",
         commands: AGENT_COMMANDS,
-        instead: "--mirror-rows sets the size of all transactions",
+        explanation: "--mirror-rows sets the size of all transactions",
     },
 ];
 
 /// Deprecated `--node-bindings` values and their replacements.
-const NODE_BINDINGS: [(&str, Strategy); 2] =
+const LEGACY_NODE_BINDINGS: [(&str, Strategy); 2] =
     [("auto", Strategy::Static), ("dynamic", Strategy::Asked)];
 
 /// Adds the ignored flags as hidden arguments to the commands that used to accept them.
 pub(super) fn add_flags(command: Command) -> Command {
-    let flags: Vec<Arg> = IGNORED
+    let flags: Vec<Arg> = IGNORED_FLAGS
         .iter()
         .filter(|flag| flag.commands.contains(&command.get_name()))
         .map(|flag| {
@@ -66,7 +66,7 @@ pub(super) fn add_flags(command: Command) -> Command {
 /// Returns a `--node-bindings` parser that also accepts the deprecated values.
 pub(super) fn node_bindings() -> impl TypedValueParser<Value = Strategy> {
     let current = [("static", Strategy::Static), ("asked", Strategy::Asked)];
-    let legacy = NODE_BINDINGS.map(|(name, _)| PossibleValue::new(name).hide(true));
+    let legacy = LEGACY_NODE_BINDINGS.map(|(name, _)| PossibleValue::new(name).hide(true));
     let names = current
         .map(|(name, _)| PossibleValue::new(name))
         .into_iter()
@@ -74,7 +74,7 @@ pub(super) fn node_bindings() -> impl TypedValueParser<Value = Strategy> {
     PossibleValuesParser::new(names).try_map(move |input| {
         current
             .into_iter()
-            .chain(NODE_BINDINGS)
+            .chain(LEGACY_NODE_BINDINGS)
             .find(|(name, _)| *name == input)
             .map(|(_, strategy)| strategy)
             .ok_or("expected static or asked")
@@ -86,20 +86,26 @@ pub(super) fn warnings(matches: &ArgMatches) -> Vec<String> {
     if let Some((_, matches)) = matches.subcommand() {
         return warnings(matches);
     }
+    // `None` if this command has no such flag, or the flag is unset.
     let value = |id| matches.try_get_raw(id).ok()??.next();
-    let used = IGNORED.iter().filter(|flag| value(flag.long).is_some());
+    let used = IGNORED_FLAGS
+        .iter()
+        .filter(|flag| value(flag.long).is_some());
     let ignored = used.map(|flag| {
         let name = match matches.value_source(flag.long) {
             Some(ValueSource::EnvVariable) => flag.variable.to_owned(),
             _ => format!("--{}", flag.long),
         };
-        format!("{name} is deprecated and has no effect: {}", flag.instead)
+        format!(
+            "{name} is deprecated and has no effect: {}",
+            flag.explanation
+        )
     });
-    let replaced = NODE_BINDINGS
+    let replaced = LEGACY_NODE_BINDINGS
         .iter()
         .filter(|(name, _)| value("node_bindings").is_some_and(|input| input == *name))
         .map(|(name, strategy)| {
-            format!("--node-bindings {name} is deprecated and is taken as {strategy}")
+            format!("--node-bindings {name} is deprecated and is treated as {strategy}")
         });
     ignored.chain(replaced).collect()
 }

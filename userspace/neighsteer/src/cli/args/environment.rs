@@ -26,17 +26,18 @@ const DEVELOPMENT_VARIABLES: [&str; 8] = [
 /// unset.
 pub(super) fn apply(command: Command) -> Command {
     let is_set = |name: &String| env::var_os(name).is_some_and(|value| !value.is_empty());
-    let flag = |flag: Arg| {
+    let bind_variable = |flag: Arg| {
         let Some(name) = variable_name(&flag) else {
             return flag;
         };
         match spellings(name).find(is_set) {
             Some(name) => flag.env(name),
+            // The variable exists but is empty, so hide it from clap.
             None if env::var_os(name).is_some() => flag.env(None),
             None => flag,
         }
     };
-    command.mut_args(flag).mut_subcommands(apply)
+    command.mut_args(bind_variable).mut_subcommands(apply)
 }
 
 fn variable_name(flag: &Arg) -> Option<&str> {
@@ -49,51 +50,57 @@ fn spellings(name: &str) -> impl Iterator<Item = String> + use<> {
         .chain(spelling::alternative(name))
 }
 
-fn flags(command: &Command) -> Vec<&Arg> {
-    let subcommand_flags = command.get_subcommands().flat_map(flags);
+fn all_flags(command: &Command) -> Vec<&Arg> {
+    let subcommand_flags = command.get_subcommands().flat_map(all_flags);
     command.get_arguments().chain(subcommand_flags).collect()
 }
 
 /// Returns a warning for each `NEIGHSTEER_` variable that is unknown or ends with a carriage
 /// return. Warnings never include the value.
 pub(super) fn warnings(command: &Command) -> Vec<String> {
-    let known: BTreeSet<String> = flags(command)
+    let known: BTreeSet<String> = all_flags(command)
         .into_iter()
         .filter_map(variable_name)
         .flat_map(spellings)
         .collect();
-    let set: BTreeSet<String> = env::vars_os()
+    let defined: BTreeSet<String> = env::vars_os()
         .map(|(name, _)| name.to_string_lossy().into_owned())
         .filter(|name| name.to_ascii_uppercase().starts_with(PREFIX))
         .collect();
-    // Kubernetes injects these variables into every pod for each Service in its namespace.
-    let services: Vec<&str> = set
+    // Kubernetes injects `<NAME>_SERVICE_HOST` and related variables for each Service in the pod's
+    // namespace, whose name may begin with "neighsteer".
+    let service_prefixes: Vec<&str> = defined
         .iter()
         .filter_map(|name| name.strip_suffix("SERVICE_HOST"))
         .collect();
 
-    let warning = |name: &String| {
+    let unknown_warning = |name: &String| {
         let suggestion =
             spelling::suggestion(&name.to_ascii_uppercase(), known.iter().map(String::as_str));
         format!("the environment variable {name} is unknown and ignored{suggestion}")
     };
     let has_cr = |name: &&String| env::var(name).is_ok_and(|value| value.ends_with('\r'));
-    let with_cr = set
+    let carriage_return_warnings = defined
         .intersection(&known)
         .filter(has_cr)
         .map(|name| carriage_return_message(name));
-    set.difference(&known)
-        .filter(|name| !is_development_variable(name) && !is_service_variable(name, &services))
-        .map(warning)
-        .chain(with_cr)
+    defined
+        .difference(&known)
+        .filter(|name| {
+            !is_development_variable(name) && !is_service_variable(name, &service_prefixes)
+        })
+        .map(unknown_warning)
+        .chain(carriage_return_warnings)
         .collect()
 }
 
+/// Whether `name` is one of [`DEVELOPMENT_VARIABLES`], optionally followed by more `_`-separated
+/// words.
 fn is_development_variable(name: &str) -> bool {
     let name = name.strip_prefix(PREFIX).unwrap_or_default();
     DEVELOPMENT_VARIABLES.into_iter().any(|known| {
         name.strip_prefix(known)
-            .is_some_and(|end| known.ends_with('_') || end.is_empty() || end.starts_with('_'))
+            .is_some_and(|rest| known.ends_with('_') || rest.is_empty() || rest.starts_with('_'))
     })
 }
 
@@ -122,6 +129,8 @@ pub(super) fn invalid_variable<'a>(
     let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else {
         return None;
     };
+
+    // clap formats the flag as `--name <VALUE>` or `--name[=<BOOL>]`.
     let long = flag.split([' ', '[']).next()?;
     let is_on_command_line = |long: String| {
         arguments
@@ -132,7 +141,7 @@ pub(super) fn invalid_variable<'a>(
     if spellings(long).any(is_on_command_line) {
         return None;
     }
-    flags(command)
+    all_flags(command)
         .into_iter()
         .filter(|flag| flag.get_long() == long.strip_prefix("--"))
         .filter_map(variable_name)

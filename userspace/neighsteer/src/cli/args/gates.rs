@@ -9,9 +9,9 @@ use crate::{
     statics::Strategy,
 };
 
-pub(super) const STEER: &str = "steer";
-pub(super) const SEGMENTATION: &str = "enable_network_segmentation";
-pub(super) const STEERING: &str = "disable_udn_arp_ndp_flood";
+pub(super) const STEER_FLAG: &str = "steer";
+pub(super) const SEGMENTATION_GATE: &str = "enable_network_segmentation";
+pub(super) const STEERING_GATE: &str = "disable_udn_arp_ndp_flood";
 
 /// The two feature gates, after `--steer` has been applied. clap's traits are implemented by hand,
 /// because the result depends on each value's source.
@@ -35,10 +35,10 @@ impl GateArgs {
 /// The precedence order is command line, environment, then file. `--steer=false` does not affect
 /// the segmentation gate.
 pub(crate) fn value_implied_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
-    let steers = *matches.get_one::<bool>(STEER)?;
-    let is_gate = id == STEERING || (steers && id == SEGMENTATION);
+    let steers = *matches.get_one::<bool>(STEER_FLAG)?;
+    let is_gate = id == STEERING_GATE || (steers && id == SEGMENTATION_GATE);
     // clap orders value sources by precedence.
-    if is_gate && matches.value_source(STEER) >= matches.value_source(id) {
+    if is_gate && matches.value_source(STEER_FLAG) >= matches.value_source(id) {
         Some(steers)
     } else {
         None
@@ -47,14 +47,15 @@ pub(crate) fn value_implied_by_steer(matches: &ArgMatches, id: &str) -> Option<b
 
 /// Returns whether steering is enabled. This is also the default for `--heal`.
 pub(crate) fn steers(matches: &ArgMatches) -> bool {
-    value_implied_by_steer(matches, STEERING).unwrap_or_else(|| matches.get_flag(STEERING))
+    value_implied_by_steer(matches, STEERING_GATE)
+        .unwrap_or_else(|| matches.get_flag(STEERING_GATE))
 }
 
 /// Returns the default for `--node-bindings`. This is normally `asked`, but is `static` when
 /// `--disable-udn-arp-ndp-flood` is used without `--steer`, so that upgrades keep their existing
 /// static bindings.
 pub(crate) fn default_node_bindings(matches: &ArgMatches) -> Strategy {
-    if matches.contains_id(STEER) || !matches.get_flag(STEERING) {
+    if matches.contains_id(STEER_FLAG) || !matches.get_flag(STEERING_GATE) {
         Strategy::Asked
     } else {
         Strategy::Static
@@ -65,8 +66,8 @@ impl clap::FromArgMatches for GateArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let gate = |id| value_implied_by_steer(matches, id).unwrap_or_else(|| matches.get_flag(id));
         Ok(Self {
-            segmentation: gate(SEGMENTATION),
-            steering: gate(STEERING),
+            segmentation: gate(SEGMENTATION_GATE),
+            steering: gate(STEERING_GATE),
             node_bindings: default_node_bindings(matches),
         })
     }
@@ -90,17 +91,17 @@ impl clap::Args for GateArgs {
         };
         command.args([
             flag(
-                STEER,
+                STEER_FLAG,
                 "Steer ARP and NDP to one gateway router and mirror its bindings to the others. \
                  This sets both feature gates [default: observe]",
             )
             .default_value(Resettable::Reset),
             flag(
-                SEGMENTATION,
+                SEGMENTATION_GATE,
                 "User-defined networks have gateway routers of their own on the shared bridge",
             ),
             flag(
-                STEERING,
+                STEERING_GATE,
                 "Steer and mirror (OVN-Kubernetes' name for this gate). Needs --enable-network-segmentation",
             ),
         ])

@@ -91,6 +91,7 @@ impl NodeArgs {
             bindings: self.node_bindings.unwrap_or(default_bindings),
             static_rows: self.node_static_rows,
             settings: Settings {
+                // The debounce time, and the longest that a change may be delayed by it.
                 gather_ms: self.node_gather,
                 most_gather_ms: self.node_gather.saturating_mul(5),
                 masquerade: Masquerade::new(self.masquerade_subnet.iter().copied()),

@@ -76,7 +76,7 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
             }
             Some(variable) => anyhow!(
                 "the environment variable {variable}: {}",
-                config_file::in_one_line(&error)
+                config_file::one_line_message(&error)
             ),
             None => error.into(),
         }
@@ -84,9 +84,9 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
     warnings.extend(deprecated::warnings(&matches));
 
     // If the command inherits the running agent's settings, parse once more with those.
-    if let Some(running) = running_agent::merge_settings(&file, &command, &matches) {
-        command = running.apply_as_defaults(without_defaults);
-        file = running;
+    if let Some(merged) = running_agent::merge_settings(&file, &command, &matches) {
+        command = merged.apply_as_defaults(without_defaults);
+        file = merged;
         matches = command.clone().try_get_matches_from(&arguments)?;
     }
     Ok(Parsed {

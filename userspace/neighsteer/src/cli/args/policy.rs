@@ -74,12 +74,14 @@ pub(crate) fn parse_tag(text: &str) -> Result<u32, String> {
         None => text.parse(),
     };
     let tag = parsed.map_err(|error| format!("not a 32-bit number, decimal or 0x…: {error}"))?;
-    let last = Decision::ALL.iter().map(|decision| *decision as u32).max();
-    let max = u32::MAX - last.unwrap_or_default();
+    let max_decision = Decision::ALL.iter().map(|decision| *decision as u32).max();
+    let max = u32::MAX - max_decision.unwrap_or_default();
     if tag <= max {
         Ok(tag)
     } else {
-        Err(format!("more than {max:#x}: the decision is added to it"))
+        Err(format!(
+            "more than {max:#x}, which leaves no room to add the decision code"
+        ))
     }
 }
 

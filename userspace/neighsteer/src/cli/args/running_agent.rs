@@ -60,8 +60,10 @@ pub(crate) fn supplied_settings(
         let values = match id {
             // The precedence of these flags depends on their sources, which are not sent, so send
             // the resolved values.
-            gates::STEER | gates::STEERING => vec![gate(gates::STEERING).to_string()],
-            gates::SEGMENTATION => vec![gate(gates::SEGMENTATION).to_string()],
+            gates::STEER_FLAG | gates::STEERING_GATE => {
+                vec![gate(gates::STEERING_GATE).to_string()]
+            }
+            gates::SEGMENTATION_GATE => vec![gate(gates::SEGMENTATION_GATE).to_string()],
             _ if is_explicit(matches, id) || file.source_of(name).is_some() => raw
                 .map(|value| value.to_string_lossy().into_owned())
                 .collect(),
@@ -91,9 +93,12 @@ pub(super) fn merge_settings(
     command: &Command,
     matches: &ArgMatches,
 ) -> Option<ConfigFile> {
-    let (name, sub_matches) = matches.subcommand()?;
+    let (subcommand, sub_matches) = matches.subcommand()?;
     let has_config_flag = matches.value_source("config") == Some(ValueSource::CommandLine);
-    if !INHERITING_COMMANDS.contains(&name) || has_config_flag || is_explicit(sub_matches, "bundle")
+    // `bundle` is the ID of `--from`, which reads a support bundle instead of this node.
+    if !INHERITING_COMMANDS.contains(&subcommand)
+        || has_config_flag
+        || is_explicit(sub_matches, "bundle")
     {
         return None;
     }
@@ -109,35 +114,25 @@ pub(super) fn merge_settings(
     // `attach` modifies the node, so it only inherits settings that describe the machine.
     let is_inherited = |setting: &str| {
         setting != "state-dir"
-            && (name != "attach" || ["bpffs", "host-representor", "sysfs"].contains(&setting))
+            && (subcommand != "attach" || ["bpffs", "host-representor", "sysfs"].contains(&setting))
     };
 
     for (setting, raw_values) in &settings.values {
-        let is_overridden = PREREQUISITES.iter().any(|(dependent, needed)| {
-            let raw = sub_matches
-                .try_get_raw(needed)
-                .ok()
-                .flatten()
-                .into_iter()
-                .flatten();
-            let agent_values = settings.values.get(*needed).into_iter().flatten();
-            dependent == setting
-                && is_explicit(sub_matches, needed)
-                && !raw.eq(agent_values.map(String::as_str))
-        });
+        let is_overridden = is_prerequisite_overridden(setting, &settings, sub_matches);
+        // Outside a pod, the API server is only reachable with a kubeconfig.
         let lacks_service_account = setting == "nodes"
             && *raw_values == ["kubernetes"]
             && !is_in_pod
             && !settings.values.contains_key("kubeconfig");
-        let raw_values = raw_values
+        let resolved = raw_values
             .iter()
             .map(|text| resolve_paths(setting, text, &settings.directory));
         if is_inherited(setting)
             && !is_overridden
             && !lacks_service_account
-            && let Some(raw_values) = raw_values.collect::<Option<Vec<_>>>()
+            && let Some(resolved) = resolved.collect::<Option<Vec<_>>>()
         {
-            values.insert(setting.clone(), raw_values);
+            values.insert(setting.clone(), resolved);
         }
     }
 
@@ -149,6 +144,18 @@ pub(super) fn merge_settings(
     Some(file)
 }
 
+/// Whether the user gave the prerequisite of `setting` a different value than the agent has. If so,
+/// the agent's value for `setting` no longer applies.
+fn is_prerequisite_overridden(setting: &str, agent: &Settings, matches: &ArgMatches) -> bool {
+    let Some((_, prerequisite)) = PREREQUISITES.iter().find(|(name, _)| *name == setting) else {
+        return false;
+    };
+    let user_values = matches.try_get_raw(prerequisite).ok().flatten();
+    let user_values = user_values.into_iter().flatten();
+    let agent_values = agent.values.get(*prerequisite).into_iter().flatten();
+    is_explicit(matches, prerequisite) && !user_values.eq(agent_values.map(String::as_str))
+}
+
 /// Resolves `--state-dir`. Commands without that flag fall back to the environment variable and the
 /// file.
 fn state_directory(agent: &Command, sub_matches: &ArgMatches) -> Option<PathBuf> {
@@ -157,12 +164,9 @@ fn state_directory(agent: &Command, sub_matches: &ArgMatches) -> Option<PathBuf>
         .get_arguments()
         .filter(|flag| flag.get_id() == "state_dir");
     state_dir_in(sub_matches).or_else(|| {
-        state_dir_in(
-            &Command::new("")
-                .args(flag)
-                .try_get_matches_from([""])
-                .ok()?,
-        )
+        // Parse an empty command line, so that only the variable and the default apply.
+        let defaults = Command::new("").args(flag).try_get_matches_from([""]);
+        state_dir_in(&defaults.ok()?)
     })
 }
 
@@ -190,15 +194,18 @@ fn fetch_settings(directory: &Path) -> Option<FetchedSettings> {
             Ok(None) | Err(ControlError::Refused { .. }) => {}
             Err(_) => return None,
         }
+
+        // An older agent does not support that message, so fall back to its status.
         let status: AgentStatus = socket::request_as(directory, socket::Command::Status)
             .await
             .ok()?;
         let mut values = BTreeMap::from([("mode".to_owned(), vec![status.mode.to_string()])]);
         // Set the gates rather than `steer`, so that the file still determines the `node-bindings`
         // default.
-        let gates = [gates::SEGMENTATION, gates::STEERING];
-        values
-            .extend(gates.map(|id| (id.replace('_', "-"), vec![status.steering_gate.to_string()])));
+        let gates = [gates::SEGMENTATION_GATE, gates::STEERING_GATE];
+        for id in gates {
+            values.insert(id.replace('_', "-"), vec![status.steering_gate.to_string()]);
+        }
         Some(FetchedSettings {
             settings: Settings {
                 directory: PathBuf::new(),
@@ -219,6 +226,7 @@ fn resolve_paths(setting: &str, text: &str, directory: &Path) -> Option<String> 
         }
         return Some(path.display().to_string());
     }
+    // Any other value may be a list of database remotes, in which `unix:` entries contain paths.
     let parts = text.split(',').map(|part| {
         let Some(path) = part.strip_prefix("unix:").map(|path| directory.join(path)) else {
             return Some(part.to_owned());

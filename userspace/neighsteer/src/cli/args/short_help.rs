@@ -38,9 +38,11 @@ pub(super) fn apply(command: Command, arguments: &[OsString]) -> Command {
 }
 
 fn shorten(command: Command) -> Command {
-    let has_settings = command.get_arguments().any(|flag| flag.get_id() == "steer");
+    let has_agent_settings = command.get_arguments().any(|flag| flag.get_id() == "steer");
+
+    // A scratch command that only collects the flags to hide.
     let rare = Command::new("rare");
-    let rare = if has_settings {
+    let rare = if has_agent_settings {
         AgentSettings::augment_args(rare)
     } else {
         BpffsArgs::augment_args(StateArgs::augment_args(ConnectionArgs::augment_args(rare)))
@@ -54,7 +56,7 @@ fn shorten(command: Command) -> Command {
                 .get_arguments()
                 .any(|other| other.get_id() == flag.get_id());
         let flag = flag.hide_env(true);
-        if has_settings && is_common {
+        if has_agent_settings && is_common {
             // Drop the headings, since each would only contain one or two flags.
             flag.help_heading(None)
         } else if is_rare {

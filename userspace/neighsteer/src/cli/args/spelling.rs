@@ -9,13 +9,13 @@ const MAX_TYPOS: usize = 2;
 /// Adds an alias to each command and flag that has "neighbor" or "neighbour" in its name.
 pub(super) fn add_aliases(command: Command) -> Command {
     let aliases = alternative(command.get_name());
-    let flag = |flag: Arg| {
+    let add_flag_alias = |flag: Arg| {
         let aliases = flag.get_long().and_then(alternative);
         flag.aliases(aliases)
     };
     command
         .aliases(aliases)
-        .mut_args(flag)
+        .mut_args(add_flag_alias)
         .mut_subcommands(add_aliases)
 }
 

@@ -44,7 +44,7 @@ pub(crate) fn milliseconds(range: RangeInclusive<u64>) -> impl TypedValueParser<
 fn parse_duration(
     text: &str,
     unit: Duration,
-    units: &str,
+    unit_name: &str,
     range: &RangeInclusive<u64>,
 ) -> Result<u64, String> {
     let text = text.trim();
@@ -59,9 +59,9 @@ fn parse_duration(
     });
     match count {
         Some(count) if range.contains(&count) => Ok(count),
-        Some(count) => Err(format!("{count} is not in {range:?} {units}")),
+        Some(count) => Err(format!("{count} is not in {range:?} {unit_name}")),
         None => Err(format!(
-            "expected a whole number of {units}, or a duration such as 30s or 2m"
+            "expected a whole number of {unit_name}, or a duration such as 30s or 2m"
         )),
     }
 }

@@ -26,6 +26,13 @@ use crate::{
     topology::Dpu,
 };
 
+/// Which routers a model includes: only this chassis', or those of every chassis.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Routers {
+    Local,
+    All,
+}
+
 impl Bundle {
     /// Returns the agent's recorded response to `command`.
     pub(crate) fn answer<T: DeserializeOwned>(&self, command: Command) -> anyhow::Result<T> {
@@ -40,22 +47,29 @@ impl Bundle {
         self.json(parts::HOST)
     }
 
-    /// Rebuilds the model of the node's bridges and gateway routers. Routers on other chassis are
-    /// skipped unless `every_chassis` is set.
-    pub(crate) fn model(&self, every_chassis: bool) -> anyhow::Result<Model> {
+    /// Rebuilds the model of the node's bridges and gateway routers.
+    pub(crate) fn model(&self) -> anyhow::Result<Model> {
+        self.build_model(Routers::Local)
+    }
+
+    /// Like [`Self::model`], but includes routers on other chassis.
+    pub(crate) fn model_of_every_chassis(&self) -> anyhow::Result<Model> {
+        self.build_model(Routers::All)
+    }
+
+    fn build_model(&self, routers: Routers) -> anyhow::Result<Model> {
         let mut model = Model::default();
         for database in DATABASES {
-            let chassis = databases::id(&model, SYSTEM_ID_KEY).ok();
+            let chassis = databases::external_id(&model, SYSTEM_ID_KEY).ok();
             let is_on_other_chassis = |row: &Row| {
                 let options = row.string_map("options").unwrap_or_default();
                 options.get("chassis") != chassis.as_ref()
             };
             self.for_each_row(parts::database(database), |change| {
                 let is_router = &*change.table == Table::LogicalRouter.name();
-                if every_chassis
-                    || !is_router
-                    || !change.new.as_ref().is_some_and(is_on_other_chassis)
-                {
+                let is_remote_router =
+                    || is_router && change.new.as_ref().is_some_and(is_on_other_chassis);
+                if routers == Routers::All || !is_remote_router() {
                     model.apply(&[change]);
                 }
             })?;
@@ -75,6 +89,7 @@ impl Bundle {
         Ok(northbound)
     }
 
+    /// Reads OVN's rate limits. If they cannot be read, the result is marked as assumed.
     pub(crate) fn meters(&self) -> Meters {
         let mut meters = Meters::default();
         let mut insert = |change: Change| {
@@ -97,7 +112,7 @@ impl Bundle {
     ) -> anyhow::Result<Vec<BindingRow>> {
         if let Some(port) = self.manifest.bindings_left_out.intersection(ports).next() {
             bail!(
-                "the node had too many MAC_Binding rows, and the bundle lacks those of {port}: \
+                "the node had too many MAC_Binding rows, and the bundle lacks the rows for {port}: \
                  run this command on the node"
             );
         }
@@ -107,7 +122,11 @@ impl Bundle {
         let mut rows = Vec::new();
         self.for_each_row(part, |Change { uuid, new, .. }| {
             let row = new.and_then(|row| BindingRow::parse(uuid, &row).ok());
-            rows.extend(row.filter(is_wanted));
+            if let Some(row) = row
+                && is_wanted(&row)
+            {
+                rows.push(row);
+            }
         })?;
         Ok(rows)
     }
@@ -122,14 +141,18 @@ impl Bundle {
             .next()
         {
             bail!(
-                "the node had too many Static_MAC_Binding rows, and the bundle lacks those of \
+                "the node had too many Static_MAC_Binding rows, and the bundle lacks the rows for \
                  {port}: run this command on the node"
             );
         }
         let mut rows = Vec::new();
         self.for_each_row(parts::STATIC_BINDINGS, |Change { uuid, new, .. }| {
             let row = new.and_then(|row| StaticRow::parse(uuid, &row).ok());
-            rows.extend(row.filter(|row| ports.contains(&row.port)));
+            if let Some(row) = row
+                && ports.contains(&row.port)
+            {
+                rows.push(row);
+            }
         })?;
         Ok(rows)
     }
@@ -171,6 +194,7 @@ impl Bundle {
     }
 }
 
+/// Rebuilds the recorded representors, or returns `None` if the node is not a DPU.
 fn dpu(host: Host) -> anyhow::Result<Option<Dpu>> {
     if host.mode != NodeMode::Dpu {
         return Ok(None);
@@ -182,8 +206,8 @@ fn dpu(host: Host) -> anyhow::Result<Option<Dpu>> {
         .collect::<Result<_, String>>()
         .map_err(|error| anyhow!("the bundle's part {} is damaged: {error}", parts::HOST))?;
     let mut representors = Representors::new(configured);
-    for (interface, reading) in host.switch_ports {
-        representors.learn(&interface, reading);
+    for (interface, sysfs_result) in host.switch_ports {
+        representors.cache(&interface, sysfs_result);
     }
     Ok(Some(Dpu {
         representors,

@@ -3,6 +3,8 @@
 //!
 //! Bundles store raw daemon output rather than conclusions, so later releases can apply their own
 //! analysis.
+//!
+//! Each file in a bundle is called a *part*, and the manifest lists them.
 
 mod archive;
 mod decode;
@@ -15,11 +17,11 @@ use std::{io, path::Path, sync::OnceLock};
 
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
-use neighsteer_bundles::{FORMAT, Files, Found, Input, MANIFEST, MAX_UNPACKED_BYTES};
+use neighsteer_bundles::{BundleInfo, FORMAT, Files, Input, MANIFEST, MAX_UNPACKED_BYTES};
 use neighsteer_contract::manifest::Manifest;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::output::terminal::say;
+use super::output::terminal::print_to_stderr;
 
 /// Space reserved within the size limit for the manifest and archive headers.
 const RESERVE_BYTES: u64 = 8 << 20;
@@ -29,6 +31,7 @@ const RESERVE_BYTES: u64 = 8 << 20;
 pub(crate) struct Bundle {
     pub(crate) manifest: Manifest,
     files: Files,
+    /// The traces part, parsed on first use.
     traces: OnceLock<parts::Traces>,
 }
 
@@ -50,14 +53,14 @@ impl Bundle {
     /// Adds a part that was read at `at_ms`. If `content` is an error or would exceed the bundle's
     /// size limit, the manifest lists the part as missing, with the reason.
     pub(crate) fn add(&mut self, name: &str, at_ms: i64, content: Result<Vec<u8>, String>) {
-        let used: usize = self.files.values().map(Vec::len).sum();
+        let used_bytes: usize = self.files.values().map(Vec::len).sum();
         let content = content.and_then(|bytes| {
-            let fits = (used + bytes.len()) as u64 + RESERVE_BYTES <= MAX_UNPACKED_BYTES;
-            let limit = MAX_UNPACKED_BYTES >> 20;
+            let fits = (used_bytes + bytes.len()) as u64 + RESERVE_BYTES <= MAX_UNPACKED_BYTES;
+            let limit_mib = MAX_UNPACKED_BYTES >> 20;
             if fits {
                 Ok(bytes)
             } else {
-                Err(format!("the bundle would have more than {limit} MiB"))
+                Err(format!("the bundle would have more than {limit_mib} MiB"))
             }
         });
         match content {
@@ -73,7 +76,7 @@ impl Bundle {
 
     /// Returns the name of the archive's top-level directory. The default file name is derived from
     /// it.
-    pub(crate) fn folder(&self) -> String {
+    pub(crate) fn directory_name(&self) -> String {
         let node: String = self.manifest.node.chars().take(100).collect();
         let time = self.time().strftime("%Y%m%dT%H%M%SZ");
         format!("neighsteer-{}-{time}", parts::file_name(&node))
@@ -89,8 +92,8 @@ impl Bundle {
         let manifest = parts::json(&self.manifest)?;
         let files = self.files.iter().map(|(name, bytes)| (&**name, &**bytes));
         let files = [(MANIFEST, &*manifest)].into_iter().chain(files);
-        let seconds = u64::try_from(self.manifest.at_ms / 1_000).unwrap_or_default();
-        archive::pack(&self.folder(), seconds, files)
+        let mtime_secs = u64::try_from(self.manifest.at_ms / 1_000).unwrap_or_default();
+        archive::pack(&self.directory_name(), mtime_secs, files)
     }
 
     /// Reads a bundle from a directory, archive or pipe, or from standard input if `path` is `-`.
@@ -105,9 +108,10 @@ impl Bundle {
     fn read_single(input: &Input) -> anyhow::Result<Self> {
         let search = input.search()?;
         for failure in &search.failures {
-            say(&format!("warning: not searched for bundles: {failure}"));
+            print_to_stderr(&format!("warning: not searched for bundles: {failure}"));
         }
         let [found] = &*search.bundles else {
+            // There are several bundles, so print the `--from` argument that selects each one.
             for found in &search.bundles {
                 let time = Timestamp::from_millisecond(found.at_ms).unwrap_or_default();
                 let node = &found.node;
@@ -116,15 +120,16 @@ impl Bundle {
                 let path = shlex::try_quote(&path).unwrap_or_default();
                 let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
                 let damaged = if found.is_damaged { " (damaged)" } else { "" };
-                let is_inside =
-                    |other: &Found| other.path != found.path && other.path.starts_with(&found.path);
-                let step = if search.bundles.iter().any(is_inside) {
+                let is_nested = |other: &BundleInfo| {
+                    other.path != found.path && other.path.starts_with(&found.path)
+                };
+                let extra_step = if search.bundles.iter().any(is_nested) {
                     "move the other bundles out of its folder, then use "
                 } else {
                     ""
                 };
-                say(&format!(
-                    "node {node} at {time}{damaged}: {step}--from={path}"
+                print_to_stderr(&format!(
+                    "node {node} at {time}{damaged}: {extra_step}--from={path}"
                 ));
             }
             let bundles = search.bundles.len();
@@ -143,13 +148,14 @@ impl Bundle {
         let damaged = |name: &str| format!("its part {name} is damaged");
         let manifest: Manifest = serde_json::from_slice(&manifest).context(damaged(MANIFEST))?;
         for (name, at_ms) in &manifest.parts {
+            // Reject times that are out of range.
             Timestamp::from_millisecond(*at_ms).map_err(|_| anyhow::anyhow!(damaged(MANIFEST)))?;
             let bytes = files
                 .get(name)
                 .with_context(|| format!("it lacks {name}, which its manifest lists"))?;
             // Validate the agent's JSON up front. Otherwise, commands would mistake a corrupt part
             // for an agent that was not running.
-            if name.starts_with(parts::AGENT_FOLDER) && name.ends_with(".json") {
+            if name.starts_with(parts::AGENT_DIRECTORY) && name.ends_with(".json") {
                 serde_json::from_slice::<IgnoredAny>(bytes).with_context(|| damaged(name))?;
             }
         }

@@ -18,11 +18,11 @@ use crate::{
     ids::OfPort,
     openflow::{InstalledFlow, PortDescription},
     ovsdb::{Change, Datum, Row, Uuid},
-    representor::Reading,
+    representor::PortLookup,
     rows::Database,
 };
 
-pub(super) const AGENT_FOLDER: &str = "agent/";
+pub(super) const AGENT_DIRECTORY: &str = "agent/";
 pub(crate) const STATUS: &str = "agent/status.json";
 /// The agent commands recorded in a bundle and the file each is stored in. All of them are
 /// read-only.
@@ -63,14 +63,17 @@ pub(crate) const fn database(database: Database) -> &'static str {
     }
 }
 
+/// The name of the part with `bridge`'s flows.
 pub(crate) fn flows(bridge: &str) -> String {
     format!("switch/{}.flows", file_name(bridge))
 }
 
+/// The name of the part with `bridge`'s ports.
 pub(crate) fn ports(bridge: &str) -> String {
     format!("switch/{}.ports.json", file_name(bridge))
 }
 
+/// The name of the part with `bridge`'s forwarding database.
 pub(crate) fn fdb(bridge: &str) -> String {
     format!("switch/{}.fdb", file_name(bridge))
 }
@@ -100,7 +103,7 @@ pub(crate) struct Host {
     /// The values of `--host-representor`.
     pub(crate) representors: Vec<String>,
     /// The sysfs result for each interface. Only populated on a DPU.
-    pub(crate) switch_ports: BTreeMap<Arc<str>, Reading>,
+    pub(crate) switch_ports: BTreeMap<Arc<str>, PortLookup>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -15,6 +15,7 @@ use crate::{
 const RECORDED_AT_MS: i64 = 1_700_000_000_000;
 const MTIME_SECS: u64 = 0;
 
+/// A bundle with one recorded part, one missing part, and a node name that needs escaping.
 fn bundle() -> Bundle {
     let mut bundle = Bundle::new("../a b".to_owned(), RECORDED_AT_MS);
     bundle.add(
@@ -34,7 +35,7 @@ fn unpack_error(packed: &[u8]) -> String {
     chain(&*unpack(packed).unwrap_err())
 }
 
-fn packed(files: &[(&str, &str)]) -> Vec<u8> {
+fn pack_files(files: &[(&str, &str)]) -> Vec<u8> {
     let files = files.iter().map(|(name, text)| (*name, text.as_bytes()));
     archive::pack("folder", MTIME_SECS, files).unwrap()
 }
@@ -48,7 +49,10 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 #[test]
 fn round_trip_preserves_parts_and_missing_part_reasons() {
     let unpacked = unpack(&bundle().pack().unwrap()).unwrap();
-    assert_eq!(unpacked.folder(), "neighsteer-..%2Fa%20b-20231114T221320Z");
+    assert_eq!(
+        unpacked.directory_name(),
+        "neighsteer-..%2Fa%20b-20231114T221320Z"
+    );
     let status: Value = unpacked.answer(Command::Status).unwrap();
     assert_eq!(status, json!({ "paused": true }));
     assert_eq!(
@@ -61,11 +65,8 @@ fn round_trip_preserves_parts_and_missing_part_reasons() {
 fn rejects_truncated_or_corrupt_archive() {
     let intact = bundle().pack().unwrap();
     for length in 2..intact.len() {
-        let unpack_error = unpack_error(&intact[..length]);
-        assert!(
-            unpack_error.contains("damaged or cut off"),
-            "{length}: {unpack_error}"
-        );
+        let error = unpack_error(&intact[..length]);
+        assert!(error.contains("damaged or cut off"), "{length}: {error}");
     }
     // Skip the 10-byte gzip header, since some of its fields are not validated.
     for position in 10..intact.len() {
@@ -79,46 +80,49 @@ fn rejects_truncated_or_corrupt_archive() {
 fn rejects_invalid_bundles_with_reason() {
     let manifest_with_status = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
     let other = r#"{"format":1,"node":"b"}"#;
-    let nested = [
+    let two_bundles = [
         ("a/manifest.json", manifest_with_status),
         ("b/manifest.json", other),
     ];
     for (packed, expected) in [
-        (Vec::new(), "no tar or zip archive"),
-        (gzip(&[b'x'; 600]), "no tar or zip archive"),
-        (packed(&[("a.txt", "")]), "has no manifest.json"),
-        (packed(&[("a.tar.gz", "")]), "a.tar.gz: it is no folder"),
-        (packed(&nested), "it has 2 bundles"),
-        (packed(&[(MANIFEST, "{}")]), "manifest.json is damaged"),
+        (Vec::new(), "not a folder or a tar or zip archive"),
+        (gzip(&[b'x'; 600]), "not a folder or a tar or zip archive"),
+        (pack_files(&[("a.txt", "")]), "has no manifest.json"),
         (
-            packed(&[(MANIFEST, r#"{"format":2,"node":[]}"#)]),
+            pack_files(&[("a.tar.gz", "")]),
+            "a.tar.gz: it is not a folder",
+        ),
+        (pack_files(&two_bundles), "it has 2 bundles"),
+        (pack_files(&[(MANIFEST, "{}")]), "manifest.json is damaged"),
+        (
+            pack_files(&[(MANIFEST, r#"{"format":2,"node":[]}"#)]),
             "it has format 2, and this release reads up to format 1",
         ),
         (
-            packed(&[(MANIFEST, manifest_with_status)]),
+            pack_files(&[(MANIFEST, manifest_with_status)]),
             "it lacks agent/status.json",
         ),
         (
-            packed(&[(MANIFEST, manifest_with_status), (parts::STATUS, "{")]),
+            pack_files(&[(MANIFEST, manifest_with_status), (parts::STATUS, "{")]),
             "agent/status.json is damaged",
         ),
         (
-            packed(&[
+            pack_files(&[
                 (MANIFEST, manifest_with_status),
                 (MANIFEST, manifest_with_status),
             ]),
             "a second entry",
         ),
     ] {
-        let unpack_error = unpack_error(&packed);
-        assert!(unpack_error.contains(expected), "{unpack_error}");
+        let error = unpack_error(&packed);
+        assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
 fn accepts_unknown_parts_and_fields() {
     let manifest = r#"{"format":1,"node":"a","new":[],"parts":{"new.bin":1}}"#;
-    let unpacked = unpack(&packed(&[("new.bin", "x"), (MANIFEST, manifest)])).unwrap();
+    let unpacked = unpack(&pack_files(&[("new.bin", "x"), (MANIFEST, manifest)])).unwrap();
     assert_eq!(unpacked.manifest.node, "a");
 }
 
@@ -127,9 +131,9 @@ fn reads_uncompressed_and_flat_archives() {
     let manifest = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
     let files = [(MANIFEST, manifest.as_bytes()), (parts::STATUS, b"7")];
     let flat = archive::pack(".", MTIME_SECS, files).unwrap();
-    let usual = archive::pack("folder", MTIME_SECS, files).unwrap();
+    let compressed = archive::pack("folder", MTIME_SECS, files).unwrap();
     let mut uncompressed = Vec::new();
-    flate2::read::GzDecoder::new(&*usual)
+    flate2::read::GzDecoder::new(&*compressed)
         .read_to_end(&mut uncompressed)
         .unwrap();
     for archive in [flat, uncompressed] {
@@ -151,7 +155,7 @@ fn oversized_part_is_omitted() {
 #[test]
 fn rows_round_trip_with_secrets_redacted() {
     let pem = "-----BEGIN EC PRIVATE KEY-----";
-    let ids = |replacement: Option<&'static str>| {
+    let external_ids = |replacement: Option<&'static str>| {
         let secrets = [
             ("psk", "a"),
             ("k8s-api-Token", "b"),
@@ -159,11 +163,12 @@ fn rows_round_trip_with_secrets_redacted() {
             ("x", pem),
         ];
         let secrets = secrets.map(|(key, value)| (key, replacement.unwrap_or(value)));
+        // A tunnel key is not a secret, despite its name.
         Datum::map(secrets.into_iter().chain([("requested-tnl-key", "7")]))
     };
-    let change = |ids| {
+    let change = |external_ids| {
         let columns = [
-            ("external_ids".into(), ids),
+            ("external_ids".into(), external_ids),
             ("ports".into(), Datum::set([Uuid::NIL])),
             ("tag".into(), Datum::Set(Vec::new())),
             ("ofport".into(), 3.into()),
@@ -175,8 +180,8 @@ fn rows_round_trip_with_secrets_redacted() {
             new: Some(std::collections::BTreeMap::from(columns).into()),
         }
     };
-    let text = parts::encode_rows(&[change(ids(None))]).unwrap();
+    let text = parts::encode_rows(&[change(external_ids(None))]).unwrap();
     let mut unpacked = Vec::new();
     parts::decode_rows(str::from_utf8(&text).unwrap(), |row| unpacked.push(row.new)).unwrap();
-    assert_eq!(unpacked, [change(ids(Some("(redacted)"))).new]);
+    assert_eq!(unpacked, [change(external_ids(Some("(redacted)"))).new]);
 }

@@ -6,6 +6,8 @@ use std::io::{self, Write};
 const SECTION: u32 = 0x0a0d_0d0a;
 const INTERFACE: u32 = 1;
 const ENHANCED_PACKET: u32 = 6;
+/// The size of a block's type and its two length fields, in bytes.
+const BLOCK_OVERHEAD: usize = 12;
 const END_OF_OPTIONS: u16 = 0;
 const COMMENT: u16 = 1;
 /// The `epb_flags` option, which marks a frame as inbound or outbound.
@@ -17,12 +19,14 @@ const ETHERNET: u16 = 1;
 
 /// A little-endian pcapng writer.
 #[derive(Debug)]
-pub(crate) struct Pcapng<W>(W);
+pub(crate) struct Pcapng<W> {
+    writer: W,
+}
 
 impl<W: Write> Pcapng<W> {
     /// Writes the section header and interface description blocks.
     pub(crate) fn new(writer: W) -> io::Result<Self> {
-        let mut file = Self(writer);
+        let mut file = Self { writer };
         // Byte-order magic, version 1.0 and an unspecified section length.
         let mut header = 0x1a2b_3c4d_u32.to_le_bytes().to_vec();
         header.extend([1, 0, 0, 0]);
@@ -52,7 +56,8 @@ impl<W: Write> Pcapng<W> {
         let captured = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let length = u32::try_from(length).unwrap_or(u32::MAX).max(captured);
         let mut body = Vec::with_capacity(bytes.len() + comment.len() + 48);
-        for word in [0, high, low, captured, length] {
+        let interface_id = 0;
+        for word in [interface_id, high, low, captured, length] {
             body.extend(word.to_le_bytes());
         }
         body.extend(bytes);
@@ -65,13 +70,13 @@ impl<W: Write> Pcapng<W> {
     }
 
     pub(crate) fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        self.writer.flush()
     }
 
     fn write_block(&mut self, kind: u32, body: Vec<u8>) -> io::Result<()> {
-        let length = u32::try_from(body.len() + 12).map_or([0; 4], u32::to_le_bytes);
+        let length = u32::try_from(body.len() + BLOCK_OVERHEAD).map_or([0; 4], u32::to_le_bytes);
         let block = [&kind.to_le_bytes()[..], &length, &body, &length].concat();
-        self.0.write_all(&block)
+        self.writer.write_all(&block)
     }
 }
 
@@ -109,7 +114,7 @@ mod tests {
             )
             .unwrap();
         }
-        let mut capture = Capture::new(&*file.0).unwrap();
+        let mut capture = Capture::new(&*file.writer).unwrap();
         for length in [42, 61] {
             let frame = capture.next_frame().unwrap().unwrap();
             assert_eq!(

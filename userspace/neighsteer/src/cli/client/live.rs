@@ -6,11 +6,11 @@ use std::{net::IpAddr, sync::Arc};
 use anyhow::Context as _;
 use neighsteer_ovn::constants::SYSTEM_ID_KEY;
 
-pub(crate) use crate::cli::databases::{DATABASES, TIMEOUT, id};
+pub(crate) use crate::cli::databases::{DATABASES, TIMEOUT, external_id};
 use crate::{
     agent::{
         Connection, ModeError, NodeMode,
-        config::in_both_folders,
+        config::with_alternative_sockets,
         db::connect::{
             MAC_BINDING, MAC_BINDING_COLUMNS, STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS,
             request,
@@ -29,13 +29,14 @@ use crate::{
 };
 
 /// Context for database errors that points the user to the flags for the database addresses.
-const ADDRESS_FLAGS: &str = "cannot read this node's databases (--ovs-db, --ovn-nb, --ovn-sb)";
+const DATABASE_ERROR_CONTEXT: &str =
+    "cannot read this node's databases (--ovs-db, --ovn-nb, --ovn-sb)";
 
 /// Reads all three databases, and groups this chassis' gateway routers by bridge.
 pub(crate) async fn model(connection: &Connection) -> anyhow::Result<Model> {
     model_up_to(Database::Southbound, connection)
         .await
-        .context(ADDRESS_FLAGS)
+        .context(DATABASE_ERROR_CONTEXT)
 }
 
 /// Like [`model`], but stops after reading `last` in [`DATABASES`]. Groups require the northbound
@@ -48,7 +49,7 @@ pub(crate) async fn model_up_to(last: Database, connection: &Connection) -> anyh
 pub(crate) async fn model_of_every_chassis(connection: &Connection) -> anyhow::Result<Model> {
     read_model(Database::Southbound, connection, include_all_routers)
         .await
-        .context(ADDRESS_FLAGS)
+        .context(DATABASE_ERROR_CONTEXT)
 }
 
 /// Fetches the rows that [`model_of_every_chassis`] needs from one database. `model` must already
@@ -73,8 +74,9 @@ fn include_all_routers(request: &mut MonitorRequest) {
 
 fn chassis_request(model: &Model, database: Database) -> anyhow::Result<MonitorRequest> {
     let chassis = match database {
+        // This database provides the chassis name, and its request needs none.
         Database::OpenVSwitch => "".into(),
-        _ => id(model, SYSTEM_ID_KEY)?,
+        _ => external_id(model, SYSTEM_ID_KEY)?,
     };
     Ok(request(database, &chassis))
 }
@@ -82,25 +84,26 @@ fn chassis_request(model: &Model, database: Database) -> anyhow::Result<MonitorR
 async fn read_model(
     last: Database,
     connection: &Connection,
-    adjust: impl Fn(&mut MonitorRequest),
+    adjust_request: impl Fn(&mut MonitorRequest),
 ) -> anyhow::Result<Model> {
     let mut model = Model::default();
     for database in DATABASES {
         let mut request = chassis_request(&model, database)?;
-        adjust(&mut request);
+        adjust_request(&mut request);
         model.apply(&fetch(connection, &model, database, request).await?);
         if database == last {
             break;
         }
     }
     // On a DPU the host is behind a representor.
-    representors::read_and_rebuild(&mut model, HostSide::of(&connection.host).as_mut()).await?;
+    representors::read_and_rebuild(&mut model, HostSide::from_config(&connection.host).as_mut())
+        .await?;
     Ok(model)
 }
 
 /// Connects to the control socket of ovs-vswitchd.
 pub(crate) async fn control(connection: &Connection) -> anyhow::Result<UnixCtlSession> {
-    let socket = UnixCtl::of_vswitchd(&connection.ovs_run_directory)?;
+    let socket = UnixCtl::for_vswitchd(&connection.ovs_run_directory)?;
     Ok(socket.connect().await?)
 }
 
@@ -121,8 +124,8 @@ pub(crate) async fn fetch(
         (Database::Southbound, None) => {
             let advice = "external_ids:ovn-remote does not say where the southbound database is: use \
                  --ovn-sb";
-            let remotes = Remote::parse_list(&id(model, "ovn-remote").context(advice)?);
-            in_both_folders(remotes.context(advice)?, &connection.ovs_run_directory)
+            let remotes = Remote::parse_list(&external_id(model, "ovn-remote").context(advice)?);
+            with_alternative_sockets(remotes.context(advice)?, &connection.ovs_run_directory)
         }
     };
     let snapshot = Snapshot::fetch_with(Options {
@@ -180,9 +183,9 @@ pub(crate) async fn access_vlan(
     model: &Model,
     port: &str,
 ) -> anyhow::Result<Option<u16>> {
-    let named = MonitorCondition::AnyOf(vec![Clause::equal("name", port)]);
-    let request =
-        MonitorRequest::new().table(TableRequest::new(Table::Port.name(), ["tag"]).filter(named));
+    let has_name = MonitorCondition::AnyOf(vec![Clause::equal("name", port)]);
+    let request = MonitorRequest::new()
+        .table(TableRequest::new(Table::Port.name(), ["tag"]).filter(has_name));
     let ports = fetch(connection, model, Database::OpenVSwitch, request).await?;
     let tag = ports
         .iter()

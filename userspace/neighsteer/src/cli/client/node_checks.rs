@@ -12,7 +12,7 @@ use crate::{
         api::socket::{Command, IncidentsAnswer},
         monitor::{
             daemons::DaemonClient,
-            resubmits::{Tracing, trace_probes},
+            resubmits::{TraceSource, trace_probes},
         },
     },
     audit::FollowerNoFlood,
@@ -26,6 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a daemon's `--monitor` process to restart it.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
+/// Queries ovn-controller, retrying once in case it is restarting.
 pub(crate) async fn controller_state(connection: &Connection) -> DaemonState {
     let mut client = DaemonClient::new(Daemon::Controller, connection, TIMEOUT);
     match client.state().await {
@@ -55,7 +56,7 @@ pub(crate) async fn controller_fault(source: &Source) -> Option<Fault> {
         .into_iter()
         .find(|fault| {
             fault.subject == Daemon::Southbound.name()
-                || state == DaemonState::Unknown && fault.subject == Daemon::Controller.name()
+                || (state == DaemonState::Unknown && fault.subject == Daemon::Controller.name())
         })
 }
 
@@ -64,24 +65,24 @@ pub(crate) async fn open_faults(source: &Source, cause: Cause) -> Vec<Fault> {
     let answer = source
         .query_agent::<IncidentsAnswer>(Command::Incidents)
         .await;
-    answer
-        .unwrap_or_default()
-        .open
-        .0
+    let open_incidents = answer.unwrap_or_default().open.0;
+    open_incidents
         .into_iter()
         .map(Fault::from)
         .filter(|fault| fault.is(cause))
         .collect()
 }
 
-/// Collects the data needed to check a bridge. Port flags are only available on a live node.
-pub(crate) async fn subject_of(source: &Source, group: &BridgeGroup, rows: &Rows) -> Subject {
+/// Collects the data needed to check a bridge, called the *subject* of the checks. Which ports have
+/// receiving or forwarding disabled is only known on a live node.
+pub(crate) async fn read_subject(source: &Source, group: &BridgeGroup, rows: &Rows) -> Subject {
     match source {
         Source::Live { connection, .. } => live_subject(connection, group, rows).await,
         Source::Recorded { .. } => Subject::new(group, rows),
     }
 }
 
+/// Like [`read_subject`], for the live node.
 pub(crate) async fn live_subject(
     connection: &Connection,
     group: &BridgeGroup,
@@ -103,10 +104,11 @@ pub(crate) async fn bridge_faults(
     subject: &Subject,
     flows: &[InstalledFlow],
     flags: Option<&FollowerNoFlood>,
-    control: &mut impl Tracing,
+    control: &mut impl TraceSource,
 ) -> anyhow::Result<(Traces, Vec<Fault>)> {
     let mut traces = Traces::default();
-    match trace_probes(subject, flows, &mut traces, usize::MAX, control).await {
+    let unlimited_budget = usize::MAX;
+    match trace_probes(subject, flows, &mut traces, unlimited_budget, control).await {
         // Bundles from older versions only contain traces for the first probes.
         Err(error) if error.is::<NotTraced>() => {}
         Err(error) => return Err(error),

@@ -19,15 +19,16 @@ use crate::{
         clock::Clock,
         model::Model,
         monitor::{
-            kernel, needs,
-            resubmits::{Tracing, observe},
+            kernel,
+            needs::read as read_meters,
+            resubmits::{TraceSource, observe},
         },
     },
     audit::{DatapathPorts, Observed, PortNames},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         bundle::{Bundle, parts},
-        output::{print::Output, terminal::say},
+        output::{print::Output, terminal::print_to_stderr},
     },
     gateway::Northbound,
     mirror::{BindingRow, GroupMembers},
@@ -66,10 +67,11 @@ impl FromArgs {
         let name = &bundle.manifest.node;
         let time = bundle.time();
         if let Some(node) = &mut output.node {
+            // Use the recorded name instead of this machine's.
             node.explicit = Some(name.clone());
         }
         let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
-        say(&format!(
+        print_to_stderr(&format!(
             "note: this is node {name} as it was at {time}; {caveat}"
         ));
         Ok(Some(bundle))
@@ -86,7 +88,7 @@ pub(crate) enum Source {
     Recorded {
         bundle: Arc<Bundle>,
         /// The bundle part to read `MAC_Binding` rows from.
-        bindings: &'static str,
+        bindings_part: &'static str,
     },
 }
 
@@ -94,7 +96,7 @@ impl From<Arc<Bundle>> for Source {
     fn from(bundle: Arc<Bundle>) -> Self {
         Self::Recorded {
             bundle,
-            bindings: parts::BINDINGS,
+            bindings_part: parts::BINDINGS,
         }
     }
 }
@@ -116,7 +118,7 @@ impl Source {
             });
         };
         if let Err(error) = bundle.answer::<serde::de::IgnoredAny>(Command::Status) {
-            say(&format!(
+            print_to_stderr(&format!(
                 "note: continuing without the agent's state: {error}"
             ));
         }
@@ -134,12 +136,16 @@ impl Source {
     /// Switches to a bundle's second recording of `MAC_Binding` rows. Returns false if there is
     /// none, or it is already in use.
     pub(crate) fn use_later_bindings(&mut self) -> bool {
-        let Self::Recorded { bundle, bindings } = self else {
+        let Self::Recorded {
+            bundle,
+            bindings_part,
+        } = self
+        else {
             return false;
         };
-        let has_later = *bindings == parts::BINDINGS && bundle.has(parts::LATER_BINDINGS);
+        let has_later = *bindings_part == parts::BINDINGS && bundle.has(parts::LATER_BINDINGS);
         if has_later {
-            *bindings = parts::LATER_BINDINGS;
+            *bindings_part = parts::LATER_BINDINGS;
         }
         has_later
     }
@@ -147,8 +153,12 @@ impl Source {
     /// Returns the current time or, for a bundle, the time its `MAC_Binding` rows were recorded.
     pub(crate) fn now(&self) -> Now {
         let mut now = Clock::start().now();
-        if let Self::Recorded { bundle, bindings } = self {
-            now.wall_ms = bundle.read_at_ms(bindings);
+        if let Self::Recorded {
+            bundle,
+            bindings_part,
+        } = self
+        {
+            now.wall_ms = bundle.read_at_ms(bindings_part);
         }
         now
     }
@@ -167,7 +177,7 @@ impl Source {
     pub(crate) async fn model(&self) -> anyhow::Result<Model> {
         match self {
             Self::Live { connection, .. } => live::model(connection).await,
-            Self::Recorded { bundle, .. } => bundle.model(false),
+            Self::Recorded { bundle, .. } => bundle.model(),
         }
     }
 
@@ -175,7 +185,7 @@ impl Source {
     pub(crate) async fn model_of_every_chassis(&self) -> anyhow::Result<Model> {
         match self {
             Self::Live { connection, .. } => live::model_of_every_chassis(connection).await,
-            Self::Recorded { bundle, .. } => bundle.model(true),
+            Self::Recorded { bundle, .. } => bundle.model_of_every_chassis(),
         }
     }
 
@@ -190,7 +200,7 @@ impl Source {
     /// meters fall back to assumed values.
     pub(crate) async fn meters(&self) -> Meters {
         match self {
-            Self::Live { connection, .. } => needs::read(connection).await,
+            Self::Live { connection, .. } => read_meters(connection).await,
             Self::Recorded { bundle, .. } => bundle.meters(),
         }
     }
@@ -204,12 +214,15 @@ impl Source {
     ) -> anyhow::Result<Vec<BindingRow>> {
         match self {
             Self::Live { connection, .. } => live::binding_rows(connection, model, groups).await,
-            Self::Recorded { bundle, bindings } => {
+            Self::Recorded {
+                bundle,
+                bindings_part,
+            } => {
                 let members = groups
                     .into_iter()
                     .flat_map(|group| group.source.iter().chain(&group.followers));
                 bundle.binding_rows(
-                    bindings,
+                    bindings_part,
                     &members.map(|member| Arc::clone(&member.port)).collect(),
                 )
             }
@@ -292,6 +305,7 @@ pub(crate) enum Control<'a> {
 pub(crate) struct NotTraced;
 
 impl Control<'_> {
+    /// Reads the flows, ports and FDB entries of the group's bridge.
     pub(crate) async fn observe(
         &mut self,
         group: &BridgeGroup,
@@ -305,7 +319,7 @@ impl Control<'_> {
                 flows: bundle.flows(&group.bridge)?,
                 ports: bundle.ports(&group.bridge)?,
                 fdb: bundle.fdb(&group.bridge)?,
-                names: PortNames::of(model.rows(), &group.bridge),
+                names: PortNames::from_rows(model.rows(), &group.bridge),
             }),
         }
     }
@@ -325,7 +339,7 @@ impl Control<'_> {
     }
 }
 
-impl Tracing for Control<'_> {
+impl TraceSource for Control<'_> {
     async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
         match self {
             Self::Live(session, _) => session.trace_text(bridge, flow).await,

@@ -51,6 +51,7 @@ pub(crate) fn show(
     output: &mut Output<'_>,
 ) -> anyhow::Result<()> {
     let Verb::Show(settings) = &args.verb;
+    // Validate the settings as the agent would.
     settings.config()?;
     let values = all_settings(parsed, &parsed.matches)?;
     output.report(&values, |output| {
@@ -87,6 +88,7 @@ fn all_settings(parsed: &Parsed, matches: &ArgMatches) -> anyhow::Result<Vec<Set
     Ok(values.collect())
 }
 
+/// Returns the value and origin of one agent flag, or `None` if the flag is not a listed setting.
 fn resolve_setting(
     arg: &clap::Arg,
     show_matches: &ArgMatches,
@@ -116,6 +118,7 @@ fn resolve_setting(
     let normalised = parsed_value::<bool>(show_matches, id)
         .or_else(|| parsed_value::<u64>(show_matches, id))
         .or_else(|| parsed_value::<Strategy>(show_matches, id));
+    // These defaults depend on other settings, so clap does not know them.
     let implied_default = || match id {
         "node_bindings" => Some(gates::default_node_bindings(show_matches).to_string()),
         "heal" => Some(gates::steers(show_matches).to_string()),

@@ -78,7 +78,7 @@ impl AttachArgs {
             .ok()
             .flatten();
         let is_representor = is_configured || port.is_some_and(|port| port.name.is_representor());
-        // Only an uplink has a policy.
+        // A policy (`--bridge-mac`) is only given for an uplink, so it overrides the detection.
         if is_representor && self.policy.policy().is_none() {
             Direction::Egress
         } else {
@@ -135,7 +135,7 @@ pub(crate) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Resu
         tracing::warn!(interface = %attached.interface, "{warning}");
     }
     output.report(&attached, |output| {
-        let earlier = match (attached.replaced, attached.counters_kept) {
+        let replacement_note = match (attached.replaced, attached.counters_kept) {
             (true, true) => "; replaced an earlier program and kept its counters",
             (true, false) => "; replaced an earlier program",
             (false, true) => "; kept the counters of an earlier program",
@@ -144,7 +144,10 @@ pub(crate) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Resu
         let name = &attached.interface;
         let mode = attached.mode;
         let id = attached.program_id;
-        writeln!(output, "attached to {name}: {mode}, program {id}{earlier}")
+        writeln!(
+            output,
+            "attached to {name}: {mode}, program {id}{replacement_note}"
+        )
     })?;
     Ok(Finding::Clean)
 }
@@ -277,11 +280,12 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
                 },
                 counter.packets.to_string(),
                 counter.bytes.to_string(),
-                age(now_ns, counter.last_seen_ns),
+                format_age_ns(now_ns, counter.last_seen_ns),
             ]
         });
         let header = "direction|kind|decision|packets|bytes|last seen";
-        output.table(header, rows, 3..6)?;
+        let numeric_columns = 3..6;
+        output.table(header, rows, numeric_columns)?;
         if stats
             .counters
             .iter()
@@ -304,19 +308,20 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
         let check = counter.check.to_string();
         [check, verdict.to_owned(), counter.packets.to_string()]
     });
-    output.table("failed check|verdict|packets", rows, [2])?;
+    let numeric_columns = [2];
+    output.table("failed check|verdict|packets", rows, numeric_columns)?;
     writeln!(output, "invalid frames dropped: {dropped}")
 }
 
 /// Formats the time between two instants in ms as `5 s ago`, `3 min ago` and so on.
-pub(crate) fn age_ms(now_ms: i64, then_ms: i64) -> String {
+pub(crate) fn format_age_ms(now_ms: i64, then_ms: i64) -> String {
     let ms = u64::try_from(now_ms.saturating_sub(then_ms)).unwrap_or(0);
-    age(ms.saturating_mul(1_000_000), 0)
+    format_age_ns(ms.saturating_mul(1_000_000), 0)
 }
 
 /// Formats the time between two nanosecond timestamps, using the largest unit that yields a value
 /// of at least two.
-fn age(now_ns: u64, then_ns: u64) -> String {
+fn format_age_ns(now_ns: u64, then_ns: u64) -> String {
     let seconds = Duration::from_nanos(now_ns.saturating_sub(then_ns)).as_secs();
     match seconds {
         0..120 => format!("{seconds} s ago"),
@@ -440,7 +445,8 @@ mod tests {
     fn tag_with_xdp_is_rejected_before_attaching() {
         let arguments = parse(&["--hook", "xdp", "--tag", "1"]).unwrap();
         let attach = |output: &mut Output<'_>| Ok::<_, ()>(attach(&arguments, output));
-        let error = printed_as(Format::Text, attach).0.unwrap_err();
+        let (result, _) = printed_as(Format::Text, attach);
+        let error = result.unwrap_err();
         assert!(error.to_string().contains("--hook tc"), "{error}");
     }
 
@@ -474,7 +480,8 @@ mod tests {
                 dropped: 4,
             },
         };
-        let text = printed(|output| print_stats(&stats, 4_500_000_000, output));
+        let now_ns = 4_500_000_000;
+        let text = printed(|output| print_stats(&stats, now_ns, output));
         let lines: Vec<_> = text
             .lines()
             .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
@@ -502,7 +509,7 @@ mod tests {
             (7200, "2 h ago"),
             (172_800, "2 d ago"),
         ] {
-            assert_eq!(age(seconds * 1_000_000_000, 0), text);
+            assert_eq!(format_age_ns(seconds * 1_000_000_000, 0), text);
         }
     }
 }

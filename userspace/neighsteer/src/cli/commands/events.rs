@@ -17,7 +17,7 @@ use crate::{
         args::connection::StateArgs,
         capture::write::Pcapng,
         client::answer::Answer,
-        output::{Finding, print::Output, terminal::say},
+        output::{Finding, print::Output, terminal::print_to_stderr},
         signals,
     },
 };
@@ -56,13 +56,14 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
     };
     let mut file = args.write.as_ref().map(create_pcapng).transpose()?;
     let mut stop = pin!(signals::termination_or_stdout_closed()?);
+    // Events are numbered, and each poll fetches those after the last one that was printed.
     let mut last_number = 0;
     loop {
         let events: Vec<Answer<LoggedEvent>> =
             request_as(&args.state.state_dir, Command::Events(last_number)).await?;
         for event in &events {
             last_number = event.number;
-            let (_, text) = describe(event);
+            let text = describe(event);
             output.record(event, |output| writeln!(output, "{text}"))?;
             if let Some(file) = &mut file {
                 write_frame(file, event).context("cannot write the frames")?;
@@ -73,8 +74,9 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
             file.flush().context("cannot write the frames")?;
         }
         if args.recent && last_number == 0 {
-            say("the agent has seen no ARP/NDP event yet");
+            print_to_stderr("the agent has seen no ARP/NDP event yet");
         }
+        // Wait for the next poll. `Ok` means that `stop` completed first.
         if args.recent || timeout(POLL_INTERVAL, &mut stop).await.is_ok() {
             return Ok(Finding::Clean);
         }
@@ -90,31 +92,30 @@ pub(super) fn write_frame(
     if event.redirect.is_some() || event.repair.is_some() {
         return Ok(());
     }
-    let (bytes, text) = describe(event);
+    let bytes = frame_bytes(event);
+    let text = describe(event);
     let at_ms = u64::try_from(event.at_ms).unwrap_or_default();
     let is_egress = event.direction == "egress";
     file.frame(at_ms, &bytes, event.length.into(), is_egress, &text)
 }
 
-/// Returns the decoded frame and a one-line description of the event.
-fn describe(event: &LoggedEvent) -> (Vec<u8>, String) {
+/// Decodes the event's frame from hex.
+fn frame_bytes(event: &LoggedEvent) -> Vec<u8> {
     let digits = event.frame.as_bytes().chunks_exact(2);
     let parse_hex_byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    let bytes: Vec<u8> = digits.map_while(parse_hex_byte).collect();
+    digits.map_while(parse_hex_byte).collect()
+}
+
+/// Describes the event in one line.
+fn describe(event: &LoggedEvent) -> String {
     let time = Timestamp::from_millisecond(event.at_ms)
         .map(|at| at.strftime("%H:%M:%S%.3f").to_string())
         .unwrap_or_default();
     if let Some(redirect) = &event.redirect {
-        return (
-            bytes,
-            format!("{time} on {} {}: {redirect}", event.bridge, event.kind),
-        );
+        return format!("{time} on {} {}: {redirect}", event.bridge, event.kind);
     }
     if let Some(repair) = &event.repair {
-        return (
-            bytes,
-            format!("{time} on {} repair: {repair}", event.bridge),
-        );
+        return format!("{time} on {} repair: {repair}", event.bridge);
     }
 
     let interface = &event.interface;
@@ -125,7 +126,7 @@ fn describe(event: &LoggedEvent) -> (Vec<u8>, String) {
         _ => "in by",
     };
     let mut line = format!("{time} {direction_label} {interface} {kind}");
-    let addresses = Addresses::from_frame(&bytes);
+    let addresses = Addresses::from_frame(&frame_bytes(event));
     if !addresses.is_empty() {
         line += &format!(": {addresses}");
     }
@@ -141,7 +142,7 @@ fn describe(event: &LoggedEvent) -> (Vec<u8>, String) {
         1 => line += "; 1 frame before it was lost",
         lost => line += &format!("; {lost} frames before it were lost"),
     }
-    (bytes, line)
+    line
 }
 
 #[cfg(test)]
@@ -155,8 +156,9 @@ mod tests {
             "notes": ["odd-sender"], "frame": "0242ac12000f5254001234560806000108000604000252540012345\
                 6ac1200010242ac12000fac120003",
         });
-        let (bytes, line) = describe(&serde_json::from_value(event).unwrap());
-        assert_eq!(bytes.len(), 42);
+        let event: LoggedEvent = serde_json::from_value(event).unwrap();
+        let line = describe(&event);
+        assert_eq!(frame_bytes(&event).len(), 42);
         assert_eq!(
             line,
             "01:02:03.004 in by eth1 arp-reply: 172.18.0.1 is at 52:54:00:12:34:56; steer-arp \

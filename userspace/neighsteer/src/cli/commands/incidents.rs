@@ -3,7 +3,7 @@
 
 use std::io;
 
-use super::datapath::age_ms;
+use super::datapath::format_age_ms;
 use crate::{
     agent::{
         api::socket::{Command, IncidentsAnswer, request_as},
@@ -48,6 +48,7 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
         ),
     };
     if !args.all {
+        // Drop the incidents that have ended from the JSON output.
         report.omit("over");
     }
     let is_any_open = !report.open.is_empty();
@@ -63,6 +64,7 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
         if !is_any_open {
             writeln!(output, "no incident is open")?;
         }
+        // These notes explain which kinds of incident the agent cannot detect on a bridge.
         for (bridge, reason) in &report.not_seen {
             writeln!(output, "note: {bridge}: {reason}")?;
         }
@@ -80,10 +82,13 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
 
 fn print(incident: &Incident, now_ms: i64, output: &mut Output<'_>) -> io::Result<()> {
     let issue = &incident.issue;
-    let began = age_ms(now_ms, incident.since_ms);
+    let began = format_age_ms(now_ms, incident.since_ms);
     let state = match incident.changed_ms {
-        _ if incident.is_over => format!("ended {}", age_ms(now_ms, incident.last_ms)),
-        Some(changed_ms) => format!("began {began}, changed {}", age_ms(now_ms, changed_ms)),
+        _ if incident.is_over => format!("ended {}", format_age_ms(now_ms, incident.last_ms)),
+        Some(changed_ms) => format!(
+            "began {began}, changed {}",
+            format_age_ms(now_ms, changed_ms)
+        ),
         None => format!("began {began}"),
     };
     let bridge = issue

@@ -1,13 +1,16 @@
 //! Implements `neighsteer neighbors`, which lists the hosts on the external network and the MACs
 //! that the routers have learnt for them.
+//!
+//! A MAC *claims* an address by using it in ARP or NDP. An address is *disputed* while several
+//! hosts compete for it.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use clap::builder::TypedValueParser as _;
-use neighsteer_contract::neighbors::{Claim, Role, Wanted};
+use neighsteer_contract::neighbors::{AddressOrMac, Claim, Role};
 use tokio::time::timeout;
 
-use super::datapath::age_ms;
+use super::datapath::format_age_ms;
 use crate::{
     agent::{
         api::{
@@ -43,8 +46,8 @@ Examples:
   neighsteer neighbors --output json | jq '.[] | select(.is_disputed)'")]
 pub(crate) struct NeighborsArgs {
     /// Only this address, or the addresses of this MAC
-    #[arg(value_name = "ADDRESS|MAC", value_parser = clap::builder::StringValueParser::new().try_map(parse_wanted))]
-    only: Option<Wanted>,
+    #[arg(value_name = "ADDRESS|MAC", value_parser = clap::builder::StringValueParser::new().try_map(parse_filter))]
+    only: Option<AddressOrMac>,
     /// Only this bridge
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
@@ -55,10 +58,10 @@ pub(crate) struct NeighborsArgs {
     state: StateArgs,
 }
 
-fn parse_wanted(text: String) -> Result<Wanted, &'static str> {
+fn parse_filter(text: String) -> Result<AddressOrMac, &'static str> {
     text.parse()
-        .map(Wanted::Address)
-        .or_else(|_| text.parse().map(Wanted::Mac))
+        .map(AddressOrMac::Address)
+        .or_else(|_| text.parse().map(AddressOrMac::Mac))
         .map_err(|_| "neither an IP address nor a MAC address")
 }
 
@@ -90,7 +93,7 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
         {
             Some(routers @ 1..) => writeln!(
                 output,
-                "gateway routers whose rows are not read, and not counted here: {routers}"
+                "gateway routers that are not counted because their rows were not read: {routers}"
             ),
             _ => Ok(()),
         }
@@ -103,7 +106,7 @@ async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Answer<Neighbor>>> {
         request_as(&args.state.state_dir, Command::Neighbours).await?;
     neighbours.retain(|neighbour| {
         let bridge = args.bridge.as_deref();
-        args.only.is_none_or(|only| only.is(neighbour))
+        args.only.is_none_or(|only| only.matches(neighbour))
             && bridge.is_none_or(|name| *neighbour.bridge == *name)
     });
     Ok(neighbours)
@@ -136,6 +139,7 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
                 .map(|neighbour| Snapshot::with_key(neighbour))
                 .collect(),
         );
+        // Wait for the next poll. `Ok` means that `stop` completed first.
         if timeout(POLL_INTERVAL, &mut stop).await.is_ok() {
             return Ok(Finding::Clean);
         }
@@ -191,7 +195,8 @@ impl Snapshot {
     fn describe_change(&self, before: Option<&Self>) -> Option<String> {
         let mac = self.mac.as_deref()?;
         let old_mac = before.and_then(|before| before.mac.as_deref());
-        match (old_mac, before.is_some_and(|before| before.is_disputed)) {
+        let was_disputed = before.is_some_and(|before| before.is_disputed);
+        match (old_mac, was_disputed) {
             (_, false) if self.is_disputed => Some("is in dispute".to_owned()),
             (_, true) if !self.is_disputed => {
                 Some(format!("is at {mac}, and no longer in dispute"))
@@ -218,32 +223,41 @@ fn rows(neighbour: &Neighbor, now_ms: i64) -> Vec<[String; 12]> {
     if !neighbour.record.shared_by.is_empty() {
         notes.push("shared".to_owned());
     }
-    let networks = neighbour.asked_by.len();
-    if networks > 0 {
-        notes.push(format!("requested by {networks}"));
+    let requesting_networks = neighbour.asked_by.len();
+    if requesting_networks > 0 {
+        notes.push(format!("requested by {requesting_networks}"));
     }
 
-    let row = |(position, claim): (usize, Option<&Claim<Arc<str>>>)| {
+    let row = |position: usize, claim: Option<&Claim<Arc<str>>>| {
         let first_row_only = |text| if position == 0 { text } else { String::new() };
+        // Without a claim, show the MAC in the source router's binding.
+        let mac = claim.map(|claim| claim.mac).or(neighbour.source);
+        let requests = claim.map(|claim| claim.asked);
+        let replies = claim.map(|claim| claim.answered);
+        let routers_with_other_mac = neighbour.others;
         let port = claim.map_or("-", |claim| claim.port.as_deref().unwrap_or("this node"));
         [
             first_row_only(neighbour.bridge.to_string()),
             first_row_only(neighbour.vlan.to_string()),
             first_row_only(neighbour.address.to_string()),
-            or_dash(claim.map(|claim| claim.mac).or(neighbour.source)),
+            or_dash(mac),
             port.to_owned(),
-            or_dash(claim.map(|claim| claim.asked)),
-            or_dash(claim.map(|claim| claim.answered)),
+            or_dash(requests),
+            or_dash(replies),
             or_dash(claim.map(|claim| claim.announced)),
             last_seen(claim, now_ms),
             first_row_only(neighbour.routers.to_string()),
-            first_row_only(neighbour.others.to_string()),
+            first_row_only(routers_with_other_mac.to_string()),
             first_row_only(notes.join(", ")),
         ]
     };
     match neighbour.claims.as_slice() {
-        [] => vec![row((0, None))],
-        claims => claims.iter().map(Some).enumerate().map(row).collect(),
+        [] => vec![row(0, None)],
+        claims => claims
+            .iter()
+            .enumerate()
+            .map(|(position, claim)| row(position, Some(claim)))
+            .collect(),
     }
 }
 
@@ -264,7 +278,7 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
 /// there is none.
 pub(crate) fn last_seen(claim: Option<&Claim<Arc<str>>>, now_ms: i64) -> String {
     match claim {
-        Some(claim) => age_ms(now_ms, claim.last_ms),
+        Some(claim) => format_age_ms(now_ms, claim.last_ms),
         None => "not seen".to_owned(),
     }
 }
@@ -295,16 +309,16 @@ mod tests {
             ]
         );
         assert!(
-            parse_wanted("52:00:00:00:00:0B".to_owned())
+            parse_filter("52:00:00:00:00:0B".to_owned())
                 .unwrap()
-                .is(&neighbour)
+                .matches(&neighbour)
         );
         assert!(
-            !parse_wanted("172.18.0.8".to_owned())
+            !parse_filter("172.18.0.8".to_owned())
                 .unwrap()
-                .is(&neighbour)
+                .matches(&neighbour)
         );
-        assert!(parse_wanted("blue".to_owned()).is_err());
+        assert!(parse_filter("blue".to_owned()).is_err());
     }
 
     #[test]

@@ -52,23 +52,26 @@ struct Report {
     is_suspended: bool,
 }
 
+pub(crate) async fn pause(args: &PauseArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    run(args, Command::Pause, output).await
+}
+
+pub(crate) async fn resume(args: &PauseArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    run(args, Command::Resume, output).await
+}
+
 /// Pauses or resumes the agent and waits for the bridges to converge. A pause also waits for scan
 /// limits and static bindings to be deleted (unless the agent uses `--keep-rows`). Returns
 /// [`Finding::Found`] if this does not finish within 15 s.
 ///
 /// # Errors
 /// Fails if the agent is unreachable.
-pub(crate) async fn run(
+async fn run(
     args: &PauseArgs,
-    pause: bool,
+    command: Command,
     output: &mut Output<'_>,
 ) -> anyhow::Result<Finding> {
     let directory = &args.state.state_dir;
-    let command = if pause {
-        Command::Pause
-    } else {
-        Command::Resume
-    };
     let answer: PauseAnswer = request_as(directory, command).await?;
     if let Some(warning) = &answer.warning {
         tracing::warn!("{warning}");
@@ -88,6 +91,7 @@ pub(crate) async fn run(
 }
 
 fn build_report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
+    // Wait for the static bindings of node IPs only if this command causes their deletion.
     let nodes = status
         .nodes
         .as_ref()
@@ -99,7 +103,7 @@ fn build_report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
         settled: status.settled,
         static_bindings_left: nodes.map_or(0, |nodes| nodes.static_rows.ours),
         scan_limits_left: if answer.paused {
-            // Pending limits don't appear in `limited_routers` yet.
+            // Pending limits don't appear in `limited_routers` yet, so count one to keep waiting.
             match status.limited_routers.len() {
                 0 if status.scan_limits_pending => 1,
                 limited => limited,
@@ -198,11 +202,14 @@ mod tests {
             let status = json!({"settled": true, "limited_routers": limited, "scan_limits_pending": pending});
             build_report(&paused, &serde_json::from_value(status).unwrap())
         };
-        for waiting in [report_with(&["GR_blue"], false), report_with(&[], true)] {
+        let active_limit = report_with(&["GR_blue"], false);
+        let pending_limit = report_with(&[], true);
+        let no_limit = report_with(&[], false);
+        for waiting in [active_limit, pending_limit] {
             assert!(!waiting.should_stop_waiting() && !waiting.is_done());
             assert!(waiting.describe().contains("not deleted 1 scan limit yet"));
         }
-        assert!(report_with(&[], false).is_done());
+        assert!(no_limit.is_done());
     }
 
     #[test]

@@ -88,6 +88,7 @@ fn visible_arguments(command: &clap::Command) -> impl Iterator<Item = &Arg> {
 /// other commands.
 fn command_sections(cli: &clap::Command) -> Result<String, fmt::Error> {
     let mut text = String::new();
+    // Maps each flag's table row to its owner: the first section to list it, which documents it.
     let mut owners: BTreeMap<_, _> = settings(cli).map(|flag| (row(flag), SETTINGS)).collect();
     let visible = cli
         .get_subcommands()
@@ -107,6 +108,7 @@ fn command_sections(cli: &clap::Command) -> Result<String, fmt::Error> {
             if owner == name {
                 rows.push_str(&row);
             } else if owner != cli.get_name() {
+                // Link to the owner. Global flags, which the root command owns, need no link.
                 let flag = arg.get_long().unwrap_or_default();
                 shared.entry(owner).or_default().push(format!("`--{flag}`"));
             }

@@ -13,7 +13,7 @@ use anyhow::ensure;
 use ratatui::{
     Frame,
     crossterm::event::{self, Event, KeyCode, KeyModifiers},
-    layout::{Constraint, Layout},
+    layout::{Constraint, Layout, Rect},
     style::Style,
     text::Line,
     widgets::{Block, Paragraph, Row, Sparkline, Table, TableState},
@@ -44,6 +44,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const SAMPLES: usize = 4;
 /// Maximum number of lines in the incidents panel.
 const INCIDENT_LINES: usize = 8;
+/// The cells taken up by the two opposite borders of a panel.
+const BORDERS: u16 = 2;
 const HEADER: [&str; 6] = ["address", "mac", "frames", "last seen", "routers", ""];
 
 /// The flags of `neighsteer top`.
@@ -83,7 +85,7 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
     ensure!(
         std::io::stdout().is_terminal() && !output.is_json(),
         "`top` needs a terminal (in a pod: `kubectl exec -it`); `status`, `neighbors` and \
-         `incidents` print the same"
+         `incidents` print the same information"
     );
     let mut view = View::default();
     view.update(&args.state.state_dir).await?;
@@ -97,7 +99,8 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
                 view.update(&args.state.state_dir).await?;
                 next_poll = Instant::now() + POLL_INTERVAL;
             } else if let Event::Key(key) = event::read()? {
-                match (key.code, key.modifiers.contains(KeyModifiers::CONTROL)) {
+                let is_ctrl_held = key.modifiers.contains(KeyModifiers::CONTROL);
+                match (key.code, is_ctrl_held) {
                     (KeyCode::Char('q'), _) | (KeyCode::Char('c'), true) => {
                         return Ok(Finding::Clean);
                     }
@@ -113,6 +116,7 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
     result
 }
 
+/// Sums the requests, replies and announcements of every MAC that uses the address.
 fn frame_count(neighbour: &Neighbor) -> u64 {
     neighbour
         .claims
@@ -125,7 +129,8 @@ fn frame_count(neighbour: &Neighbor) -> u64 {
 /// fit. Columns are dropped rather than truncating addresses, since IPv6 addresses often differ
 /// only in the last few digits.
 fn widths(longest_address: u16, max_width: u16) -> [Option<u16>; 6] {
-    let address = longest_address.max(15);
+    let longest_ipv4_address = 15;
+    let address = longest_address.max(longest_ipv4_address);
     let mut remaining = max_width.saturating_sub(address);
     let mut reserve = |width: u16| {
         remaining = remaining.checked_sub(width + 1)?;
@@ -155,8 +160,10 @@ fn wrap_text(text: &str, width: usize) -> Vec<String> {
     for word in text.split(' ').map(|word| word.chars().collect::<Vec<_>>()) {
         match lines.last_mut() {
             Some(line) if line.chars().count() + word.len() < width => {
-                line.extend([' '].into_iter().chain(word))
+                line.push(' ');
+                line.extend(word);
             }
+            // Start a new line, splitting a word that is longer than `width`.
             _ => lines.extend(
                 word.chunks(width.max(1))
                     .map(|chunk| chunk.iter().collect::<String>()),
@@ -187,6 +194,7 @@ impl View {
         self.status = request_as(directory, Command::Status).await?;
         self.rates = request_as(directory, Command::Rates).await?;
         self.neighbours = request_as(directory, Command::Neighbours).await?;
+        // Neighbours with incidents come first, then the busiest.
         let order = |neighbour: &Neighbor| {
             Reverse((
                 has_incident(neighbour, &self.status.incidents),
@@ -199,6 +207,7 @@ impl View {
         Ok(())
     }
 
+    /// Records how many frames this node has sent. Its own frames have no ingress port.
     fn sample_sent(&mut self) {
         for bridge in self.rates.keys() {
             let total = self
@@ -254,22 +263,32 @@ impl View {
     fn draw(&mut self, frame: &mut Frame<'_>) {
         let width = usize::from(frame.area().width);
         let heading = wrap_text(&self.heading(), width);
-        let incidents = self.incident_lines(width.saturating_sub(2));
-        let [heading_area, rates, incidents_area, table_area] = Layout::vertical([
+        let incidents = self.incident_lines(width.saturating_sub(BORDERS.into()));
+        let [heading_area, rates_area, incidents_area, table_area] = Layout::vertical([
             Constraint::Length(height(&heading)),
             Constraint::Length(4),
-            Constraint::Length(height(&incidents) + 2),
+            Constraint::Length(height(&incidents) + BORDERS),
             Constraint::Min(4),
         ])
         .areas(frame.area());
         frame.render_widget(paragraph(heading), heading_area);
 
+        self.draw_rates(frame, rates_area);
+
+        let block = Block::bordered().title(format!("Incidents: {}", self.status.incidents.len()));
+        frame.render_widget(paragraph(incidents).block(block), incidents_area);
+        self.draw_neighbours(frame, table_area);
+    }
+
+    /// Draws a sparkline of the frame rate for each bridge.
+    fn draw_rates(&self, frame: &mut Frame<'_>, rates_area: Rect) {
         let bridges = &self.rates;
-        let areas = Layout::horizontal(bridges.iter().map(|_| Constraint::Fill(1))).split(rates);
+        let areas =
+            Layout::horizontal(bridges.iter().map(|_| Constraint::Fill(1))).split(rates_area);
         for ((bridge, points), area) in bridges.iter().zip(areas.iter()) {
             let points: Vec<u64> = points.iter().map(|(_, frames)| *frames).collect();
-            let width = usize::from(area.width.saturating_sub(2));
-            let (_, last) = points.split_at(points.len().saturating_sub(width));
+            let width = usize::from(area.width.saturating_sub(BORDERS));
+            let (_, visible_points) = points.split_at(points.len().saturating_sub(width));
             let received = points.last().copied().unwrap_or_default();
             let sent = self.sent_rate(bridge).map(|sent| format!(", {sent} sent"));
             let title = format!(
@@ -280,12 +299,14 @@ impl View {
             let block = Block::bordered()
                 .title(title)
                 .title_bottom("ARP and NDP frames/s");
-            frame.render_widget(Sparkline::default().data(last).block(block), *area);
+            frame.render_widget(
+                Sparkline::default().data(visible_points).block(block),
+                *area,
+            );
         }
+    }
 
-        let block = Block::bordered().title(format!("Incidents: {}", self.status.incidents.len()));
-        frame.render_widget(paragraph(incidents).block(block), incidents_area);
-
+    fn draw_neighbours(&mut self, frame: &mut Frame<'_>, table_area: Rect) {
         let rows: Vec<_> = self
             .neighbours
             .iter()
@@ -293,11 +314,11 @@ impl View {
             .collect();
         let longest = rows.iter().map(|[address, ..]| address.len()).max();
         let longest = u16::try_from(longest.unwrap_or_default()).unwrap_or(u16::MAX);
-        let widths = widths(longest, table_area.width.saturating_sub(2));
+        let widths = widths(longest, table_area.width.saturating_sub(BORDERS));
         let rows = rows
             .into_iter()
             .map(|cells| Row::new(visible_cells(cells, widths)));
-        let hidden = if widths.contains(&None) {
+        let hidden_columns_hint = if widths.contains(&None) {
             " (a wider terminal shows more columns)"
         } else {
             ""
@@ -308,9 +329,10 @@ impl View {
         let table = Table::new(rows, widths)
             .header(header.style(bold))
             .row_highlight_style(Style::new().reversed())
-            .block(
-                Block::bordered().title(format!("Neighbours: {}{hidden}", self.neighbours.len())),
-            );
+            .block(Block::bordered().title(format!(
+                "Neighbours: {}{hidden_columns_hint}",
+                self.neighbours.len()
+            )));
         frame.render_stateful_widget(table, table_area, &mut self.table);
     }
 
@@ -344,6 +366,7 @@ impl View {
         };
         [
             format!("{mark}{}", neighbour.address),
+            // If no frame was seen, show the MAC in the source router's binding.
             or_dash(claim.map(|claim| claim.mac).or(neighbour.source)),
             frame_count(neighbour).to_string(),
             last_seen(claim, self.now_ms),
@@ -401,11 +424,11 @@ mod tests {
             rates: [("br-ex".to_owned(), vec![(0, 0)])].into(),
             ..View::default()
         };
-        for (now_ms, asked) in [(0, 5), (2_010, 7)] {
+        for (now_ms, requests) in [(0, 5), (2_010, 7)] {
             let neighbour = serde_json::json!({
                 "bridge": "br-ex", "vlan": 0, "address": "2001:1db8:aaaa:bbbb:cccc:dddd:eeee:1111",
                 "is_disputed": false, "routers": 0, "others": 0,
-                "claims": [{ "mac": "52:00:00:00:00:0a", "asked": asked, "answered": 0, "announced": 0, "first_ms": 0, "last_ms": 0 }],
+                "claims": [{ "mac": "52:00:00:00:00:0a", "asked": requests, "answered": 0, "announced": 0, "first_ms": 0, "last_ms": 0 }],
             });
             view.now_ms = now_ms;
             view.neighbours = vec![serde_json::from_value(neighbour).unwrap()];

@@ -39,6 +39,7 @@ impl NodeName {
         while let Some((_, subcommand_matches)) = innermost.subcommand() {
             innermost = subcommand_matches;
         }
+        // Parse an empty command line with the agent's flags to get the fallback values.
         let flags = parsed
             .command
             .find_subcommand("agent")
@@ -48,10 +49,10 @@ impl NodeName {
         let defaults = clap::Command::new("")
             .args(flags)
             .try_get_matches_from([""]);
-        let all = [innermost, &defaults.unwrap_or_default()];
+        let sources = [innermost, &defaults.unwrap_or_default()];
         Self {
-            explicit: value(all, "node_name"),
-            state_dir: value(all, "state_dir"),
+            explicit: value(sources, "node_name"),
+            state_dir: value(sources, "state_dir"),
             cached: OnceCell::new(),
         }
     }
@@ -76,7 +77,7 @@ fn query_agent(state_dir: PathBuf) -> Option<String> {
     }
     // Use a separate thread, since the caller may already be inside a runtime where `block_on` is
     // not allowed.
-    let request = thread::Builder::new().spawn(move || {
+    let query_thread = thread::Builder::new().spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -84,7 +85,7 @@ fn query_agent(state_dir: PathBuf) -> Option<String> {
         let status = runtime.block_on(request_as::<Status>(&state_dir, Command::Status));
         Some(status.ok()?.node)
     });
-    request.ok()?.join().ok()?
+    query_thread.ok()?.join().ok()?
 }
 
 /// Inserts the node name as `field` into a JSON object, or into each object in an array. Existing
@@ -109,9 +110,10 @@ pub(super) fn insert_name<'a>(
         result += before;
         rest = after;
         let fields = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(value).ok();
-        let fields = fields.filter(|fields| !fields.contains_key(field));
-        match (value.strip_prefix('{'), fields) {
+        let unnamed_object = fields.filter(|fields| !fields.contains_key(field));
+        match (value.strip_prefix('{'), unnamed_object) {
             (Some(body), Some(fields)) if let Some(name) = name() => {
+                // Reuse the whitespace after `{`, to keep compact or pretty formatting.
                 let indent = body.strip_suffix(body.trim_start()).unwrap_or_default();
                 let space = if indent.is_empty() { "" } else { " " };
                 let comma = if fields.is_empty() { "" } else { "," };

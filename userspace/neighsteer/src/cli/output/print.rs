@@ -40,14 +40,14 @@ impl<'a> Output<'a> {
     }
 
     /// Prints a command's final result. In JSON mode this serialises `report` and adds the node
-    /// name; otherwise it calls `text`.
+    /// name; otherwise it calls `print_text`.
     pub(crate) fn report(
         &mut self,
         report: &impl Serialize,
-        text: impl FnOnce(&mut Self) -> io::Result<()>,
+        print_text: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> io::Result<()> {
         if !self.is_json() {
-            return text(self);
+            return print_text(self);
         }
         let json = serde_json::to_string_pretty(report)?;
         let json = node::insert_name(json, "node", || self.node.as_ref().map(NodeName::get))?;
@@ -55,13 +55,13 @@ impl<'a> Output<'a> {
     }
 
     /// Prints one record in a stream. In JSON mode this writes a single line that includes the node
-    /// name; otherwise it calls `text`.
+    /// name; otherwise it calls `print_text`.
     pub(crate) fn record(
         &mut self,
         record: &impl Serialize,
-        text: impl FnOnce(&mut Self) -> io::Result<()>,
+        print_text: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> io::Result<()> {
-        self.record_with_node_field(Some("node"), record, text)
+        self.record_with_node_field(Some("node"), record, print_text)
     }
 
     /// Like [`Self::record`], but stores the node name under `field`, or omits it if `field` is
@@ -70,10 +70,10 @@ impl<'a> Output<'a> {
         &mut self,
         field: Option<&str>,
         record: &impl Serialize,
-        text: impl FnOnce(&mut Self) -> io::Result<()>,
+        print_text: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> io::Result<()> {
         if !self.is_json() {
-            return text(self);
+            return print_text(self);
         }
         let mut json = serde_json::to_string(record)?;
         if let Some(field) = field {

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use crate::one_line::{escape, is_terminal_control, on_one_line};
 
 /// Prints one line on standard error, with terminal controls escaped.
-pub(crate) fn say(text: &str) {
+pub(crate) fn print_to_stderr(text: &str) {
     // If standard error is closed, there is nowhere left to report that.
     let _ = writeln!(io::stderr(), "{}", on_one_line(text));
 }

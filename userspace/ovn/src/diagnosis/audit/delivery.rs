@@ -1,5 +1,9 @@
 //! Works out which routers received a traced frame, and checks that the flow table handled the
 //! frame the way the classifier predicts.
+//!
+//! The classifier is the model of steering in `neighsteer_common`. On a steered bridge, ARP and NDP
+//! from the uplink should reach one gateway router (the source) and none of the others (the
+//! followers).
 
 use std::sync::Arc;
 
@@ -47,6 +51,7 @@ pub fn deliveries(
     let mut deliveries: Vec<Delivery> = Vec::new();
     let mut is_in_delivery = false;
     for visit in &translation.visits {
+        // Depth 0 is the traced bridge, and depth 1 is directly behind one of its patch ports.
         if visit.depth != 1 {
             // Attribute more deeply nested bridges to the current delivery.
             if is_in_delivery
@@ -65,7 +70,7 @@ pub fn deliveries(
         }
 
         let peer = visit.in_port.as_deref().unwrap_or("?");
-        let port = names.behind(peer).map_or_else(
+        let port = names.local_end(peer).map_or_else(
             || format!("{} of {}", peer, visit.bridge).into(),
             Arc::clone,
         );
@@ -90,7 +95,7 @@ pub fn unrequested<'a>(
     translation: &'a Translation,
     deliveries: &'a [Delivery],
 ) -> impl Iterator<Item = &'a Delivery> {
-    let mut ports: Vec<_> = translation
+    let mut learnt_outputs: Vec<_> = translation
         .visits
         .iter()
         .filter(|visit| visit.depth == 0)
@@ -100,8 +105,12 @@ pub fn unrequested<'a>(
         .filter_map(|action| action.strip_prefix("output:"))
         .collect();
     deliveries.iter().filter(move |delivery| {
-        if let Some(index) = ports.iter().position(|port| **port == *delivery.port) {
-            ports.remove(index);
+        if let Some(index) = learnt_outputs
+            .iter()
+            .position(|port| **port == *delivery.port)
+        {
+            // Each learnt output accounts for only one delivery.
+            learnt_outputs.remove(index);
             return false;
         }
         delivery.router.is_some()
@@ -124,7 +133,7 @@ pub enum Disagreement {
         none_installed: bool,
     },
     /// The frame matched a steering flow, but should not be steered.
-    #[error("the classifier says {decision}, and a steering flow takes the frame")]
+    #[error("the classifier says {decision}, and a steering flow matches the frame")]
     Steered {
         /// The classifier's decision.
         decision: &'static str,
@@ -144,8 +153,8 @@ pub enum Disagreement {
 fn describe_matched_flow(priority: Option<u16>, none_installed: bool) -> String {
     match priority {
         _ if none_installed => "the bridge has no steering flow".to_owned(),
-        Some(priority) => format!("a flow of priority {priority} takes the frame"),
-        None => "no flow takes the frame".to_owned(),
+        Some(priority) => format!("a flow of priority {priority} matches the frame"),
+        None => "no flow matches the frame".to_owned(),
     }
 }
 
@@ -188,12 +197,12 @@ pub fn disagreements(
     let hits_steering_flow = first_step.is_some_and(is_steering);
     // The classifier is unaware of service addresses. For these, only require that no follower
     // receives the frame.
-    let is_for_service = frame.is_steered && first_step.is_some_and(is_for_service);
-    let must_reach_source = decision.is_steered() && !is_for_service;
+    let hits_service_flow = frame.is_steered && first_step.is_some_and(is_for_service);
+    let must_reach_source = decision.is_steered() && !hits_service_flow;
 
     let mut found = Vec::new();
     match (decision.is_steered(), hits_steering_flow) {
-        (true, false) if !is_for_service => found.push(Disagreement::NotSteered {
+        (true, false) if !hits_service_flow => found.push(Disagreement::NotSteered {
             decision: decision.name(),
             priority: first_step.and_then(|step| step.priority),
             none_installed: !frame.is_steered,
@@ -229,7 +238,7 @@ fn is_steering(step: &Step) -> bool {
 /// or our override for it.
 fn is_for_service(step: &Step) -> bool {
     let has_target = step.matched.contains("arp_tpa=") || step.matched.contains("nd_target=");
-    let is_theirs = step.priority == Some(BYPASS_PRIORITY) && has_target;
-    let is_ours = step.cookie == COOKIE && step.priority.is_some_and(is_service_priority);
-    step.table == 0 && (is_theirs || is_ours)
+    let is_ovnkube_flow = step.priority == Some(BYPASS_PRIORITY) && has_target;
+    let is_our_override = step.cookie == COOKIE && step.priority.is_some_and(is_service_priority);
+    step.table == 0 && (is_ovnkube_flow || is_our_override)
 }

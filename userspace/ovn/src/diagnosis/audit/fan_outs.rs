@@ -23,6 +23,7 @@ use crate::{
 /// The table where version 0.4.0 installs its own fan-out. It is only reachable while no flow has
 /// the [`LEASE_OF_0_4`] cookie.
 const FAN_OUT_TABLE_OF_0_4: u8 = 60;
+/// The cookie of the expiring flow (the lease) that a running 0.4.0 agent keeps renewing.
 const LEASE_OF_0_4: Cookie = Cookie::own(*b"ster");
 
 /// Returns the reachable flows that send traffic to more than one gateway router, in pipeline
@@ -35,9 +36,14 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
     // router, even if that router is not in the group.
     let ingress: BTreeSet<OfPort> = group.ingress_ports().map(|port| port.ofport).collect();
     let routers = &observed.names.patches - &ingress;
-    let flooding = observed.ports.iter().filter(|port| !port.no_flood);
-    let flooding = &routers & &flooding.map(|port| port.ofport).collect();
-    let source = &flooding & &BTreeSet::from([group.source.ofport]);
+    let flooded_ports: BTreeSet<OfPort> = observed
+        .ports
+        .iter()
+        .filter(|port| !port.no_flood)
+        .map(|port| port.ofport)
+        .collect();
+    let flooded_routers = &routers & &flooded_ports;
+    let flooded_source = &flooded_routers & &BTreeSet::from([group.source.ofport]);
 
     let mut flows: Vec<&Flow> = observed
         .flows
@@ -56,21 +62,21 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
         .map(|(position, flow)| AnalysedFlow::new(position, flow, &routers))
         .collect();
 
-    let mut found: BTreeMap<usize, FanOut> = BTreeMap::new();
+    let mut fan_outs: BTreeMap<usize, FanOut> = BTreeMap::new();
     for (kind, region) in traffic_by_port(group, observed) {
         let in_port = region.fields.in_port;
         // On a steered bridge, followers that lack no-flood are reported separately. Including
         // `OtherMulticast` would flag every IP flow that ends in `NORMAL`.
         let include_followers = !is_steered && kind != TrafficKind::OtherMulticast;
         let flooded = if include_followers {
-            &flooding
+            &flooded_routers
         } else {
-            &source
+            &flooded_source
         };
-        let reached =
+        let count_routers =
             |entry: &AnalysedFlow<'_>| entry.count_reached_routers(kind, in_port, flooded);
-        for (entry, reached) in reachable_fan_outs(&flows, &region, reached) {
-            let fan_out = found.entry(entry.position).or_insert_with(|| FanOut {
+        for (entry, reached) in reachable_fan_outs(&flows, &region, count_routers) {
+            let fan_out = fan_outs.entry(entry.position).or_insert_with(|| FanOut {
                 flow: entry.flow.clone(),
                 outputs: entry.output_count,
                 routers: 0,
@@ -79,15 +85,17 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
             });
             fan_out.routers = fan_out.routers.max(reached);
             if entry.output_count == 0 {
+                // The flow only floods, so report the router ports as its outputs.
                 fan_out.outputs = fan_out.routers;
             }
             fan_out.traffic.insert(kind);
-            let port = in_port.map(|port| observed.names.name(port));
-            fan_out.in_ports.extend(port);
+            if let Some(port) = in_port {
+                fan_out.in_ports.insert(observed.names.name(port));
+            }
         }
     }
 
-    for fan_out in found.values_mut() {
+    for fan_out in fan_outs.values_mut() {
         let matches = &fan_out.flow.matches;
         let is_arp_or_ndp =
             matches.protocol == Some(Protocol::Arp) || matches.icmpv6_type.is_some();
@@ -96,7 +104,7 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
             fan_out.traffic.remove(&TrafficKind::OtherMulticast);
         }
     }
-    found.into_values().collect()
+    fan_outs.into_values().collect()
 }
 
 /// Lists the traffic to expect on each port where ARP or NDP can arrive.
@@ -109,12 +117,12 @@ fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind
     let names = &observed.names;
     let ingress = group.ingress_ports().map(|port| Port::from(port.ofport));
     let others = group.other_ports.iter().filter_map(|name| names.port(name));
-    let outside: BTreeSet<Port> = ingress.chain(others).collect();
+    let external_ports: BTreeSet<Port> = ingress.chain(others).collect();
     let host = [Port::Local, host_port(&group.host)];
 
     let outputs_to_several = |flow: &&Flow| {
         let is_output = |action: &&Action| matches!(action, Action::Output(_));
-        flow.actions.iter().filter(is_output).nth(1).is_some()
+        flow.actions.iter().filter(is_output).count() > 1
     };
     let matched_ports = observed
         .flows
@@ -123,26 +131,30 @@ fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind
         .filter(outputs_to_several)
         .filter_map(|flow| flow.matches.in_port);
 
-    let routers = group.routers().take(2).map(|router| router.ofport);
-    let all = observed.ports.iter().map(|port| port.ofport);
-    let rest = routers.chain(all.filter(|ofport| !names.patches.contains(ofport)));
-    let ports: BTreeSet<Port> = outside
+    let source_and_first_follower = group.routers().take(2).map(|router| router.ofport);
+    let non_patch_ports = observed
+        .ports
+        .iter()
+        .map(|port| port.ofport)
+        .filter(|ofport| !names.patches.contains(ofport));
+    let ports: BTreeSet<Port> = external_ports
         .iter()
         .copied()
         .chain(host)
         .chain(matched_ports)
-        .chain(rest.map(Port::from))
+        .chain(source_and_first_follower.map(Port::from))
+        .chain(non_patch_ports.map(Port::from))
         .collect();
 
     let mut traffic = Vec::new();
     for port in ports {
-        let sends = |kind: &&TrafficKind| match kind {
-            TrafficKind::OtherMulticast => outside.contains(&port),
+        let can_arrive = |kind: &&TrafficKind| match kind {
+            TrafficKind::OtherMulticast => external_ports.contains(&port),
             kind if kind.is_arp() => group.ipv4,
             kind if kind.is_multicast() => group.ipv6,
-            _ => group.ipv6 && (outside.contains(&port) || host.contains(&port)),
+            _ => group.ipv6 && (external_ports.contains(&port) || host.contains(&port)),
         };
-        for kind in TrafficKind::value_variants().iter().filter(sends) {
+        for kind in TrafficKind::value_variants().iter().filter(can_arrive) {
             let mut region = kind.region(group, port);
             if names.access.contains(&names.name(port)) {
                 region.fields.dl_vlan = Some(UNTAGGED);
@@ -231,7 +243,7 @@ fn reachable_fan_outs<'a, 'b>(
     count_routers: impl Fn(&AnalysedFlow<'a>) -> usize,
 ) -> Vec<(&'b AnalysedFlow<'a>, usize)> {
     let tables: BTreeSet<u8> = flows.iter().map(|entry| entry.flow.table).collect();
-    let mut found = Vec::new();
+    let mut fan_outs = Vec::new();
     // Actions may rewrite other fields, but the protocol is preserved across tables.
     let mut pending = vec![(0, region.fields.protocol)];
     let mut seen = pending.clone();
@@ -246,19 +258,20 @@ fn reachable_fan_outs<'a, 'b>(
 
         for (index, (entry, overlap)) in overlapping.iter().enumerate() {
             let routers = count_routers(entry);
-            if routers < 2 && entry.next_tables.as_ref().is_some_and(BTreeSet::is_empty) {
+            let ends_pipeline = entry.next_tables.as_ref().is_some_and(BTreeSet::is_empty);
+            if routers < 2 && ends_pipeline {
                 continue;
             }
-            let mut above = overlapping
+            let mut higher_flows = overlapping
                 .iter()
                 .take(index)
                 .map(|(higher, _)| higher.flow)
                 .filter(|higher| higher.priority > entry.flow.priority);
-            if above.any(|higher| overlap.is_covered_by(&higher.matches)) {
+            if higher_flows.any(|higher| overlap.is_covered_by(&higher.matches)) {
                 continue;
             }
             if routers > 1 {
-                found.push((*entry, routers));
+                fan_outs.push((*entry, routers));
             }
 
             let leads_to = |table: &&u8| {
@@ -276,5 +289,5 @@ fn reachable_fan_outs<'a, 'b>(
             }
         }
     }
-    found
+    fan_outs
 }

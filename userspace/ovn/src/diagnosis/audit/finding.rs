@@ -35,7 +35,7 @@ pub enum Finding {
     /// A steering flow does not output to exactly the source's patch port and `NORMAL`.
     #[error(
         "wrong source: the flow outputs to {} instead of {wanted} and NORMAL: {}",
-        list(outputs),
+        comma_separated(outputs),
         short_flow(flow)
     )]
     WrongSource {
@@ -57,7 +57,7 @@ pub enum Finding {
     },
     /// A steering flow is completely shadowed by a higher-priority flow.
     #[error(
-        "no frame reaches the steering flow {}: it is below {}",
+        "no frame reaches the steering flow {}: it is shadowed by {}",
         short_flow(flow),
         short_flow(by)
     )]
@@ -191,7 +191,7 @@ pub enum Finding {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error(
     "fan-out to {routers} gateway routers of {} from {}; flow: {}",
-    list(traffic),
+    comma_separated(traffic),
     format_in_ports(in_ports),
     short_flow(flow)
 )]
@@ -277,7 +277,7 @@ fn format_in_ports(ports: &BTreeSet<Arc<str>>) -> String {
     } else {
         others.extend(patches);
     }
-    list(others)
+    comma_separated(others)
 }
 
 /// Formats a flow, truncating long action lists.
@@ -285,6 +285,7 @@ fn short_flow(flow: &Flow) -> String {
     const MAX_ACTIONS_LEN: usize = 60;
     let comma = if flow.matches.is_empty() { "" } else { ", " };
     let is_output = |action: &Action| matches!(action, Action::Output(Port::Number(_)));
+    // Collapse each run of three or more outputs into a count.
     let runs = flow
         .actions
         .chunk_by(|one, next| is_output(one) && is_output(next));
@@ -313,7 +314,7 @@ fn short_flow(flow: &Flow) -> String {
     )
 }
 
-pub(super) fn list<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
+pub(super) fn comma_separated<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     if items.is_empty() {
         "nothing".to_owned()

@@ -27,14 +27,14 @@ const IN_FLIGHT_MS: i64 = 1_000;
 /// Compares each follower's rows against the source. If any follower has a static binding for a
 /// node address, all of them must have it.
 #[must_use]
-pub fn mirrored(
+pub fn check_mirrored_rows(
     group: &BridgeGroup,
     rows: &[&BindingRow],
     statics: &[StaticRow],
     now: Now,
 ) -> Vec<Finding> {
     let nodes = node_bindings(group, statics);
-    let members = GroupMembers::of(group, Arc::new(nodes.keys().copied().collect()));
+    let members = GroupMembers::for_group(group, Arc::new(nodes.keys().copied().collect()));
     // The design allows rows to be refreshed at any time, as long as they do not expire.
     let settings = Settings {
         cooldown_ms: Some(u64::MAX),
@@ -49,52 +49,55 @@ pub fn mirrored(
         uuid: Uuid(uuid::Uuid::from_u128(number)),
         ..(*row).clone()
     });
-    let table = BindingTable::of_rows(unique_rows);
-    let learnt = table.of_routers([&group.source]);
+    let table = BindingTable::from_rows(unique_rows);
+    let source_bindings = table.for_routers([&group.source]);
 
-    let mut routers: BTreeMap<&str, RouterRows> = BTreeMap::new();
+    let mut problems_by_port: BTreeMap<&str, RouterRows> = BTreeMap::new();
     for follower in &group.followers {
-        let rows = routers.entry(&follower.external_port).or_default();
-        rows.router = Arc::clone(&follower.name);
+        let problems = problems_by_port.entry(&follower.external_port).or_default();
+        problems.router = Arc::clone(&follower.name);
     }
 
     for comparison in compare_rows(rows, &members, &settings, now) {
-        let Some(router) = routers.get_mut(&*comparison.follower.port) else {
+        let Some(problems) = problems_by_port.get_mut(&*comparison.follower.port) else {
             continue;
         };
-        let learnt_ms = learnt
+        let learnt_ms = source_bindings
             .source_mac_and_timestamp(comparison.ip)
             .map_or(0, |(_, timestamp)| timestamp);
-        let age = now.wall_ms.saturating_sub(learnt_ms);
+        let source_age_ms = now.wall_ms.saturating_sub(learnt_ms);
         let category = match comparison.state {
+            // No row is required if the source row is expiring or the follower sent no request.
             RowState::Right | RowState::Expiring | RowState::Unasked => continue,
-            RowState::Stale => &mut router.stale,
-            _ if age < IN_FLIGHT_MS => continue,
-            RowState::Wrong => &mut router.wrong,
-            _ if age < BUFFER_TIMEOUT_MS.cast_signed() => &mut router.late,
-            _ => &mut router.missing,
+            RowState::Stale => &mut problems.stale,
+            _ if source_age_ms < IN_FLIGHT_MS => continue,
+            RowState::Wrong => &mut problems.wrong,
+            // The row is missing, but OVN still buffers the packets that wait for it.
+            _ if source_age_ms < BUFFER_TIMEOUT_MS.cast_signed() => &mut problems.late,
+            _ => &mut problems.missing,
         };
         category.insert(comparison.ip);
     }
 
+    // Node addresses use static bindings instead of mirrored rows.
     for (ip, macs) in &nodes {
-        let expected = learnt
+        let expected_mac = source_bindings
             .source_mac_and_timestamp(*ip)
             .map(|(mac, _)| mac)
             .or_else(|| most_frequent(macs.values().copied().flatten()));
-        for (port, router) in &mut routers {
+        for (port, problems) in &mut problems_by_port {
             let category = match macs.get(*port) {
-                None => &mut router.missing,
-                Some(mac) if *mac != expected => &mut router.wrong,
+                None => &mut problems.missing,
+                Some(mac) if *mac != expected_mac => &mut problems.wrong,
                 Some(_) => continue,
             };
             category.insert(*ip);
         }
     }
 
-    routers
+    problems_by_port
         .into_values()
-        .filter(|router| router.kinds().next().is_some())
+        .filter(|problems| problems.kinds().next().is_some())
         .map(Finding::Rows)
         .collect()
 }
@@ -105,7 +108,7 @@ fn node_bindings<'a>(
     group: &BridgeGroup,
     statics: &'a [StaticRow],
 ) -> BTreeMap<IpAddr, BTreeMap<&'a str, Option<Mac>>> {
-    let gateways = Masquerade::new(group.on_link.masquerade());
+    let masquerade = Masquerade::new(group.on_link.masquerade());
     let followers: BTreeSet<&str> = group
         .followers
         .iter()
@@ -113,7 +116,7 @@ fn node_bindings<'a>(
         .collect();
     let mut nodes: BTreeMap<IpAddr, BTreeMap<&str, Option<Mac>>> = BTreeMap::new();
     for row in statics.iter().filter(|row| followers.contains(&*row.port)) {
-        if let Some(ip) = row.ip.filter(|ip| !gateways.contains(*ip)) {
+        if let Some(ip) = row.ip.filter(|ip| !masquerade.contains(*ip)) {
             nodes.entry(ip).or_default().insert(&row.port, row.mac);
         }
     }

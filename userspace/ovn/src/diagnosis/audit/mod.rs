@@ -1,5 +1,9 @@
 //! Audits a bridge against the steering design (OKEP-6691), using its router group, flows, ports
 //! and FDB, along with traces of sample frames.
+//!
+//! In that design, ARP and NDP from the uplink reach only one gateway router, the source. The other
+//! routers, its followers, get copies of its MAC bindings. A flow that still copies such frames to
+//! several routers is a fan-out.
 
 mod delivery;
 mod fan_outs;
@@ -20,13 +24,13 @@ use std::{net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
-pub use crate::model::frames::{Message, Neighbour};
+pub use crate::model::frames::{Message, NeighbourMessage};
 #[cfg(not(without_released))]
 pub use crate::released::audit::*;
 pub use delivery::{Delivery, Disagreement, TracedFrame, deliveries, disagreements, unrequested};
 pub use fields::Fields;
 pub use finding::{FanOut, Finding, Lookups, RouterRows};
-pub use mirrored::mirrored;
+pub use mirrored::check_mirrored_rows;
 #[doc(hidden)]
 pub use no_flood::FollowerNoFlood;
 pub use observed::{Observed, PortNames};
@@ -79,8 +83,11 @@ pub fn audit(
     if steered {
         findings.extend(rules::check_flows(group, plan, observed));
         findings.extend(rules::check_flood_flags(group, observed));
-        findings.retain(|found| !(needs_floods && matches!(found, Finding::FollowerFloods { .. })));
-        let adapted = plan.beside(&ManagerSigns::of(&observed.flows));
+        if needs_floods {
+            findings.retain(|finding| !matches!(finding, Finding::FollowerFloods { .. }));
+        }
+        // The plan depends on which flows the bridge's manager, normally ovnkube-node, installs.
+        let adapted = plan.adapted_to(&ManagerSigns::from_flows(&observed.flows));
         findings.extend(rules::check_forwarding_entry(&adapted, observed));
     } else {
         findings.push(Finding::NotSteered);
@@ -92,9 +99,12 @@ pub fn audit(
     findings.extend(fan_outs.into_iter().map(Finding::FanOut));
     findings.extend(shadowed);
     if steered {
-        let mut checked = lookups.clone();
-        checked.retain(|trace| !(needs_floods && trace.frame.is_multicast() && trace.source));
-        let receivers = rules::check_receivers(&checked, &findings);
+        let mut traces = lookups.clone();
+        if needs_floods {
+            // Multicast frames are then expected to reach the followers as well as the source.
+            traces.retain(|trace| !(trace.frame.is_multicast() && trace.source));
+        }
+        let receivers = rules::check_receivers(&traces, &findings);
         findings.extend(receivers);
     }
 
@@ -114,7 +124,7 @@ pub fn audit(
 /// Reports each bridge that has gateway routers but was excluded from the topology, along with the
 /// reason.
 #[must_use]
-pub fn left_out(topology: &Topology, rows: &Rows) -> Vec<BridgeAudit> {
+pub fn skipped_bridges(topology: &Topology, rows: &Rows) -> Vec<BridgeAudit> {
     let is_bridge = |name: &str| rows.bridges.values().any(|bridge| *bridge.name == *name);
     topology
         .skipped
@@ -146,7 +156,7 @@ pub fn is_steered(observed: &Observed) -> bool {
 #[doc(hidden)]
 #[must_use]
 pub fn needs_floods(observed: &Observed) -> bool {
-    ManagerSigns::of(&observed.flows).relies_on_floods()
+    ManagerSigns::from_flows(&observed.flows).relies_on_floods()
         && observed
             .flows
             .iter()
@@ -155,6 +165,9 @@ pub fn needs_floods(observed: &Observed) -> bool {
 
 /// Whether an agent holds the resolver lease. Returns `None` if none of our flows on the bridge
 /// depend on it.
+///
+/// The resolver is the part of the agent that handles followers' ARP requests and NS. Its lease is
+/// a flow that expires unless the agent renews it.
 #[doc(hidden)]
 #[must_use]
 pub fn resolver_lease(observed: &Observed) -> Option<bool> {
@@ -164,7 +177,7 @@ pub fn resolver_lease(observed: &Observed) -> Option<bool> {
     let is_resolver_flow =
         |flow: &Flow| flow.cookie == COOKIE && flow.table != 0 && rules::is_for_resolver(flow);
     let has_resolver = flows().any(is_resolver_flow);
-    // The flood bypass shares the lease cookie, but also matches on an ingress port.
+    // Flows that have this cookie and an ingress port are flood bypasses, not the lease.
     let is_lease =
         |flow: &Flow| flow.cookie == RESOLVER_LEASE.cookie && flow.matches.in_port.is_none();
     if !has_resolver {
@@ -178,6 +191,7 @@ pub fn resolver_lease(observed: &Observed) -> Option<bool> {
 /// actually sent.
 #[must_use]
 pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
+    // Each entry is (traffic kind, message, sender address, target address).
     let mut probes = Vec::new();
     let addresses = &group.node_addresses;
     if let Some(&node) = addresses.iter().find(|ip| ip.is_ipv4()) {
@@ -193,10 +207,10 @@ pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
     }
 
     let frame = |(kind, message, ip, to)| {
-        let neighbour = Neighbour {
+        let neighbour = NeighbourMessage {
             message,
             to,
-            ..Neighbour::answer(group, ip, PROBE_MAC)
+            ..NeighbourMessage::answer(group, ip, PROBE_MAC)
         };
         Some((kind, neighbour.to_frame().ok()?))
     };
@@ -205,10 +219,12 @@ pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
 
 /// Builds one request per address family, targeting the service address whose ARP bypass reaches
 /// the most routers. Returns nothing unless every finding is a fan-out caused by such a bypass.
+///
+/// An ARP bypass is ovnkube-node's flow for the ARP requests or NS for one service address.
 #[doc(hidden)]
 #[must_use]
 pub fn bypass_probes(group: &BridgeGroup, findings: &[Finding]) -> Vec<(TrafficKind, Vec<u8>)> {
-    let scope = ServiceScope::of(group);
+    let scope = ServiceScope::from_group(group);
     let bypasses = findings
         .iter()
         .map(|finding| match finding {
@@ -224,10 +240,10 @@ pub fn bypass_probes(group: &BridgeGroup, findings: &[Finding]) -> Vec<(TrafficK
             .iter()
             .filter(|(_, ip)| ip.is_ipv4() == kind.is_arp())
             .max()?;
-        let request = Neighbour {
+        let request = NeighbourMessage {
             message,
             to,
-            ..Neighbour::answer(
+            ..NeighbourMessage::answer(
                 group,
                 neighbour_of(group.own_address(to).unwrap_or(to)),
                 PROBE_MAC,

@@ -24,17 +24,33 @@ const CHECK_PKT_LARGER: u16 = 49;
 /// Means "the current table" in `resubmit`, and "do not recirculate" in `ct`.
 const NO_TABLE: u8 = 0xff;
 
+/// How a dumped Nicira action starts. The rest is its body in hex, beginning with the subtype.
+const NICIRA_PREFIX: &str = "action(65535,0x2320";
+
+/// Whether an action sends the frame to a table.
+#[derive(Clone, Copy)]
+enum Jump {
+    ToTable(u8),
+    Nowhere,
+}
+
 /// Returns the tables this flow can send frames to, or `None` if it has an unknown action, which
 /// could lead to any table.
 pub(super) fn next_tables(flow: &Flow) -> Option<BTreeSet<u8>> {
     let mut tables = BTreeSet::new();
     for action in &flow.actions {
         match action {
-            Action::Other(text) => match ExtraAction::of(action) {
+            Action::Other(text) => match ExtraAction::from_action(action) {
                 Some(ExtraAction::CloneResubmits(resubmits)) => tables.extend(resubmits),
-                _ => tables.extend(next_table(text, flow.table)?),
+                _ => {
+                    if let Jump::ToTable(table) = parse_jump(text, flow.table)? {
+                        tables.insert(table);
+                    }
+                }
             },
-            Action::Resubmit(table) => tables.extend([table]),
+            Action::Resubmit(table) => {
+                tables.insert(*table);
+            }
             _ => {}
         }
     }
@@ -44,7 +60,7 @@ pub(super) fn next_tables(flow: &Flow) -> Option<BTreeSet<u8>> {
 /// Formats an action from a flow in `current_table`. Raw Nicira actions are shown under their
 /// ovs-actions(7) name.
 pub(super) fn action_name(text: &str, current_table: u8) -> String {
-    let Some(hex) = text.strip_prefix("action(65535,0x2320") else {
+    let Some(hex) = text.strip_prefix(NICIRA_PREFIX) else {
         return text.to_owned();
     };
     let name = match hex
@@ -63,59 +79,61 @@ pub(super) fn action_name(text: &str, current_table: u8) -> String {
         Some(CHECK_PKT_LARGER) => "check_pkt_larger",
         _ => "extension",
     };
-    match nicira_next_table(hex, current_table).flatten() {
-        Some(table) => format!("{name}(table={table})"),
-        None => format!("{name}(…)"),
+    match parse_nicira_jump(hex, current_table) {
+        Some(Jump::ToTable(table)) => format!("{name}(table={table})"),
+        Some(Jump::Nowhere) | None => format!("{name}(…)"),
     }
 }
 
-/// Returns the table that an action in `current_table` jumps to, `Some(None)` if it does not jump,
-/// or `None` if the action is unknown.
-fn next_table(text: &str, current_table: u8) -> Option<Option<u8>> {
-    if let Some(experimenter) = text.strip_prefix("action(65535,0x2320") {
-        return nicira_next_table(experimenter, current_table);
+/// Returns where an action in `current_table` jumps to, or `None` if the action is unknown.
+fn parse_jump(text: &str, current_table: u8) -> Option<Jump> {
+    if let Some(hex) = text.strip_prefix(NICIRA_PREFIX) {
+        return parse_nicira_jump(hex, current_table);
     }
     let (name, rest) = text.split_once(['(', ':', '=']).unwrap_or((text, ""));
-    let inner = rest.trim_end_matches(')');
+    let arguments = rest.trim_end_matches(')');
     match name {
-        "goto_table" => inner.trim().parse().ok().map(Some),
-        "resubmit" if text.starts_with("resubmit(") => match inner.split(',').nth(1) {
-            None | Some("") => Some(Some(current_table)),
-            Some(table) => table.trim().parse().ok().map(Some),
+        "goto_table" => arguments.trim().parse().ok().map(Jump::ToTable),
+        "resubmit" if text.starts_with("resubmit(") => match arguments.split(',').nth(1) {
+            None | Some("") => Some(Jump::ToTable(current_table)),
+            Some(table) => table.trim().parse().ok().map(Jump::ToTable),
         },
-        "resubmit" => Some(Some(current_table)),
+        "resubmit" => Some(Jump::ToTable(current_table)),
         "ct" => match rest.split_once("table=") {
-            None => Some(None),
+            None => Some(Jump::Nowhere),
             Some((_, table)) => table
                 .split(|c: char| !c.is_ascii_digit())
                 .next()?
                 .parse()
                 .ok()
-                .map(Some),
+                .map(Jump::ToTable),
         },
         "ct_clear" | "set_field" | "load" | "move" | "push_vlan" | "pop_vlan" | "strip_vlan"
         | "mod_vlan_vid" | "mod_vlan_pcp" | "mod_dl_src" | "mod_dl_dst" | "mod_nw_src"
         | "mod_nw_dst" | "set_queue" | "dec_ttl" | "CONTROLLER" | "controller" | "IN_PORT"
-        | "ALL" | "check_pkt_larger" | "learn" | "note" | "enqueue" => Some(None),
+        | "ALL" | "check_pkt_larger" | "learn" | "note" | "enqueue" => Some(Jump::Nowhere),
         _ => None,
     }
 }
 
-/// Like [`next_table`], but for a hex-encoded Nicira extension action (nicira-ext.h). `hex` starts
+/// Like [`parse_jump`], but for a hex-encoded Nicira extension action (nicira-ext.h). `hex` starts
 /// at the subtype.
-fn nicira_next_table(hex: &str, current_table: u8) -> Option<Option<u8>> {
-    let table = |offset: usize| u8::from_str_radix(hex.get(offset..offset + 2)?, 16).ok();
+fn parse_nicira_jump(hex: &str, current_table: u8) -> Option<Jump> {
+    let byte_at_digit = |offset: usize| u8::from_str_radix(hex.get(offset..offset + 2)?, 16).ok();
     match u16::from_str_radix(hex.get(..4)?, 16).ok()? {
-        RESUBMIT => Some(Some(current_table)),
+        RESUBMIT => Some(Jump::ToTable(current_table)),
         // The table follows the 2-byte port.
-        RESUBMIT_TABLE | RESUBMIT_TABLE_CT => match table(8)? {
-            NO_TABLE => Some(Some(current_table)),
-            table => Some(Some(table)),
+        RESUBMIT_TABLE | RESUBMIT_TABLE_CT => match byte_at_digit(8)? {
+            NO_TABLE => Some(Jump::ToTable(current_table)),
+            table => Some(Jump::ToTable(table)),
         },
         // The table follows the flags (2 bytes) and zone (6 bytes).
-        CT => Some(table(20).filter(|table| *table != NO_TABLE)),
+        CT => match byte_at_digit(20) {
+            None | Some(NO_TABLE) => Some(Jump::Nowhere),
+            Some(table) => Some(Jump::ToTable(table)),
+        },
         REG_MOVE | REG_LOAD | NOTE | LEARN | DEC_TTL | CONTROLLER | REG_LOAD2 | CONTROLLER2
-        | CT_CLEAR | CHECK_PKT_LARGER => Some(None),
+        | CT_CLEAR | CHECK_PKT_LARGER => Some(Jump::Nowhere),
         _ => None,
     }
 }

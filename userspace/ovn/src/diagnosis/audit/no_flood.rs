@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{
     TrafficKind,
     fan_outs::{floods, outputs_to_all},
-    finding::list,
+    finding::comma_separated,
     next_tables::next_tables,
     region::UNTAGGED,
 };
@@ -24,7 +24,7 @@ use crate::{
 /// because [`Finding`](super::Finding) is part of the released API and cannot gain variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "finding", rename = "follower-no-flood")]
-#[error("{}; to do: {}", self.trouble(), self.advice())]
+#[error("{}; to do: {}", self.description(), self.advice())]
 pub struct FollowerNoFlood {
     #[serde(skip)]
     bridge: Arc<str>,
@@ -85,7 +85,7 @@ impl FollowerNoFlood {
 
     /// Describes the affected ports and the impact.
     #[must_use]
-    pub fn trouble(&self) -> String {
+    pub fn description(&self) -> String {
         let effect = if self.traffic.contains(&TrafficKind::UnicastNa) {
             "cannot resolve IPv6 neighbours"
         } else {
@@ -95,7 +95,7 @@ impl FollowerNoFlood {
             "no-flood is set on follower ports ({}), and no flow delivers {} to them: their \
              networks {effect}",
             names(&self.ofports),
-            list(&self.traffic)
+            comma_separated(&self.traffic)
         )
     }
 

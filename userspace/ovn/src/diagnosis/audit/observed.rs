@@ -43,26 +43,26 @@ impl PortNames {
     /// Reads the port names from the Open vSwitch database. The two ends of a patch are matched by
     /// `external_ids:ovn-localnet-port`, which ovn-controller sets on both.
     #[must_use]
-    pub fn of(rows: &Rows, bridge: &str) -> Self {
-        let mut found = Self {
+    pub fn from_rows(rows: &Rows, bridge: &str) -> Self {
+        let mut port_names = Self {
             bridge: bridge.into(),
             ..Self::default()
         };
         let mut local_ends: BTreeMap<&str, &Arc<str>> = BTreeMap::new();
         let mut remote_ends = Vec::new();
         for row in rows.bridges.values() {
-            let is_own = &*row.name == bridge;
-            let names = found.names.entry(Arc::clone(&row.name)).or_default();
+            let is_audited_bridge = &*row.name == bridge;
+            let names = port_names.names.entry(Arc::clone(&row.name)).or_default();
             for port in row.ports.iter().filter_map(|uuid| rows.ports.get(uuid)) {
                 match port.external_ids.get(LOCALNET_PORT_KEY) {
-                    Some(localnet) if is_own => {
+                    Some(localnet) if is_audited_bridge => {
                         local_ends.insert(localnet, &port.name);
                     }
                     Some(localnet) => remote_ends.push((localnet, &port.name)),
                     None => {}
                 }
-                if is_own && port.is_tagged {
-                    found.access.insert(Arc::clone(&port.name));
+                if is_audited_bridge && port.is_tagged {
+                    port_names.access.insert(Arc::clone(&port.name));
                 }
                 let interfaces = port.interfaces.iter();
                 for interface in interfaces.filter_map(|uuid| rows.interfaces.get(uuid)) {
@@ -70,24 +70,26 @@ impl PortNames {
                         continue;
                     };
                     names.insert(ofport, Arc::clone(&interface.name));
-                    if is_own && &*interface.kind == "patch" {
-                        found.patches.insert(ofport);
+                    if is_audited_bridge && &*interface.kind == "patch" {
+                        port_names.patches.insert(ofport);
                     }
                 }
             }
         }
 
         for (localnet, name) in remote_ends {
-            if let Some(own) = local_ends.get(&**localnet) {
-                found.peers.insert(Arc::clone(name), Arc::clone(own));
+            if let Some(local_end) = local_ends.get(&**localnet) {
+                port_names
+                    .peers
+                    .insert(Arc::clone(name), Arc::clone(local_end));
             }
         }
-        found
+        port_names
     }
 
     /// Resolves a printed port number, or `LOCAL`, to the port's name on `bridge`.
     #[must_use]
-    pub fn printed(&self, bridge: &str, port: &str) -> Option<Arc<str>> {
+    pub fn name_on_bridge(&self, bridge: &str, port: &str) -> Option<Arc<str>> {
         if port == "LOCAL" {
             return Some(bridge.into());
         }
@@ -116,15 +118,18 @@ impl PortNames {
             return Some(Port::Local);
         }
         let names = self.names.get(&self.bridge)?;
-        let named = names.iter().find(|(_, name)| name.as_ref() == text);
-        let number = || names.iter().find(|(port, _)| port.to_string() == text);
-        let (port, _) = named.or_else(number)?;
+        let by_name = names.iter().find(|(_, name)| name.as_ref() == text);
+        let by_number = || names.iter().find(|(port, _)| port.to_string() == text);
+        let (port, _) = by_name.or_else(by_number)?;
         Some(Port::Number(*port))
     }
 
     /// Returns the bridge and port number at the remote end of `patch`.
     pub(crate) fn peer_of(&self, patch: &str) -> Option<(Arc<str>, OfPort)> {
-        let (peer, _) = self.peers.iter().find(|(_, own)| own.as_ref() == patch)?;
+        let (peer, _) = self
+            .peers
+            .iter()
+            .find(|(_, local_end)| local_end.as_ref() == patch)?;
         self.names.iter().find_map(|(bridge, names)| {
             let (port, _) = names.iter().find(|(_, name)| *name == peer)?;
             Some((Arc::clone(bridge), *port))
@@ -133,7 +138,7 @@ impl PortNames {
 
     /// Returns the local patch port that is connected to `peer` on another bridge.
     #[must_use]
-    pub fn behind(&self, peer: &str) -> Option<&Arc<str>> {
+    pub fn local_end(&self, peer: &str) -> Option<&Arc<str>> {
         self.peers.get(peer)
     }
 }

@@ -18,6 +18,15 @@ pub(super) struct Region {
     pub(super) multicast: bool,
 }
 
+/// Which frames in a region a match field selects.
+#[derive(Clone, Copy)]
+enum Coverage {
+    All,
+    Nothing,
+    /// Only some of the frames, or the field cannot be evaluated.
+    Unknown,
+}
+
 impl Region {
     /// Returns the subset selected by `matches`, or `None` if it is empty. Unparsed fields that
     /// cannot be evaluated are assumed to match some frames and are carried over to the result.
@@ -32,13 +41,13 @@ impl Region {
             | (Some(Protocol::Icmp6), Some(Protocol::Ipv6)) => Some(Protocol::Icmp6),
             (own, other) => intersect_field(own, other)?,
         };
-        let mut other = own.other.clone();
+        let mut unparsed = own.other.clone();
         for text in &matches.other {
-            match self.matches_field(text) {
-                Some(true) => {}
-                Some(false) => return None,
-                None => {
-                    other.insert(text.clone());
+            match self.field_coverage(text) {
+                Coverage::All => {}
+                Coverage::Nothing => return None,
+                Coverage::Unknown => {
+                    unparsed.insert(text.clone());
                 }
             }
         }
@@ -55,7 +64,7 @@ impl Region {
                 arp_tpa: intersect_field(own.arp_tpa, matches.arp_tpa)?,
                 icmpv6_type: intersect_field(own.icmpv6_type, matches.icmpv6_type)?,
                 nd_target: intersect_field(own.nd_target, matches.nd_target)?,
-                other,
+                other: unparsed,
             },
             multicast: self.multicast,
         })
@@ -66,61 +75,82 @@ impl Region {
         self.intersect(matches).as_ref() == Some(self)
     }
 
-    /// Evaluates an unparsed match field. Returns `Some(true)` if every frame in the set matches,
-    /// `Some(false)` if none does, and `None` if this cannot be determined.
-    fn matches_field(&self, text: &str) -> Option<bool> {
+    /// Evaluates an unparsed match field, such as `nw_proto=6`, against the set.
+    fn field_coverage(&self, text: &str) -> Coverage {
+        const ICMPV6: &str = "58";
         // Protocol keywords from ovs-fields(7) that rule out both ARP and ICMPv6.
         const OTHER_PROTOCOLS: [&str; 11] = [
             "tcp", "tcp6", "udp", "udp6", "sctp", "sctp6", "icmp", "rarp", "mpls", "mplsm", "nsh",
         ];
         let (name, value) = text.split_once('=').unwrap_or((text, ""));
         let protocol = self.fields.protocol;
-        let is_neighbour = matches!(protocol, Some(Protocol::Arp | Protocol::Icmp6));
+        let is_arp_or_icmpv6 = matches!(protocol, Some(Protocol::Arp | Protocol::Icmp6));
         let matches_none = match name {
-            "dl_dst" | "eth_dst" => return self.matches_destination(value),
-            // A port that frames never arrive on, such as CONTROLLER.
+            "dl_dst" | "eth_dst" => return self.destination_coverage(value),
+            // An unparsed port is one that frames never arrive on, such as CONTROLLER.
             "in_port" => true,
             // Only matches for untagged frames can be evaluated.
             "vlan_tci" => {
                 let is_untagged = matches!(value, "0x0000/0x1fff" | "0x0000/0x1000");
                 if !is_untagged {
-                    return None;
+                    return Coverage::Unknown;
                 }
-                return self.fields.dl_vlan.map(|vlan| vlan == UNTAGGED);
+                return match self.fields.dl_vlan {
+                    Some(UNTAGGED) => Coverage::All,
+                    Some(_) => Coverage::Nothing,
+                    None => Coverage::Unknown,
+                };
             }
+            // The EtherTypes of known protocols are parsed, so this is a different one.
             "dl_type" | "eth_type" => protocol.is_some(),
             "nw_proto" | "ip_proto" => {
-                is_neighbour && (value != "58" || protocol == Some(Protocol::Arp))
+                is_arp_or_icmpv6 && (value != ICMPV6 || protocol == Some(Protocol::Arp))
             }
             // NDP to a multicast MAC has a destination in ff00::/8.
             "ipv6_dst" => {
-                is_neighbour
+                is_arp_or_icmpv6
                     && self.multicast
                     && !value.starts_with("ff")
                     && !value.starts_with("::")
             }
             // TCP and SCTP are never multicast.
             "tcp" | "tcp6" | "sctp" | "sctp6" if self.multicast => true,
-            _ => is_neighbour && OTHER_PROTOCOLS.contains(&name),
+            _ => is_arp_or_icmpv6 && OTHER_PROTOCOLS.contains(&name),
         };
-        if matches_none { Some(false) } else { None }
+        if matches_none {
+            Coverage::Nothing
+        } else {
+            Coverage::Unknown
+        }
     }
 
-    /// Like [`matches_field`](Self::matches_field), for a destination MAC with a mask.
-    fn matches_destination(&self, text: &str) -> Option<bool> {
+    /// Like [`field_coverage`](Self::field_coverage), for a destination MAC with a mask.
+    fn destination_coverage(&self, text: &str) -> Coverage {
         const GROUP_BIT: Mac = Mac([1, 0, 0, 0, 0, 0]);
-        let (wanted, mask) = text.split_once('/')?;
-        let wanted: Mac = wanted.parse().ok()?;
-        let mask: Mac = mask.parse().ok()?;
+        let Some((wanted, mask)) = text.split_once('/') else {
+            return Coverage::Unknown;
+        };
+        let Ok(wanted) = wanted.parse::<Mac>() else {
+            return Coverage::Unknown;
+        };
+        let Ok(mask) = mask.parse::<Mac>() else {
+            return Coverage::Unknown;
+        };
         match self.fields.dl_dst {
             Some(own) => {
                 let mut bytes = own.0.iter().zip(wanted.0).zip(mask.0);
-                Some(bytes.all(|((own, wanted), mask)| (own ^ wanted) & mask == 0))
+                if bytes.all(|((own, wanted), mask)| (own ^ wanted) & mask == 0) {
+                    Coverage::All
+                } else {
+                    Coverage::Nothing
+                }
             }
-            None if !self.multicast || !mask.is_multicast() => None,
-            None if !wanted.is_multicast() => Some(false),
-            None if mask == GROUP_BIT => Some(true),
-            None => None,
+            // Without an exact MAC, only the group bit is known, and only in a multicast region.
+            // `mask.is_multicast()` means that the mask tests that bit.
+            None if !self.multicast || !mask.is_multicast() => Coverage::Unknown,
+            None if !wanted.is_multicast() => Coverage::Nothing,
+            None if mask == GROUP_BIT => Coverage::All,
+            None => Coverage::Unknown,
         }
     }
 }

@@ -1,5 +1,8 @@
 //! The individual audit checks. Each compares one aspect of a bridge (flows, no-flood flags, FDB,
 //! MACs or traces) against the steering design.
+//!
+//! The "manager" is the program that owns the bridge's flows, normally ovnkube-node. The "resolver"
+//! is the part of the agent that handles followers' ARP requests and NS.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -17,6 +20,8 @@ use crate::{
 const RESOLVER_PRIORITIES: RangeInclusive<u16> = 14..=16;
 /// Tables that hold the leases and the flows that depend on them.
 const RESOLVER_TABLES: RangeInclusive<u8> = 54..=58;
+/// The ICMPv6 type of an NA.
+const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 
 /// Whether a flow belongs to the resolver, judging by table and priority but not by cookie. The
 /// resolver is not part of OKEP-6691.
@@ -47,7 +52,7 @@ pub(super) fn check_flows(
     let has_other_manager = is_steered_by_others(&observed.flows);
     let is_agent_only =
         |flow: &Flow| !is_steering(flow) && flow.actions.iter().any(is_for_followers);
-    let design_actions = |flow: &Flow| {
+    let required_actions = |flow: &Flow| {
         flow.actions
             .iter()
             .filter(|action| !is_for_followers(action))
@@ -56,22 +61,22 @@ pub(super) fn check_flows(
     };
 
     // An earlier release used one `learn` flow per follower instead of the resolver flows.
-    let mut resolver = plan.flows.iter().filter(|flow| is_for_resolver(flow));
-    let learns = |flow: &&Flow| {
+    let mut resolver_flows = plan.flows.iter().filter(|flow| is_for_resolver(flow));
+    let has_learn_action = |flow: &&Flow| {
         flow.actions
             .iter()
             .any(|action| matches!(action, Action::Learn(_)))
     };
-    let is_earlier_release = !resolver.any(|flow| installed.contains_key(&flow.key()))
-        && (group.followers.is_empty() || installed.values().any(learns));
+    let is_earlier_release = !resolver_flows.any(|flow| installed.contains_key(&flow.key()))
+        && (group.followers.is_empty() || installed.values().any(has_learn_action));
 
-    let adapted = plan.beside(&ManagerSigns::of(&observed.flows));
-    for (plain, adapted) in plan.flows.iter().zip(&adapted.flows) {
+    let adapted_plan = plan.adapted_to(&ManagerSigns::from_flows(&observed.flows));
+    for (planned, adapted) in plan.flows.iter().zip(&adapted_plan.flows) {
         // Other programs, and agents up to 0.2.0, do not adapt their flows to the manager.
-        let legacy = without_clone(plain);
+        let legacy = without_clone(planned);
         let actual = installed.get(&legacy.key());
         let is_legacy =
-            actual.is_some_and(|actual| design_actions(actual) == design_actions(&legacy));
+            actual.is_some_and(|actual| required_actions(actual) == required_actions(&legacy));
         let wanted = if is_legacy { &legacy } else { adapted };
         let finding = match installed.remove(&wanted.key()) {
             None if is_for_resolver(wanted) && (has_other_manager || is_earlier_release) => None,
@@ -81,7 +86,8 @@ pub(super) fn check_flows(
             }),
             Some(actual) if actual.actions == wanted.actions => None,
             Some(actual)
-                if !is_for_resolver(wanted) && design_actions(actual) == design_actions(wanted) =>
+                if !is_for_resolver(wanted)
+                    && required_actions(actual) == required_actions(wanted) =>
             {
                 None
             }
@@ -91,14 +97,16 @@ pub(super) fn check_flows(
                 wanted: wanted.actions_text(),
             }),
         };
-        findings.extend(finding);
+        if let Some(finding) = finding {
+            findings.push(finding);
+        }
     }
 
     // A missing service flow is not reported here. The fan-out it should have shadowed is reported
     // instead.
     for wanted in plan.service_flows(&observed.flows).flows {
         if let Some(actual) = installed.remove(&wanted.key())
-            && design_actions(actual) != design_actions(&wanted)
+            && required_actions(actual) != required_actions(&wanted)
         {
             findings.push(Finding::OtherActions {
                 flow: actual.clone(),
@@ -107,12 +115,13 @@ pub(super) fn check_flows(
         }
     }
 
-    let stale = installed.values().copied().filter(|flow| {
+    // Whatever is left in `installed` was not planned.
+    let stray = installed.values().copied().filter(|flow| {
         flow.cookie == COOKIE
             && (is_service_priority(flow.priority)
                 || (is_for_resolver(flow) && !is_earlier_release))
     });
-    findings.extend(stale.map(|flow| Finding::StrayFlow { flow: flow.clone() }));
+    findings.extend(stray.map(|flow| Finding::StrayFlow { flow: flow.clone() }));
 
     for flow in installed.into_values().filter(|flow| is_steering(flow)) {
         let is_other_router = |action: &Action| match action {
@@ -135,7 +144,7 @@ pub(super) fn check_flows(
 fn without_clone(planned: &Flow) -> Flow {
     let mut flow = planned.clone();
     if let [first, Action::Normal] = planned.actions.as_slice()
-        && let Some(ExtraAction::CloneResubmits(tables)) = ExtraAction::of(first)
+        && let Some(ExtraAction::CloneResubmits(tables)) = ExtraAction::from_action(first)
     {
         flow.actions = vec![Action::Normal];
         flow.actions.extend(tables.map(Action::Resubmit));
@@ -176,24 +185,22 @@ pub(super) fn check_flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec
         let router = router.cloned();
         let port = Arc::clone(port);
         let is_source = ofport == group.source.ofport;
-        match (no_flood(ofport), router) {
-            (None, _) => Some(Finding::PortMissing { port, ofport }),
-            (Some(true), Some(router)) if is_source => Some(Finding::SourceNoFlood {
+        let is_secondary = || group.secondary.iter().any(|port| port.ofport == ofport);
+        let Some(has_no_flood) = no_flood(ofport) else {
+            return Some(Finding::PortMissing { port, ofport });
+        };
+        match router {
+            Some(router) if is_source && has_no_flood => Some(Finding::SourceNoFlood {
                 router,
                 port,
                 ofport,
             }),
-            (Some(false), Some(router)) if !is_source => Some(Finding::FollowerFloods {
+            Some(router) if !is_source && !has_no_flood => Some(Finding::FollowerFloods {
                 router,
                 port,
                 ofport,
             }),
-            (Some(true), None)
-                if group
-                    .secondary
-                    .iter()
-                    .any(|secondary| secondary.ofport == ofport) =>
-            {
+            None if has_no_flood && is_secondary() => {
                 Some(Finding::SecondaryNoFlood { port, ofport })
             }
             _ => None,
@@ -216,10 +223,10 @@ pub(super) fn check_forwarding_entry(plan: &BridgePlan, observed: &Observed) -> 
     else {
         return Some(Finding::FdbMissing { mac, vlan, port });
     };
-    let gone = || "a port that is gone".into();
+    let deleted_port = || "a port that is gone".into();
     let leads_to = entry
         .port
-        .map_or_else(gone, |port| observed.names.name(port));
+        .map_or_else(deleted_port, |port| observed.names.name(port));
     Some(Finding::FdbElsewhere {
         mac,
         vlan,
@@ -232,7 +239,7 @@ pub(super) fn check_forwarding_entry(plan: &BridgePlan, observed: &Observed) -> 
 /// without a readable MAC are skipped.
 pub(super) fn check_shared_mac(group: &BridgeGroup) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if let Some((trouble, advice)) = group.mac_trouble() {
+    if let Some((trouble, advice)) = group.describe_mac_mismatch() {
         findings.push(Finding::OtherAddress { trouble, advice });
     }
     for router in group.routers() {
@@ -268,12 +275,12 @@ pub(super) fn check_shadowed_flows(
             fields: flow.matches.clone(),
             multicast: false,
         };
-        let mut above = flows().filter(|above| {
+        let mut shadowing = flows().filter(|above| {
             (above.table == 0 && above.priority > flow.priority)
                 && region.is_covered_by(&above.matches)
                 && !fan_outs.iter().any(|fan_out| fan_out.flow == **above)
         });
-        if let Some(by) = above.next() {
+        if let Some(by) = shadowing.next() {
             findings.push(Finding::Shadowed {
                 flow: flow.clone(),
                 by: by.clone(),
@@ -291,7 +298,7 @@ pub(super) fn check_receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<
         Finding::FanOut(fan_out) => fan_out.traffic.contains(&frame),
         Finding::Shadowed { flow, .. } => match frame {
             TrafficKind::UnicastArp => flow.matches.protocol == Some(Protocol::Arp),
-            TrafficKind::UnicastNa => flow.matches.icmpv6_type == Some(136),
+            TrafficKind::UnicastNa => flow.matches.icmpv6_type == Some(NEIGHBOR_ADVERTISEMENT),
             _ => false,
         },
         Finding::WrongSource { .. }

@@ -1,4 +1,7 @@
 //! Parses `ofproto/trace` output into the flows that a frame matched on each bridge.
+//!
+//! "Translation" is Open vSwitch's term for running a frame through the flow tables to compute its
+//! datapath actions. The output has one indented section for each bridge that the frame enters.
 
 use std::collections::BTreeMap;
 
@@ -64,6 +67,7 @@ pub struct Step {
 
 /// Parser state for a bridge section that is still being read.
 struct OpenSection {
+    /// The section's index in `Translation::visits`.
     visit: usize,
     /// The indentation of the first lookup, ignoring table number padding. Lines with less
     /// indentation belong to an outer bridge.
@@ -154,7 +158,7 @@ impl Translation {
     #[must_use]
     pub fn with_names(mut self, names: &PortNames, datapath: &DatapathPorts) -> Self {
         for visit in &mut self.visits {
-            let port_name = |port: &str| names.printed(&visit.bridge, port);
+            let port_name = |port: &str| names.name_on_bridge(&visit.bridge, port);
             if let Some(port) = &mut visit.in_port
                 && let Some(name) = port_name(port)
             {
@@ -174,7 +178,7 @@ impl Translation {
             }
         }
         for actions in &mut self.datapath_actions {
-            *actions = datapath.name(actions);
+            *actions = datapath.replace_numbers(actions);
         }
         self
     }
@@ -190,8 +194,10 @@ impl DatapathPorts {
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let ports = text.lines().filter_map(|line| {
-            let (name, rest) = line.trim().rsplit_once(": (")?.0.rsplit_once(' ')?;
+            let (port, _port_type) = line.trim().rsplit_once(": (")?;
+            let (name, rest) = port.rsplit_once(' ')?;
             let (_, number) = rest.split_once('/')?;
+            // Skip patch ports, whose number is `none`.
             number.parse::<u32>().ok()?;
             Some((number.to_owned(), name.to_owned()))
         });
@@ -199,7 +205,8 @@ impl DatapathPorts {
     }
 
     /// Replaces the port numbers in datapath actions with names.
-    fn name(&self, actions: &str) -> String {
+    fn replace_numbers(&self, actions: &str) -> String {
+        // Split only at commas outside parentheses.
         let mut depth = 0_usize;
         actions
             .split(|c: char| {
@@ -240,11 +247,12 @@ impl OpenSection {
         if is_detail {
             return false;
         }
-        let Some(last) = self.action_indents.last_mut() else {
+        let Some(latest_indent) = self.action_indents.last_mut() else {
             return false;
         };
         // The first action after a lookup sets the column of all its actions.
-        last.get_or_insert(column);
+        latest_indent.get_or_insert(column);
+        // An action that follows a resubmit belongs to an earlier lookup with the same column.
         let owner = self
             .action_indents
             .iter()

@@ -3,6 +3,8 @@
 //! A firewall answers ARP while dropping traffic for certain ports or senders, and a switch may
 //! likewise answer ARP on behalf of a dead host. The only way to distinguish the two is to check
 //! whether the same port previously answered the same sender.
+//!
+//! Each such SYN or echo request is called an "attempt".
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -106,7 +108,7 @@ pub struct Destinations {
 
 impl Destinations {
     /// Replaces the destinations with a fresh reading from the eBPF maps.
-    pub fn read(&mut self, destinations: Vec<Destination>) {
+    pub fn update(&mut self, destinations: Vec<Destination>) {
         self.entries = destinations;
     }
 
@@ -129,9 +131,9 @@ impl Destinations {
     /// response.
     pub(crate) fn has_answered(&self, address: IpAddr, mac: Mac, since: Millis) -> bool {
         self.entries.iter().any(|Destination { all, .. }| {
-            all.last >= since
-                && (all.address == address || all.mac == mac)
-                && (all.count == 0 || all.has_answered && all.silent_since.is_none())
+            let is_same_host = all.address == address || all.mac == mac;
+            let is_still_sending = all.has_answered && all.silent_since.is_none();
+            all.last >= since && is_same_host && (all.count == 0 || is_still_sending)
         })
     }
 
@@ -156,7 +158,9 @@ impl Destinations {
                 answers.direct.entry(all.address).or_default()
             };
             answer.last = answer.last.max(all.last);
-            answer.from.extend(*answered_by);
+            if let Some(mac) = answered_by {
+                answer.from.insert(*mac);
+            }
         }
         answers
     }
@@ -183,18 +187,19 @@ impl Destinations {
         for entry in self.entries.iter().filter(|entry| entry.all.count > 0) {
             let address = entry.all.address;
             let role = gateway.role(address);
-            let before = self.ignored.get(&address);
-            let expected = self.without_ignored(
+            let ignored = self.ignored.get(&address);
+            let previously_answered = self.without_ignored(
                 entry.expected_attempts(),
-                before.map(Destination::expected_attempts),
+                ignored.map(Destination::expected_attempts),
             );
-            let all = self.without_ignored(entry.all, before.map(|before| before.all));
+            let all = self.without_ignored(entry.all, ignored.map(|ignored| ignored.all));
 
-            // For a remote address, the requests for its next hop are checked later.
+            // Other attempts only count if ARP or NDP for the address may be failing too. For a
+            // remote address, the requests for its next hop are checked later.
             let may_be_unresolved = role == Role::Remote
                 || !gateway.is_service(address)
                     && requests.is_some_and(|requests| requests.is_unanswered(address, now));
-            let others = match all {
+            let unresolved = match all {
                 Some(attempts) if may_be_unresolved => Some(Attempts {
                     has_answered: false,
                     ..attempts
@@ -202,25 +207,27 @@ impl Destinations {
                 _ => None,
             };
 
+            // A next hop that still forwards other answers is not silent.
             let is_forwarding = |attempts: &Attempts| {
                 let answer = forwarded.get(&(attempts.mac, address.is_ipv4()));
                 matches!(role, Role::Remote | Role::NextHop)
                     && answer.is_some_and(|answer| answer.last.since(attempts.first) > IN_FLIGHT_MS)
             };
-            let candidates = expected.into_iter().chain(others);
+            let candidates = previously_answered.into_iter().chain(unresolved);
             evidence.extend(candidates.filter(|attempts| !is_forwarding(attempts)));
         }
         evidence
     }
 
-    /// Subtracts the attempts in `before`, which were sent while the carrier was down. Returns
+    /// Subtracts the attempts in `ignored`, which were sent while the carrier was down. Returns
     /// `None` if none are left.
-    fn without_ignored(&self, attempts: Attempts, before: Option<Attempts>) -> Option<Attempts> {
+    fn without_ignored(&self, attempts: Attempts, ignored: Option<Attempts>) -> Option<Attempts> {
         let since = self.ignored_until;
-        let before = before.filter(|before| before.first == attempts.first);
+        // A different start time means that the count has restarted since the snapshot.
+        let ignored = ignored.filter(|ignored| ignored.first == attempts.first);
         let count = attempts
             .count
-            .saturating_sub(before.map_or(0, |before| before.count));
+            .saturating_sub(ignored.map_or(0, |ignored| ignored.count));
         if count == 0 {
             return None;
         }
@@ -234,6 +241,7 @@ impl Destinations {
 }
 
 impl Destination {
+    /// The unanswered attempts of a kind that this address has answered before.
     const fn expected_attempts(&self) -> Attempts {
         let (count, first, last) = self.expected;
         Attempts {

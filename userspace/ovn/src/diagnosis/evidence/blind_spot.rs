@@ -22,7 +22,7 @@ pub enum BlindSpot {
 impl BlindSpot {
     /// Determines from the Open vSwitch database whether the group's uplink has a blind spot.
     #[must_use]
-    pub fn of(topology: &Topology, group: &BridgeGroup) -> Option<Self> {
+    pub fn detect(topology: &Topology, group: &BridgeGroup) -> Option<Self> {
         match group.counted_interfaces().count() {
             0 => Some(Self::NoProgram),
             _ if topology.hardware_offload => Some(Self::Offload),
@@ -41,15 +41,15 @@ impl BlindSpot {
 impl fmt::Display for BlindSpot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Offload => "with hardware offload, answers pass the eBPF program unseen",
+            Self::Offload => "with hardware offload, answers bypass the eBPF program",
             Self::Bond => {
                 "on an Open vSwitch bond, no eBPF program sees both a packet and its answer"
             }
             Self::NoProgram => "no tc program runs on the uplink",
         })?;
-        f.write_str(", so `silent-host` is not found")?;
+        f.write_str(", so `silent-host` is not detected")?;
         if self.hides_replies() {
-            f.write_str(", and `no-answer` only for steered networks")?;
+            f.write_str(", and `no-answer` is detected only for steered networks")?;
         }
         Ok(())
     }

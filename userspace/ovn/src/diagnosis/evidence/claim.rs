@@ -1,5 +1,8 @@
 //! Tracks the ARP and NDP frames in which one MAC claims an IP address, turning the eBPF program's
 //! running counters into per-reading deltas.
+//!
+//! A MAC "claims" an address by sending ARP or NDP as its owner. A "reading" is one poll of the
+//! eBPF counters, normally every 2 s.
 
 use std::ops::Deref;
 
@@ -21,7 +24,7 @@ pub struct Claim {
     /// The last frame time from the most recent reading that included an announcement.
     pub(super) announced_at: Option<Millis>,
     /// Whether this claim was sent out on the uplink, either by this node or forwarded from `port`.
-    pub(super) has_left: bool,
+    pub(super) was_sent_on_uplink: bool,
 }
 
 impl Deref for Claim {
@@ -36,9 +39,9 @@ impl Claim {
     /// Creates a claim for a newly tracked MAC. `before` is the time of the previous reading. If
     /// the MAC was already active then, at most one reply is treated as new.
     pub(super) fn new(sender: &SenderCounts, before: Option<Millis>) -> Self {
-        let is_old = before.is_some_and(|before| sender.first < before);
+        let was_active_before = before.is_some_and(|before| sender.first < before);
         let [requests, mut replies, announcements] = sender.frames;
-        if is_old {
+        if was_active_before {
             let has_new_reply = sender
                 .last_answer
                 .zip(before)
@@ -55,7 +58,7 @@ impl Claim {
             last_counts: sender.frames,
             new_frames: [requests, replies, announcements],
             announced_at,
-            has_left: sender.port.is_none(),
+            was_sent_on_uplink: sender.port.is_none(),
         }
     }
 
@@ -64,8 +67,8 @@ impl Claim {
     }
 
     /// Whether this claim was sent out on the uplink, either by this node or forwarded from `port`.
-    pub(crate) const fn has_left(&self) -> bool {
-        self.has_left
+    pub(crate) const fn was_sent_on_uplink(&self) -> bool {
+        self.was_sent_on_uplink
     }
 
     /// The number of new replies in the current reading. Reset to 0 by `Neighbour::detect_changes`.
@@ -82,23 +85,27 @@ impl Claim {
     /// Applies a new reading and returns the increase as `[requests, replies, announcements]`. The
     /// counters restart from zero if the eBPF program evicted the sender in the meantime.
     pub(super) fn update(&mut self, sender: &SenderCounts) -> [u64; 3] {
-        let mut new = sender.frames;
-        let before = std::mem::replace(&mut self.last_counts, new);
-        if new.iter().zip(&before).all(|(new, before)| new >= before) {
-            for (new, before) in new.iter_mut().zip(before) {
-                *new -= before;
+        let mut increase = sender.frames;
+        let before = std::mem::replace(&mut self.last_counts, increase);
+        let was_reset = increase
+            .iter()
+            .zip(&before)
+            .any(|(count, before)| count < before);
+        if !was_reset {
+            for (increase, before) in increase.iter_mut().zip(before) {
+                *increase -= before;
             }
         }
-        for (total, new) in self.total.frames.iter_mut().zip(new) {
-            *total += new;
+        for (total, increase) in self.total.frames.iter_mut().zip(increase) {
+            *total += increase;
         }
         self.total.last = sender.last;
         self.total.last_answer = sender.last_answer.or(self.last_answer);
-        let [_, _, announcements] = new;
+        let [_, _, announcements] = increase;
         if announcements > 0 {
             self.announced_at = Some(sender.last);
         }
-        self.new_frames = new;
-        new
+        self.new_frames = increase;
+        increase
     }
 }

@@ -24,13 +24,21 @@ pub(crate) enum DisputeKind {
     Flapping,
 }
 
+/// How often an address's MAC has changed recently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RecentChanges {
+    /// A lower bound on the number of changes.
+    pub(crate) count: usize,
+    /// The period that the changes span.
+    pub(crate) seconds: u64,
+}
+
 /// The latest evidence that several MACs are using the same address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Dispute {
     pub(crate) kind: DisputeKind,
     pub(crate) macs: BTreeSet<Mac>,
-    /// The minimum number of MAC changes, and the period they span in seconds.
-    pub(crate) changes: (usize, u64),
+    pub(crate) changes: RecentChanges,
     /// The last reading with a conflicting frame.
     pub(super) at: Millis,
     pub(super) is_repaired: bool,
@@ -47,36 +55,43 @@ impl Dispute {
     }
 
     pub(super) fn is_open(&self, now: Millis) -> bool {
-        !self.is_quiet(now) || self.awaits_repair() && now.since(self.at) < BINDING_AGE_MS
+        let has_expired = now.since(self.at) >= BINDING_AGE_MS;
+        !self.is_quiet(now) || (self.awaits_repair() && !has_expired)
     }
 
     /// Checks whether the frames seen since a broadcast request show that the conflict is fixed.
-    /// Returns `false` if replies may still be in flight.
+    /// Sets `is_repaired` if so. Returns `false` if it is too early to check, because replies may
+    /// still be in flight.
     pub(super) fn check_repair(
         &mut self,
         claims: &[Claim],
-        request: Broadcast,
+        request: BroadcastWindow,
         now: Millis,
     ) -> bool {
-        if now.since(request.before) < REPLY_TIMEOUT_MS {
+        let BroadcastWindow {
+            after: window_start,
+            before: window_end,
+        } = request;
+        if now.since(window_end) < REPLY_TIMEOUT_MS {
             return false;
         }
         let has_replied = |claim: &Claim| {
             claim
                 .last_answer
                 .max(claim.announced_at)
-                .is_some_and(|at| at >= request.after)
+                .is_some_and(|at| at >= window_start)
         };
-        let present: BTreeSet<_> = claims
+        let active_macs: BTreeSet<_> = claims
             .iter()
             .filter(|claim| {
-                has_replied(claim) || claim.last >= request.after && self.macs.contains(&claim.mac)
+                let is_active_rival = claim.last >= window_start && self.macs.contains(&claim.mac);
+                has_replied(claim) || is_active_rival
             })
             .map(|claim| claim.mac)
             .collect();
         // At most one host may remain active, or none at all if the request went unanswered.
         let is_answered = claims.iter().any(has_replied);
-        if present.is_empty() || (is_answered && present.len() == 1) {
+        if active_macs.is_empty() || (is_answered && active_macs.len() == 1) {
             self.is_repaired = true;
         }
         true
@@ -85,7 +100,9 @@ impl Dispute {
 
 /// The time window in which a broadcast ARP request or multicast NS was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Broadcast {
+pub(super) struct BroadcastWindow {
+    /// The start of the window.
     pub(super) after: Millis,
+    /// The end of the window.
     pub(super) before: Millis,
 }

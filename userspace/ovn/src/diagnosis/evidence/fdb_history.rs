@@ -32,7 +32,7 @@ pub struct FdbSnapshot {
 /// A bridge's forwarding table over time: which MACs move between ports, and which are never
 /// learnt.
 #[derive(Clone, Debug, Default)]
-pub struct Forwarding {
+pub struct FdbHistory {
     last: FdbSnapshot,
     /// Whether the latest FDB read listed the entries. If not, `last.ports` is carried over from an
     /// earlier read.
@@ -63,17 +63,17 @@ struct Moves {
     last_at_two_ports: Millis,
 }
 
-impl Forwarding {
+impl FdbHistory {
     /// Stores a new FDB snapshot and updates the sets of moving and missing MACs.
-    pub fn take(&mut self, mut snapshot: FdbSnapshot, neighbors: &NeighborTable, now: Millis) {
+    pub fn update(&mut self, mut snapshot: FdbSnapshot, neighbors: &NeighborTable, now: Millis) {
         self.moving
             .retain(|_, moves| now.since(moves.last) <= MOVE_TIMEOUT_MS);
         // Because of flow caching, Open vSwitch rarely or never updates the entry for a host that
         // sends on two ports, so use the eBPF data as well.
-        for (key, ports, seen_at_both) in neighbors.at_two_ports(now).take(MAX_TRACKED) {
+        for (key, ports, seen_at_both) in neighbors.macs_on_two_ports(now).take(MAX_TRACKED) {
             // Record each move only once, even if several reads observe it.
-            let known = self.moving.get(&key);
-            if known.is_none_or(|moves| seen_at_both > moves.last_at_two_ports) {
+            let tracked = self.moving.get(&key);
+            if tracked.is_none_or(|moves| seen_at_both > moves.last_at_two_ports) {
                 self.record_move(key, ports, now);
             }
             if let Some(moves) = self.moving.get_mut(&key) {
@@ -84,24 +84,27 @@ impl Forwarding {
         let previous = self.last.ports.take();
         self.is_listed = snapshot.ports.is_some();
         if let Some(ports) = &snapshot.ports {
+            // Find active MACs that the listing lacks.
             let mut missing = BTreeMap::new();
             let learnable_macs = neighbors.learnable_macs(now);
-            for (key, last) in learnable_macs.filter(|(key, _)| !ports.contains_key(key)) {
+            for (key, last_frame) in learnable_macs.filter(|(key, _)| !ports.contains_key(key)) {
                 if missing.len() < MAX_TRACKED {
-                    let known = self.missing.get(&key);
-                    let since = known.map_or(now, |known| known.since);
+                    let tracked = self.missing.get(&key);
+                    let since = tracked.map_or(now, |tracked| tracked.since);
                     let absence = missing.entry(key).or_insert(Absence {
                         since,
                         has_sent: false,
-                        had_sent_at_previous_listing: known.is_some_and(|known| known.has_sent),
+                        had_sent_at_previous_listing: tracked
+                            .is_some_and(|tracked| tracked.has_sent),
                     });
                     // After a table flush, a MAC is expected to be missing until it next sends a
                     // frame.
-                    absence.has_sent |= last > since;
+                    absence.has_sent |= last_frame > since;
                 }
             }
             self.missing = missing;
 
+            // Find MACs whose port has changed since the previous listing.
             for (key, port) in ports {
                 let previous = previous.as_ref().and_then(|previous| previous.get(key));
                 if let Some(previous) = previous.filter(|previous| *previous != port) {
@@ -166,11 +169,11 @@ impl Forwarding {
 
     /// Whether the latest listing has an entry in this VLAN.
     pub(crate) fn has_vlan(&self, vlan: u16) -> bool {
-        let all = (vlan, Mac([0; 6]))..=(vlan, Mac([0xff; 6]));
+        let vlan_keys = (vlan, Mac([0; 6]))..=(vlan, Mac([0xff; 6]));
         self.last
             .ports
             .as_ref()
-            .is_some_and(|ports| ports.range(all).next().is_some())
+            .is_some_and(|ports| ports.range(vlan_keys).next().is_some())
     }
 
     /// Returns the MACs that the bridge fails to learn. A missing MAC qualifies if it sends a frame
@@ -184,7 +187,7 @@ impl Forwarding {
     }
 
     /// Returns each flapping MAC and the ports it moves between.
-    pub fn moving(&self) -> impl Iterator<Item = (FdbKey, &BTreeSet<Arc<str>>)> {
+    pub fn flapping_macs(&self) -> impl Iterator<Item = (FdbKey, &BTreeSet<Arc<str>>)> {
         self.moving
             .iter()
             .filter(|(_, moves)| moves.reads >= MIN_READS)
@@ -212,27 +215,28 @@ mod tests {
 
     #[test]
     fn mac_is_reported_only_after_repeated_moves() {
-        let mut table = Forwarding::default();
-        let moving = |table: &mut Forwarding, port, second: u64| {
-            table.take(
+        let mut table = FdbHistory::default();
+        // Reads the FDB with `MAC_A` on `port`, and returns each flapping MAC with its port count.
+        let flapping_after = |table: &mut FdbHistory, port, second: u64| {
+            table.update(
                 snapshot(Some(port)),
                 &NeighborTable::default(),
                 Millis(second * 1_000),
             );
             table
-                .moving()
+                .flapping_macs()
                 .map(|(key, ports)| (key, ports.len()))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(moving(&mut table, "eth1", 0), []);
+        assert_eq!(flapping_after(&mut table, "eth1", 0), []);
         // A virtual machine migrates, or a bond fails over.
         for second in [2, 4, 6, 8] {
-            assert_eq!(moving(&mut table, "veth2", second), []);
+            assert_eq!(flapping_after(&mut table, "veth2", second), []);
         }
-        assert_eq!(moving(&mut table, "eth1", 20), []);
-        assert_eq!(moving(&mut table, "veth2", 22), []);
-        assert_eq!(moving(&mut table, "eth1", 24), [(MAC_A, 2)]);
-        assert_eq!(moving(&mut table, "eth1", 37), []);
+        assert_eq!(flapping_after(&mut table, "eth1", 20), []);
+        assert_eq!(flapping_after(&mut table, "veth2", 22), []);
+        assert_eq!(flapping_after(&mut table, "eth1", 24), [(MAC_A, 2)]);
+        assert_eq!(flapping_after(&mut table, "eth1", 37), []);
     }
 
     /// Builds a neighbour table from `(MAC, port, last seen in seconds)` tuples.
@@ -253,72 +257,75 @@ mod tests {
                 last: Millis(second * 1_000),
                 last_answer: None,
             });
-        neighbors.read(senders, 1, Millis(0));
+        neighbors.update(senders, 1, Millis(0));
         neighbors
     }
 
     #[test]
     fn flapping_is_detected_even_if_fdb_is_unchanged() {
-        let mut table = Forwarding::default();
-        let mut is_moving = |at_eth1, at_veth2, second: u64| {
+        let mut table = FdbHistory::default();
+        // Takes the times of the last frame on each port and of the FDB read, in seconds.
+        let mut is_flapping = |at_eth1, at_veth2, second: u64| {
             let neighbors = neighbor_table(&[(MAC_A, "eth1", at_eth1), (MAC_A, "veth2", at_veth2)]);
-            table.take(snapshot(Some("eth1")), &neighbors, Millis(second * 1_000));
-            table.moving().count() > 0
+            table.update(snapshot(Some("eth1")), &neighbors, Millis(second * 1_000));
+            table.flapping_macs().count() > 0
         };
         // A virtual machine migrates.
-        assert!([2, 4, 6, 8].map(|second| is_moving(1, second, second)) == [false; 4]);
+        assert!([2, 4, 6, 8].map(|second| is_flapping(1, second, second)) == [false; 4]);
         assert!(
-            [20, 22, 24].map(|second| is_moving(second, second, second)) == [false, false, true]
+            [20, 22, 24].map(|second| is_flapping(second, second, second)) == [false, false, true]
         );
     }
 
     #[test]
     fn consecutive_moves_by_different_hosts_are_not_flapping() {
-        let mut table = Forwarding::default();
+        let mut table = FdbHistory::default();
         for second in [2, 4, 6, 8, 10] {
             let mut hosts = vec![(MAC_A, "eth1", 1), (MAC_A, "veth2", second)];
             if second > 5 {
                 hosts.extend([(MAC_B, "eth1", 5), (MAC_B, "veth2", second)]);
             }
-            table.take(
+            table.update(
                 snapshot(Some("eth1")),
                 &neighbor_table(&hosts),
                 Millis(second * 1_000),
             );
-            assert_eq!(table.moving().count(), 0);
+            assert_eq!(table.flapping_macs().count(), 0);
         }
     }
 
     #[test]
     fn single_move_is_not_flapping_when_fdb_read_is_delayed() {
-        let mut table = Forwarding::default();
+        let mut table = FdbHistory::default();
         for ms in [3_900, 4_050, 6_050] {
             let neighbors = neighbor_table(&[(MAC_A, "eth1", 3), (MAC_A, "veth2", ms / 1_000)]);
-            table.take(snapshot(Some("eth1")), &neighbors, Millis(ms));
-            assert_eq!(table.moving().count(), 0, "{ms}");
+            table.update(snapshot(Some("eth1")), &neighbors, Millis(ms));
+            assert_eq!(table.flapping_macs().count(), 0, "{ms}");
         }
     }
 
     #[test]
     fn frame_just_after_listing_is_not_reported_as_unlearnt() {
-        let mut table = Forwarding::default();
-        let mut not_learnt = |port, seen: u64, now: u64| {
-            let neighbors = neighbor_table(&[(MAC_B, "eth1", seen)]);
-            table.take(snapshot(Some(port)), &neighbors, Millis(now * 1_000));
+        let mut table = FdbHistory::default();
+        let mut not_learnt = |port, last_frame_s: u64, now: u64| {
+            let neighbors = neighbor_table(&[(MAC_B, "eth1", last_frame_s)]);
+            table.update(snapshot(Some(port)), &neighbors, Millis(now * 1_000));
             table.not_learnt().count()
         };
         // The table was flushed, and the host sends a frame between the FDB listing and the eBPF
         // reading.
         assert_eq!(
-            [(1, 2), (4, 4)].map(|(seen, now)| not_learnt("eth1", seen, now)),
+            [(1, 2), (4, 4)].map(|(last_frame_s, now)| not_learnt("eth1", last_frame_s, now)),
             [0, 0]
         );
     }
 
     #[test]
     fn unicast_ndp_sender_is_not_expected_in_fdb() {
-        for (frames, missing) in [([1, 1, 0], 0), ([0, 0, 1], 1)] {
-            let mut table = Forwarding::default();
+        let request_and_reply = [1, 1, 0];
+        let announcement = [0, 0, 1];
+        for (frames, missing) in [(request_and_reply, 0), (announcement, 1)] {
+            let mut table = FdbHistory::default();
             for now in [2_000, 4_000, 6_000].map(Millis) {
                 let sender = SenderCounts {
                     place: VlanAddress {
@@ -334,8 +341,8 @@ mod tests {
                     last_answer: None,
                 };
                 let mut neighbors = NeighborTable::default();
-                neighbors.read([sender], 1, now);
-                table.take(snapshot(Some("eth1")), &neighbors, now);
+                neighbors.update([sender], 1, now);
+                table.update(snapshot(Some("eth1")), &neighbors, now);
             }
             assert_eq!(table.not_learnt().count(), missing, "{frames:?}");
         }
@@ -343,10 +350,10 @@ mod tests {
 
     #[test]
     fn active_host_missing_from_fdb_is_reported() {
-        let mut table = Forwarding::default();
-        let mut not_learnt = |port, seen: u64, now: u64| {
-            let neighbors = neighbor_table(&[MAC_A, MAC_B].map(|key| (key, "eth1", seen)));
-            table.take(snapshot(port), &neighbors, Millis(now * 1_000));
+        let mut table = FdbHistory::default();
+        let mut not_learnt = |port, last_frame_s: u64, now: u64| {
+            let neighbors = neighbor_table(&[MAC_A, MAC_B].map(|key| (key, "eth1", last_frame_s)));
+            table.update(snapshot(port), &neighbors, Millis(now * 1_000));
             table.not_learnt().collect::<Vec<_>>()
         };
         assert_eq!(not_learnt(Some("eth1"), 1, 2), []);

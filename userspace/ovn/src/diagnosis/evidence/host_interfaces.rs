@@ -52,7 +52,16 @@ impl HostInterfaces {
 pub struct HostTraffic {
     /// Incoming frame counts per sender on the host's VLANs, as of the last reading. Bounded by the
     /// size of the eBPF maps.
-    last_counts: BTreeMap<(Arc<str>, VlanAddress, Mac, bool), u64>,
+    last_counts: BTreeMap<SenderKey, u64>,
+}
+
+/// Identifies one sender's eBPF counters on one interface.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SenderKey {
+    interface: Arc<str>,
+    address: VlanAddress,
+    mac: Mac,
+    is_proxied: bool,
 }
 
 impl HostTraffic {
@@ -65,6 +74,7 @@ impl HostTraffic {
         host: &HostInterfaces,
         reading: &mut [InterfaceSenders],
     ) -> BTreeMap<Arc<str>, u64> {
+        // A sender without a port is outgoing. `place` is the VLAN and IP address that it claims.
         let is_from_host = |sender: &&SenderCounts| {
             sender.port.is_none()
                 && host.macs.contains_key(&sender.mac)
@@ -79,27 +89,28 @@ impl HostTraffic {
         let sent: BTreeSet<_> = sent.map(|sender| (sender.place, sender.mac)).collect();
 
         let previous = std::mem::take(&mut self.last_counts);
-        let mut frames = BTreeMap::new();
+        let mut new_frames = BTreeMap::new();
         for (interface, senders) in reading {
             let intercepted = senders.extract_if(.., |sender| {
                 host.intercepts(group, interface, sender.place.vlan)
             });
             for sender in intercepted.filter(|sender| sender.port.is_some()) {
-                let key = (
-                    Arc::clone(interface),
-                    sender.place,
-                    sender.mac,
-                    sender.is_proxied,
-                );
+                let key = SenderKey {
+                    interface: Arc::clone(interface),
+                    address: sender.place,
+                    mac: sender.mac,
+                    is_proxied: sender.is_proxied,
+                };
                 let total: u64 = sender.frames.iter().sum();
                 // The counter restarts if the eBPF program evicted the sender in the meantime.
                 let before = previous.get(&key).filter(|before| **before <= total);
-                *frames.entry(Arc::clone(interface)).or_default() += total - before.unwrap_or(&0);
+                *new_frames.entry(Arc::clone(interface)).or_default() +=
+                    total - before.unwrap_or(&0);
                 self.last_counts.insert(key, total);
             }
             senders.retain(|sender| !sent.contains(&(sender.place, sender.mac)));
         }
-        frames
+        new_frames
     }
 }
 
@@ -109,9 +120,16 @@ mod tests {
     use crate::{base::time::Millis, fixtures::Recorded};
 
     const PEER: Mac = Mac([2, 0, 0, 0, 0, 9]);
-    const MEMBER: Mac = Mac([2, 0, 0, 0, 0, 2]);
+    const BOND_MEMBER: Mac = Mac([2, 0, 0, 0, 0, 2]);
 
-    fn sender(vlan: u16, mac: Mac, is_incoming: bool, requests: u64) -> SenderCounts {
+    fn outgoing(vlan: u16, mac: Mac, requests: u64) -> SenderCounts {
+        SenderCounts {
+            port: None,
+            ..incoming(vlan, mac, requests)
+        }
+    }
+
+    fn incoming(vlan: u16, mac: Mac, requests: u64) -> SenderCounts {
         SenderCounts {
             place: VlanAddress {
                 vlan,
@@ -119,7 +137,7 @@ mod tests {
             },
             mac,
             is_proxied: false,
-            port: is_incoming.then(|| "bond0".into()),
+            port: Some("bond0".into()),
             frames: [requests, 0, 0],
             first: Millis(0),
             last: Millis(0),
@@ -128,7 +146,7 @@ mod tests {
     }
 
     /// Runs the filter. Returns the remaining senders and the new frame count on host VLAN 300.
-    fn read(
+    fn run_filter(
         traffic: &mut HostTraffic,
         datapath: &str,
         senders: &[SenderCounts],
@@ -137,7 +155,7 @@ mod tests {
         group.datapath_type = datapath.into();
         let uplink = Arc::clone(group.uplink_name());
         let host = HostInterfaces {
-            macs: [MEMBER, group.bridge_mac]
+            macs: [BOND_MEMBER, group.bridge_mac]
                 .map(|mac| (mac, "eth1".into()))
                 .into(),
             vlans: [(Arc::clone(&uplink), 300)].into(),
@@ -152,24 +170,26 @@ mod tests {
     #[test]
     fn host_vlan_frames_only_reach_userspace_datapath() {
         let mut traffic = HostTraffic::default();
-        for (requests, new) in [(5, 5), (8, 3), (2, 2)] {
-            let senders = [200, 300].map(|vlan| sender(vlan, PEER, true, requests));
+        for (requests, new_frames) in [(5, 5), (8, 3), (2, 2)] {
+            let senders = [200, 300].map(|vlan| incoming(vlan, PEER, requests));
             assert_eq!(
-                read(&mut traffic, "system", &senders),
-                (senders[..1].to_vec(), new)
+                run_filter(&mut traffic, "system", &senders),
+                (senders[..1].to_vec(), new_frames)
             );
         }
-        let senders = vec![sender(300, PEER, true, 1)];
-        assert_eq!(read(&mut traffic, "netdev", &senders), (senders, 0));
+        let senders = vec![incoming(300, PEER, 1)];
+        assert_eq!(run_filter(&mut traffic, "netdev", &senders), (senders, 0));
     }
 
     #[test]
     fn filter_drops_bond_member_but_keeps_pod_and_second_nic() {
-        let remaining =
-            |senders: &[_]| read(&mut HostTraffic::default(), "system", senders).0.len();
-        let sent = sender(0, MEMBER, false, 1);
-        let incoming = sender(0, MEMBER, true, 1);
-        assert_eq!(remaining(&[sent, incoming.clone()]), 0);
-        assert_eq!(remaining(&[incoming, sender(0, PEER, false, 1)]), 2);
+        let remaining = |senders: &[_]| {
+            let (kept, _) = run_filter(&mut HostTraffic::default(), "system", senders);
+            kept.len()
+        };
+        let sent = outgoing(0, BOND_MEMBER, 1);
+        let received = incoming(0, BOND_MEMBER, 1);
+        assert_eq!(remaining(&[sent, received.clone()]), 0);
+        assert_eq!(remaining(&[received, outgoing(0, PEER, 1)]), 2);
     }
 }

@@ -4,6 +4,9 @@
 //! [`NeighborTable`] tracks the ARP and NDP frames that hosts send, and [`RequestTable`] tracks
 //! this node's requests. [`Destinations`] records whether pod traffic is answered, and [`Bindings`]
 //! exposes the MACs that the routers use.
+//!
+//! A MAC "claims" an address by sending ARP or NDP as its owner. Conflicting claims form a
+//! "dispute". A "reading" is one poll of the eBPF counters, normally every 2 s.
 
 mod attempts;
 mod blind_spot;
@@ -23,17 +26,17 @@ mod uplink_counts;
 
 pub(super) use self::{
     attempts::Answers,
-    dispute::{Dispute, DisputeKind},
+    dispute::{Dispute, DisputeKind, RecentChanges},
     neighbor_table::MAX_NEIGHBOURS,
     node_objects::{disagreements, is_link_local},
-    request_table::{RETRY_MS, Series, Target},
+    request_table::{RETRY_MS, RequestHistory, Series},
     router_bindings::BindingIndex,
 };
 pub use self::{
     attempts::{Attempts, Destination, Destinations},
     blind_spot::BlindSpot,
     claim::Claim,
-    fdb_history::{FdbSnapshot, Forwarding},
+    fdb_history::{FdbHistory, FdbSnapshot},
     frame_counts::{FdbKey, RequestCounts, SenderCounts, VlanAddress},
     host_interfaces::{ArpResponder, HostInterfaces, HostTraffic},
     neighbor_table::{NeighborTable, Rate},

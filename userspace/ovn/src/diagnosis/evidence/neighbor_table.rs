@@ -1,5 +1,8 @@
 //! A bounded table that records which MACs claim which IP addresses, built from periodic readings
 //! of the eBPF program's ARP and NDP counters.
+//!
+//! A MAC "claims" an address by sending ARP or NDP as its owner. A "reading" is one poll of the
+//! eBPF counters, normally every 2 s.
 
 use std::{
     cell::LazyCell,
@@ -19,6 +22,8 @@ pub(crate) const MAX_NEIGHBOURS: usize = 10_000;
 /// Two frames from one MAC within this many ms are considered simultaneous. The window spans at
 /// most two FDB reads, so a single move is counted at most twice.
 const SIMULTANEOUS_MS: u64 = 4_000;
+/// How many VLANs are searched for an address.
+const MAX_SEARCHED_VLANS: usize = 64;
 
 /// The rate of incoming ARP and NDP frames between the last two readings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,70 +51,75 @@ pub struct NeighborTable {
 }
 
 impl NeighborTable {
-    /// Stores the outgoing request counts for the next [`read`](Self::read). Pass `None` if they
-    /// are unavailable. Replies from varying MACs are then treated as a dispute, unless they are
-    /// the virtual MACs of load-sharing routers.
+    /// Stores the outgoing request counts for the next [`update`](Self::update). Pass `None` if
+    /// they are unavailable. Replies from varying MACs are then treated as a dispute, unless they
+    /// are the virtual MACs of load-sharing routers.
     #[doc(hidden)]
-    pub fn read_requests(&mut self, counts: Option<&[RequestCounts]>) {
+    pub fn update_requests(&mut self, counts: Option<&[RequestCounts]>) {
         self.requests.update(counts, self.read_at);
     }
 
     /// Updates the table from one reading of the eBPF maps. `frames` is the number of incoming ARP
     /// and NDP frames since the last reading.
-    pub fn read(
+    pub fn update(
         &mut self,
-        claimed: impl IntoIterator<Item = SenderCounts>,
+        senders: impl IntoIterator<Item = SenderCounts>,
         frames: u64,
         now: Millis,
     ) {
-        let before = self.read_at.replace(now);
-        let mut by_mac = BTreeMap::<Mac, u64>::new();
+        let previous_reading = self.read_at.replace(now);
+        let mut frames_by_mac = BTreeMap::<Mac, u64>::new();
         let mut active: BTreeSet<_> = self.requests.addresses_with_early_replies().collect();
         let mut requests_out = 0;
         let mut replies_in = 0;
 
         // Skip senders that have been idle since the last reading. They are either already in the
         // table or were evicted.
-        let claimed = claimed.into_iter();
-        for claimed in claimed.filter(|sender| before.is_none_or(|before| sender.last >= before)) {
-            self.vlans.insert(claimed.place.vlan);
-            let neighbour = self.neighbours.entry(claimed.place).or_default();
-            let [requests, replies, announcements] = neighbour.record_sender(&claimed, before);
-            match claimed.port {
+        let senders = senders.into_iter();
+        for sender in
+            senders.filter(|sender| previous_reading.is_none_or(|read_at| sender.last >= read_at))
+        {
+            let key = sender.place;
+            self.vlans.insert(key.vlan);
+            let neighbour = self.neighbours.entry(key).or_default();
+            let [requests, replies, announcements] =
+                neighbour.record_sender(&sender, previous_reading);
+            // Only incoming frames have a port.
+            match sender.port {
                 Some(_) => replies_in += replies,
                 None => requests_out += requests,
             }
-            let new = requests + replies + announcements;
-            if new > 0 {
-                active.insert(claimed.place);
-                if claimed.port.is_some() {
-                    *by_mac.entry(claimed.mac).or_default() += new;
+            let new_frames = requests + replies + announcements;
+            if new_frames > 0 {
+                active.insert(key);
+                if sender.port.is_some() {
+                    *frames_by_mac.entry(sender.mac).or_default() += new_frames;
                 }
             }
         }
 
-        for place in active {
-            if let Some(neighbour) = self.neighbours.get_mut(&place) {
+        for key in active {
+            if let Some(neighbour) = self.neighbours.get_mut(&key) {
                 // Every unconfigured host sends from the unspecified address, so that is not a
-                // dispute.
-                let before = if place.address.is_unspecified() {
+                // dispute. Without a previous reading, `detect_changes` opens none.
+                let previous_reading = if key.address.is_unspecified() {
                     None
                 } else {
-                    before
+                    previous_reading
                 };
-                let replies = self.requests.match_replies(place, &neighbour.claims, now);
-                neighbour.detect_changes(replies, before, now);
+                let replies = self.requests.match_replies(key, &neighbour.claims, now);
+                neighbour.detect_changes(replies, previous_reading, now);
             }
         }
 
         let per_second = |frames: u64| {
-            let ms = before.map_or(u64::MAX, |before| now.since(before).max(1));
+            let ms = previous_reading.map_or(u64::MAX, |read_at| now.since(read_at).max(1));
             frames.saturating_mul(1_000).saturating_add(ms / 2) / ms
         };
-        let most = by_mac.into_iter().max_by_key(|(_, frames)| *frames);
+        let busiest = frames_by_mac.into_iter().max_by_key(|(_, frames)| *frames);
         self.rate = Rate {
             frames: per_second(frames),
-            most: most.map(|(mac, frames)| (mac, per_second(frames))),
+            most: busiest.map(|(mac, frames)| (mac, per_second(frames))),
         };
         self.previous_solicited_rates = [self.solicited_rate, self.previous_solicited_rates[0]];
         self.solicited_rate = per_second(requests_out.min(replies_in));
@@ -124,8 +134,8 @@ impl NeighborTable {
     /// Records that a broadcast ARP request or multicast NS for an address was sent between `after`
     /// and `before`.
     #[doc(hidden)]
-    pub fn note_broadcast(&mut self, place: VlanAddress, after: Millis, before: Millis) {
-        if let Some(neighbour) = self.neighbours.get_mut(&place) {
+    pub fn note_broadcast(&mut self, key: VlanAddress, after: Millis, before: Millis) {
+        if let Some(neighbour) = self.neighbours.get_mut(&key) {
             neighbour.note_broadcast(after, before);
         }
     }
@@ -133,26 +143,26 @@ impl NeighborTable {
     /// Closes disputes where at most one host replied to a broadcast request. `host` is the
     /// kernel's neighbour table.
     #[doc(hidden)]
-    pub fn follow_repairs(
+    pub fn close_repaired_disputes(
         &mut self,
         bindings: Option<Bindings<'_>>,
         host: &BTreeMap<IpAddr, Mac>,
         now: Millis,
     ) {
         let rows = LazyCell::new(|| bindings.map(Bindings::index));
-        let all = self.neighbours.iter_mut();
-        for (place, neighbour) in all.filter(|(_, neighbour)| neighbour.is_disputed(now)) {
-            let address = place.address;
+        let neighbours = self.neighbours.iter_mut();
+        for (key, neighbour) in neighbours.filter(|(_, neighbour)| neighbour.is_disputed(now)) {
+            let address = key.address;
             let has_row = rows
                 .as_ref()
                 .is_none_or(|rows| !rows.macs(address).is_empty());
-            // `host` omits stale entries, but they reappear once the kernel has probed them by
-            // unicast.
+            // If the kernel has an entry, the last request may have been its unicast probe, which
+            // proves nothing. `host` omits stale entries, but they reappear once probed.
             let is_in_host_table = host.contains_key(&address);
             let request = if is_in_host_table {
                 None
             } else {
-                self.requests.last_sent(*place)
+                self.requests.last_sent(*key)
             };
             neighbour.check_repair(has_row || is_in_host_table, request, now);
         }
@@ -165,16 +175,16 @@ impl NeighborTable {
         if self.neighbours.len() <= MAX_NEIGHBOURS {
             return;
         }
-        let mut places: Vec<_> = self
+        let mut by_lifetime: Vec<_> = self
             .neighbours
             .iter()
-            .map(|(at, neighbour)| (neighbour.lifetime_ms(), neighbour.last_seen(), *at))
+            .map(|(key, neighbour)| (neighbour.lifetime_ms(), neighbour.last_seen(), *key))
             .collect();
-        places.sort_unstable();
+        by_lifetime.sort_unstable();
         // Leave some headroom to avoid sorting on every reading.
-        let excess = places.len() - MAX_NEIGHBOURS * 9 / 10;
-        for (_, _, place) in places.iter().take(excess) {
-            self.neighbours.remove(place);
+        let excess = by_lifetime.len() - MAX_NEIGHBOURS * 9 / 10;
+        for (_, _, key) in by_lifetime.iter().take(excess) {
+            self.neighbours.remove(key);
         }
     }
 
@@ -192,13 +202,13 @@ impl NeighborTable {
 
     /// The neighbour at an address, if a frame has claimed that address.
     #[must_use]
-    pub fn get(&self, place: VlanAddress) -> Option<&Neighbour> {
-        self.neighbours.get(&place)
+    pub fn get(&self, key: VlanAddress) -> Option<&Neighbour> {
+        self.neighbours.get(&key)
     }
 
     /// Returns the source MAC and last-seen time for ARP and NDP received in the last 10 s,
     /// excluding proxied claims. A MAC appears once per address and port.
-    pub fn heard(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
+    pub fn recent_senders(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         self.neighbours
             .values()
             .flat_map(|neighbour| &neighbour.claims)
@@ -206,16 +216,16 @@ impl NeighborTable {
             .map(|claim| ((claim.place.vlan, claim.mac), claim.last))
     }
 
-    /// Like [`heard`](Self::heard), but limited to frames that the bridge learns from. For NDP that
-    /// means announcements only, because OVN-Kubernetes forwards unicast NDP without using
-    /// `NORMAL`.
+    /// Like [`recent_senders`](Self::recent_senders), but limited to frames that the bridge learns
+    /// from. For NDP that means announcements only, because OVN-Kubernetes forwards unicast NDP
+    /// without using `NORMAL`.
     pub(crate) fn learnable_macs(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
-        let outside = self
+        let received = self
             .neighbours
             .values()
             .flat_map(|neighbour| &neighbour.claims)
             .filter(|claim| !claim.is_proxied && claim.port.is_some());
-        outside.filter_map(move |claim| {
+        received.filter_map(move |claim| {
             let last = if claim.place.address.is_ipv4() {
                 claim.last
             } else {
@@ -231,24 +241,22 @@ impl NeighborTable {
 
     /// Finds addresses whose most recent incoming MAC was seen on two ports within the last 4 s.
     /// Yields the MAC, both ports, and the earlier of the two last-seen times.
-    pub fn at_two_ports(
+    pub fn macs_on_two_ports(
         &self,
         now: Millis,
     ) -> impl Iterator<Item = (FdbKey, [&Arc<str>; 2], Millis)> {
-        self.neighbours
-            .iter()
-            .filter_map(move |(place, neighbour)| {
-                let mut recent = neighbour
-                    .claims
-                    .iter()
-                    .filter(|claim| !claim.is_proxied)
-                    .filter(|claim| now.since(claim.last) < SIMULTANEOUS_MS)
-                    .filter_map(|claim| Some((claim.mac, claim.port.as_ref()?, claim.last)));
-                let (mac, port, last) = recent.next()?;
-                let (_, other, other_last) =
-                    recent.find(|(other_mac, other, _)| *other_mac == mac && *other != port)?;
-                Some(((place.vlan, mac), [port, other], last.min(other_last)))
-            })
+        self.neighbours.iter().filter_map(move |(key, neighbour)| {
+            let mut recent = neighbour
+                .claims
+                .iter()
+                .filter(|claim| !claim.is_proxied)
+                .filter(|claim| now.since(claim.last) < SIMULTANEOUS_MS)
+                .filter_map(|claim| Some((claim.mac, claim.port.as_ref()?, claim.last)));
+            let (mac, port, last) = recent.next()?;
+            let (_, other, other_last) =
+                recent.find(|(other_mac, other, _)| *other_mac == mac && *other != port)?;
+            Some(((key.vlan, mac), [port, other], last.min(other_last)))
+        })
     }
 
     /// The rate of incoming ARP and NDP frames at the last reading.
@@ -272,7 +280,7 @@ impl NeighborTable {
 
     /// The VLANs on which incoming frames have claimed an address within the last 10 s. Only the 64
     /// lowest VLANs seen are searched, since hosts can forge thousands.
-    pub(crate) fn vlans_of(&self, address: IpAddr, now: Millis) -> Vec<u16> {
+    pub(crate) fn vlans_claiming(&self, address: IpAddr, now: Millis) -> Vec<u16> {
         let has_recent_claim = |vlan: &u16| {
             let neighbour = self.get(VlanAddress {
                 vlan: *vlan,
@@ -288,7 +296,7 @@ impl NeighborTable {
         self.vlans
             .iter()
             .copied()
-            .take(64)
+            .take(MAX_SEARCHED_VLANS)
             .filter(has_recent_claim)
             .collect()
     }

@@ -1,5 +1,9 @@
 //! Tracks the MACs that claim a single IP address, and distinguishes address conflicts from
 //! failovers and load sharing.
+//!
+//! A MAC "claims" an address by sending ARP or NDP as its owner. Conflicting claims form a
+//! "dispute". A "reading" is one poll of the eBPF counters, normally every 2 s. It gives only
+//! counts and timestamps per MAC, so the order of frames has to be inferred.
 
 use std::{
     cmp::Reverse,
@@ -10,8 +14,8 @@ use std::{
 use super::{
     Claim, SenderCounts, are_forwarders,
     claim::RECENT_MS,
-    dispute::{Broadcast, Dispute, DisputeKind, SETTLED_MS},
-    reply_balance::Replies,
+    dispute::{BroadcastWindow, Dispute, DisputeKind, RecentChanges, SETTLED_MS},
+    reply_balance::ReplyPattern,
 };
 use crate::{base::time::Millis, ids::Mac};
 
@@ -35,7 +39,7 @@ const SAME_REQUEST_MS: u64 = 200;
 /// Two claims within this many ms are considered simultaneous.
 const SIMULTANEOUS_MS: u64 = 1_000;
 /// The request retransmission interval, in ms. A reading may fall between a request and its retry.
-const REPEAT_MS: u64 = 1_000;
+const RETRANSMIT_MS: u64 = 1_000;
 
 /// How often the replying MAC must change before we assume load sharing. A failover followed by a
 /// failback only causes two changes.
@@ -67,12 +71,12 @@ pub struct Neighbour {
     /// When the MAC changed during the last `RECENT_MS` while the previous MAC stayed active.
     overlaps: VecDeque<Millis>,
     /// The current run of requests that each received a single reply, but from varying MACs.
-    sharing: Option<Sharing>,
+    sharing: Option<LoadSharing>,
     /// The last reading in which several MACs replied to the same request.
     duplicate_at: Option<Millis>,
     dispute: Option<Box<Dispute>>,
     /// A request broadcast during the dispute whose replies have not been evaluated yet.
-    broadcast: Option<Broadcast>,
+    broadcast: Option<BroadcastWindow>,
     /// The time of the last reading. Only set if the address was disputed and neither the host nor
     /// any router had resolved it.
     unresolved_at: Option<Millis>,
@@ -80,7 +84,7 @@ pub struct Neighbour {
 
 /// A run of replies from varying MACs, which suggests load sharing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Sharing {
+struct LoadSharing {
     /// When the first MAC in the run last replied.
     since: Millis,
     changes: usize,
@@ -90,7 +94,7 @@ struct Sharing {
 
 /// How the sending MAC changed during one reading, for one kind of frame.
 #[derive(Clone, Copy, Debug, Default)]
-struct Changes {
+struct MacChanges {
     /// A lower bound on the number of changes.
     count: usize,
     /// Whether the previous host kept sending.
@@ -128,7 +132,8 @@ impl Neighbour {
     /// Records that a request for the address was broadcast between `after` and `before`.
     pub(super) fn note_broadcast(&mut self, after: Millis, before: Millis) {
         if self.is_disputed(before) {
-            self.broadcast.get_or_insert(Broadcast { after, before });
+            self.broadcast
+                .get_or_insert(BroadcastWindow { after, before });
         }
     }
 
@@ -178,7 +183,7 @@ impl Neighbour {
         let new_dispute = |kind, macs| Dispute {
             kind,
             macs,
-            changes: self.changes(now),
+            changes: self.recent_mac_changes(now),
             at: now,
             is_repaired: false,
         };
@@ -228,13 +233,16 @@ impl Neighbour {
 
     /// Returns a lower bound on the number of MAC changes within `DISPUTE_MS`, and the period they
     /// span up to `now`, in seconds.
-    pub(crate) fn changes(&self, now: Millis) -> (usize, u64) {
-        let first = self
+    pub(crate) fn recent_mac_changes(&self, now: Millis) -> RecentChanges {
+        let span_ms = self
             .mac_changes
             .front()
             .map_or(0, |first| now.since(*first));
         // Changes are timestamped at the end of a reading, so add 2 s to cover the first one.
-        (self.mac_changes.len(), first.div_ceil(1_000) + 2)
+        RecentChanges {
+            count: self.mac_changes.len(),
+            seconds: span_ms.div_ceil(1_000) + 2,
+        }
     }
 
     /// When a host last sent a reply or an announcement for the address.
@@ -300,10 +308,7 @@ impl Neighbour {
 
     /// Returns the MACs that take turns replying.
     fn sharing_macs(&self, now: Millis) -> BTreeSet<Mac> {
-        let Some(sharing) = self
-            .sharing
-            .filter(|series| series.changes >= SHARING_CHANGES)
-        else {
+        let Some(sharing) = self.sharing.filter(|run| run.changes >= SHARING_CHANGES) else {
             return BTreeSet::new();
         };
         let is_member = |at: Millis| at >= sharing.since && now.since(at) < REPLY_VALID_MS;
@@ -331,20 +336,22 @@ impl Neighbour {
 
     /// Whether an existing MAC and a new one (first seen around `before` or later) replied to the
     /// same request. In a failover, the old MAC would be silent.
-    fn has_two_answers(&self, before: Millis) -> bool {
+    fn has_duplicate_replies(&self, before: Millis) -> bool {
         let mut answers = self
             .claims
             .iter()
-            .filter(|claim| before.since(claim.first) < REPEAT_MS)
+            .filter(|claim| before.since(claim.first) < RETRANSMIT_MS)
             .filter_map(|new| Some((new, new.last_answer?)));
         answers.any(|(new, answer)| {
-            let is_same = |at: Millis| {
+            let answers_same_request = |at: Millis| {
                 at > new.first && at.since(answer).max(answer.since(at)) < SAME_REQUEST_MS
             };
             self.claims
                 .iter()
                 .filter(|other| other.mac != new.mac)
-                .any(|other| other.first <= new.first && other.last_answer.is_some_and(is_same))
+                .any(|other| {
+                    other.first <= new.first && other.last_answer.is_some_and(answers_same_request)
+                })
         })
     }
 
@@ -361,14 +368,14 @@ impl Neighbour {
                 && sender.last.since(claim.last) < FORWARDED_MS
         };
         if let Some(claim) = self.claims.iter_mut().find(is_forwarded) {
-            claim.has_left = true;
+            claim.was_sent_on_uplink = true;
             return [0; 3];
         }
-        let is_same = |claim: &&mut Claim| {
+        let is_same_sender = |claim: &&mut Claim| {
             (claim.mac, claim.is_proxied) == (sender.mac, sender.is_proxied)
                 && claim.port == sender.port
         };
-        if let Some(claim) = self.claims.iter_mut().find(is_same) {
+        if let Some(claim) = self.claims.iter_mut().find(is_same_sender) {
             return claim.update(sender);
         }
         if self.claims.len() < MAX_CLAIMS {
@@ -383,8 +390,13 @@ impl Neighbour {
 
     /// Detects MAC changes, load sharing and disputes since the previous reading at `before`. Also
     /// sorts `claims` and resets their new-frame counters.
-    pub(crate) fn detect_changes(&mut self, replies: Replies, before: Option<Millis>, now: Millis) {
-        let previous = self.mac();
+    pub(crate) fn detect_changes(
+        &mut self,
+        replies: ReplyPattern,
+        before: Option<Millis>,
+        now: Millis,
+    ) {
+        let previous_mac = self.mac();
         self.claims
             .sort_by_key(|claim| Reverse((claim.last, claim.first)));
         let senders = self.macs_where(|claim| claim.new_frames != [0; 3]);
@@ -412,32 +424,32 @@ impl Neighbour {
 
         // The order of frames in the first reading is unknown.
         let Some(before) = before else { return };
-        if previous != self.mac()
-            || senders.len() > 1 && unsolicited.count + reply_changes.count > 0
-        {
+        let has_alternated = senders.len() > 1 && unsolicited.count + reply_changes.count > 0;
+        if previous_mac != self.mac() || has_alternated {
             self.changed = Some(now);
         }
 
+        // Decide whether the replies indicate load sharing or a duplicate address.
         let was_duplicate = self
             .duplicate_at
             .is_some_and(|at| now.since(at) < REPLY_VALID_MS);
         let mut is_duplicate = false;
         match replies {
-            Replies::OneEach => {
-                self.note_sharing(
-                    std::mem::take(&mut reply_changes).count,
-                    previous_replier,
-                    now,
-                );
+            ReplyPattern::OneEach => {
+                // These changes count towards load sharing instead of a dispute.
+                let sharing_changes = std::mem::take(&mut reply_changes);
+                self.record_load_sharing(sharing_changes.count, previous_replier, now);
             }
-            Replies::Early => reply_changes = Changes::default(),
-            Replies::TwoForOne { is_prompt } => {
+            // The matching requests may only appear in the next reading, so count no changes.
+            ReplyPattern::Early => reply_changes = MacChanges::default(),
+            ReplyPattern::TwoForOne { is_prompt } => {
                 self.duplicate_at = Some(now);
-                is_duplicate = is_prompt || was_duplicate || self.has_two_answers(before);
+                is_duplicate = is_prompt || was_duplicate || self.has_duplicate_replies(before);
             }
-            Replies::Unsolicited => is_duplicate = self.has_two_answers(before),
+            ReplyPattern::Unsolicited => is_duplicate = self.has_duplicate_replies(before),
         }
 
+        // Record the changes, and open a dispute if they are too frequent.
         let mut mac_changes = unsolicited.count.max(reply_changes.count);
         if is_duplicate {
             mac_changes = mac_changes.max(1);
@@ -455,7 +467,8 @@ impl Neighbour {
 
         let is_frequent =
             self.mac_changes.len() >= DISPUTE_CHANGES || self.overlaps.len() >= OVERLAPPING_CHANGES;
-        if is_duplicate || mac_changes > 0 && (is_frequent || self.is_disputed(now)) {
+        let keeps_changing = mac_changes > 0 && (is_frequent || self.is_disputed(now));
+        if is_duplicate || keeps_changing {
             self.open_or_extend_dispute(is_duplicate || is_frequent, now);
         }
 
@@ -477,17 +490,17 @@ impl Neighbour {
         before: Option<Millis>,
         now: Millis,
         has_sent: impl Fn(&Claim) -> bool,
-    ) -> Changes {
+    ) -> MacChanges {
         let mut senders = self.claims.iter().filter(|claim| has_sent(claim));
         let Some(last) = senders.next() else {
-            return Changes::default();
+            return MacChanges::default();
         };
         let other = senders.find(|claim| claim.mac != last.mac);
-        let slot = match kind {
+        let last_sender = match kind {
             FrameKind::Reply => &mut self.last_replier,
             FrameKind::Unsolicited => &mut self.last_announcer,
         };
-        let previous = slot.replace(last.mac);
+        let previous = last_sender.replace(last.mac);
 
         // In a failover, the old host stops before the new one starts.
         let is_failover = other.is_some_and(|other| other.last < last.first);
@@ -499,6 +512,8 @@ impl Neighbour {
             to == last.mac && others.all(|claim| claim.last < at)
         });
 
+        // Infer the fewest changes that explain the timestamps. `last` is the newest sender in this
+        // reading, `other` the newest with another MAC, and `previous` the MAC before this reading.
         let count = match other {
             _ if already_counted && other.is_none() => 0,
             // The order was old MAC, new MAC, old MAC, new MAC.
@@ -518,7 +533,7 @@ impl Neighbour {
         if count > 0 {
             self.last_move = Some((last.mac, now));
         }
-        Changes {
+        MacChanges {
             count,
             is_overlap: other.is_some() && !is_failover,
         }
@@ -526,16 +541,16 @@ impl Neighbour {
 
     /// Adds `changes` to the current load-sharing run. `previous` is the MAC that was replying
     /// beforehand.
-    fn note_sharing(&mut self, changes: usize, previous: Option<Mac>, now: Millis) {
+    fn record_load_sharing(&mut self, changes: usize, previous: Option<Mac>, now: Millis) {
         if changes == 0 {
             return;
         }
-        let new_series = || {
+        let new_run = || {
             let claims = self
                 .claims
                 .iter()
                 .filter(|claim| previous.is_none_or(|previous| previous == claim.mac));
-            Sharing {
+            LoadSharing {
                 since: claims
                     .filter_map(|claim| claim.last_answer)
                     .min()
@@ -547,8 +562,8 @@ impl Neighbour {
         let sharing = self
             .sharing
             .filter(|sharing| now.since(sharing.last) < REPLY_VALID_MS)
-            .unwrap_or_else(new_series);
-        self.sharing = Some(Sharing {
+            .unwrap_or_else(new_run);
+        self.sharing = Some(LoadSharing {
             changes: sharing.changes.saturating_add(changes),
             last: now,
             ..sharing

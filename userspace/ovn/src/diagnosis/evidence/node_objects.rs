@@ -33,6 +33,7 @@ pub(crate) struct NodeObjects {
 }
 
 impl NodeObjects {
+    /// Collects the nodes on the group's network. `own` is this node's name, if known.
     pub(crate) fn new(inventory: &Inventory, own: Option<&Arc<str>>, group: &BridgeGroup) -> Self {
         let object = |name: &Arc<str>, mac: Mac, networks: &[Prefix]| NodeObject {
             name: Arc::clone(name),
@@ -89,8 +90,11 @@ impl NodeObjects {
 /// A MAC or address mismatch between the source router and the host, another router or the Node
 /// object.
 pub(crate) struct Disagreement {
+    /// Describes the mismatch.
     pub(crate) what: String,
+    /// How traffic is affected.
     pub(crate) effect: &'static str,
+    /// The MAC that differs from the source router's, if any.
     pub(crate) mac: Option<Mac>,
 }
 
@@ -102,9 +106,9 @@ pub(crate) fn disagreements(
     objects: &NodeObjects,
 ) -> Vec<Disagreement> {
     let bridge = &group.bridge;
-    let mut found = Vec::new();
+    let mut mismatches = Vec::new();
     if let Some(mac) = group.other_mac {
-        found.push(Disagreement {
+        mismatches.push(Disagreement {
             what: format!("the host has {mac} on {bridge}"),
             effect: "hosts outside learn both MACs for the node's address, but one \
                 reaches only the host, and the other only the pods",
@@ -112,20 +116,25 @@ pub(crate) fn disagreements(
         });
     }
 
-    let mut routers = BTreeMap::<Mac, Vec<String>>::new();
+    let mut networks_by_mac = BTreeMap::<Mac, Vec<String>>::new();
     for router in &group.followers {
         if let Some(mac) = router.external_mac.filter(|mac| *mac != group.bridge_mac) {
-            let networks = routers.entry(mac).or_default();
+            let networks = networks_by_mac.entry(mac).or_default();
             networks.push(network_name(router.network.as_deref()));
         }
     }
-    found.extend(routers.into_iter().map(|(mac, networks)| Disagreement {
-        what: format!("the routers of the networks {} have {mac}", names(networks)),
-        effect: "these routers drop packets that are sent to the node's MAC",
-        mac: Some(mac),
-    }));
+    mismatches.extend(
+        networks_by_mac
+            .into_iter()
+            .map(|(mac, networks)| Disagreement {
+                what: format!("the routers of the networks {} have {mac}", names(networks)),
+                effect: "these routers drop packets that are sent to the node's MAC",
+                mac: Some(mac),
+            }),
+    );
 
-    // Skip address families in which the host or Node object has no addresses.
+    // For each family in which `addresses` lacks one of the source router's addresses, lists what
+    // it has instead. Returns `None` if there is nothing to list.
     let differing_addresses = |addresses: &[IpAddr]| {
         let families: BTreeSet<_> = group
             .node_addresses
@@ -138,33 +147,33 @@ pub(crate) fn disagreements(
             .filter(|ip| families.contains(&ip.is_ipv4()));
         Some(names(others)).filter(|others| !others.is_empty())
     };
-    let host: Vec<_> = gateway
+    let host_addresses: Vec<_> = gateway
         .host_addresses()
         .filter(|ip| matches!(gateway.role(*ip), Role::Node | Role::Host))
         .filter(|ip| !is_link_local(*ip))
         .collect();
     if group.host == HostEndpoint::Local
-        && let Some(others) = differing_addresses(&host)
+        && let Some(others) = differing_addresses(&host_addresses)
     {
-        found.push(Disagreement {
+        mismatches.push(Disagreement {
             what: format!("the host has {others} on {bridge}"),
-            effect: "pods are masqueraded to an address that the host has given up",
+            effect: "pods are masqueraded to an address that the host no longer has",
             mac: None,
         });
     }
 
     if let Some(node) = &objects.own {
         let mac = Some(node.mac).filter(|mac| *mac != group.bridge_mac);
-        let differences = mac.iter().map(Mac::to_string);
-        for other in differences.chain(differing_addresses(&node.addresses)) {
-            found.push(Disagreement {
-                what: format!("the object of the node {} has {other}", node.name),
-                effect: "static bindings of other nodes do not lead to this node's routers",
+        let differing_mac = mac.iter().map(Mac::to_string);
+        for value in differing_mac.chain(differing_addresses(&node.addresses)) {
+            mismatches.push(Disagreement {
+                what: format!("the Node object {} has {value}", node.name),
+                effect: "other nodes' static bindings do not point to this node's routers",
                 mac,
             });
         }
     }
-    found
+    mismatches
 }
 
 pub(crate) const fn is_link_local(address: IpAddr) -> bool {

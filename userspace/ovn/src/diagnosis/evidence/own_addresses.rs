@@ -1,5 +1,8 @@
 //! Tracks this node's MACs and addresses, and detects when another host claims one of those
 //! addresses.
+//!
+//! A MAC "claims" an address by sending ARP or NDP as its owner. A "rival" claim is one for our
+//! address from a MAC that is not ours.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -43,11 +46,13 @@ pub struct OwnAddresses {
 
 impl OwnAddresses {
     /// Refreshes this node's MACs and the Node objects, and records whether they disagree. `nodes`
-    /// includes this node's name, if known. Call this before [`read`](Self::read).
+    /// includes this node's name, if known. Call this before
+    /// [`update_conflicts`](Self::update_conflicts).
     #[doc(hidden)]
-    pub fn read_identity(
+    pub fn update_identity(
         &mut self,
-        (group, gateway): (&BridgeGroup, &Gateway),
+        group: &BridgeGroup,
+        gateway: &Gateway,
         nodes: Option<(&Inventory, Option<&Arc<str>>)>,
         now: Millis,
     ) {
@@ -73,42 +78,50 @@ impl OwnAddresses {
 
     /// Updates the set of local addresses that are claimed by another host. `mac` is this node's
     /// MAC.
-    pub fn read(&mut self, neighbors: &NeighborTable, gateway: &Gateway, mac: Mac, now: Millis) {
-        let contested = neighbors.neighbours().filter(|(place, neighbour)| {
+    pub fn update_conflicts(
+        &mut self,
+        neighbors: &NeighborTable,
+        gateway: &Gateway,
+        mac: Mac,
+        now: Millis,
+    ) {
+        // Find the VIPs and EgressIPs that another host also claims, which may be just a failover.
+        let contested = neighbors.neighbours().filter(|(key, neighbour)| {
             let mut claims = neighbour.claims.iter();
-            let is_own = match gateway.role(place.address) {
+            let is_own = match gateway.role(key.address) {
                 Role::Host => true,
                 // A load balancer VIP is a NAT address on every node, but only one node answers for
                 // it.
                 Role::Nat => claims.any(|claim| claim.mac == mac && claim.is_recent(now)),
                 _ => false,
             };
-            place.vlan == gateway.vlan()
+            key.vlan == gateway.vlan()
                 && is_own
                 && self.recent_rival_claim(neighbour, mac, now).is_some()
         });
         let since = |address| self.contested_since.get(&address).copied().unwrap_or(now);
         self.contested_since = contested
-            .map(|(place, _)| (place.address, since(place.address)))
+            .map(|(key, _)| (key.address, since(key.address)))
             .collect();
 
+        // A rival takes the node's address at once, and other addresses after `FAILOVER_MS`.
         let on_gateway_vlan = neighbors
             .neighbours()
-            .filter(|(place, _)| place.vlan == gateway.vlan());
-        let taken = on_gateway_vlan.filter_map(|(place, neighbour)| {
-            let address = place.address;
-            let role = gateway.role(place.address);
+            .filter(|(key, _)| key.vlan == gateway.vlan());
+        let taken = on_gateway_vlan.filter_map(|(key, neighbour)| {
+            let address = key.address;
+            let role = gateway.role(key.address);
             let recent = self
                 .recent_rival_claim(neighbour, mac, now)
                 .filter(|claim| role == Role::Node || self.is_conflict(address, claim.last));
             // Neighbours keep using the rival MAC until this node announces the address. NAT
             // addresses are excluded because they may have moved permanently.
             let previous = self.rival_claims.get(&address).filter(|claim| {
-                let mut own = neighbour.claims.iter().filter(|own| own.mac == mac);
+                let mut own_claims = neighbour.claims.iter().filter(|own| own.mac == mac);
                 matches!(role, Role::Node | Role::Host)
                     && !self.is_own_mac(claim.mac)
                     && now.since(claim.last) < BINDING_AGE_MS
-                    && !own.any(|own| own.announced_at.is_some_and(|at| at > claim.last))
+                    && !own_claims.any(|own| own.announced_at.is_some_and(|at| at > claim.last))
             });
             Some((address, recent.or(previous)?.clone()))
         });
@@ -116,7 +129,7 @@ impl OwnAddresses {
     }
 
     /// Returns the rival claim if another host has taken `address` from this node.
-    pub(crate) fn taken_by(&self, address: IpAddr) -> Option<&Claim> {
+    pub(crate) fn rival_claim(&self, address: IpAddr) -> Option<&Claim> {
         self.rival_claims.get(&address)
     }
 

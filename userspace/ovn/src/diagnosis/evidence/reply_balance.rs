@@ -2,6 +2,8 @@
 //!
 //! Load-sharing routers (GLBP) send one reply per request, from varying MACs, whereas two hosts
 //! with the same address send two.
+//!
+//! A "reading" is one poll of the eBPF counters, normally every 2 s.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +12,7 @@ use crate::{
     base::time::Millis,
     ids::Mac,
     model::gateway::known_macs::are_forwarders,
-    model::gateway::{Form, Received},
+    model::gateway::{FrameKind, ReceivedFrame},
 };
 
 /// Maximum time from a request to its replies, in ms. Linux delays proxy ARP replies by up to 800
@@ -28,7 +30,7 @@ const MAX_REPLIERS: usize = 16;
 /// How the new ARP replies or NAs for one address compare with this node's requests, in one reading
 /// of the eBPF maps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Replies {
+pub(crate) enum ReplyPattern {
     /// Replies do not outnumber requests, within the `REQUESTS_PER_SURPLUS` tolerance. If request
     /// counts are unavailable, this means all repliers are virtual forwarders in the same group.
     OneEach,
@@ -49,9 +51,10 @@ pub(crate) enum Replies {
 struct Balance {
     /// The eBPF program's count of requests.
     total_requests: u64,
-    last: Millis,
+    /// When the last request was sent.
+    last_request: Millis,
     /// The number of new requests in the last reading.
-    new: u64,
+    new_requests: u64,
     /// The number of requests still awaiting a reply.
     open_requests: u64,
     /// Replies from the previous reading that may match requests in this one.
@@ -66,29 +69,39 @@ pub(crate) struct OpenRequests {
 }
 
 impl OpenRequests {
-    /// Updates the open requests from the eBPF program's counts. `before` is the time of the last
-    /// reading.
-    pub(crate) fn update(&mut self, counts: Option<&[RequestCounts]>, before: Option<Millis>) {
+    /// Updates the open requests from the eBPF program's counts. `previous_reading` is the time of
+    /// the last reading.
+    pub(crate) fn update(
+        &mut self,
+        counts: Option<&[RequestCounts]>,
+        previous_reading: Option<Millis>,
+    ) {
         let previous = self.balances.take().unwrap_or_default();
         let balance = |counts: &RequestCounts| {
-            let known = previous.get(&counts.target).copied().unwrap_or_default();
-            let new = match counts.requests.checked_sub(known.total_requests) {
-                _ if before.is_none_or(|before| counts.last < before) => 0,
-                Some(new) if new > 0 || counts.last == known.last => new,
+            let old = previous.get(&counts.target).copied().unwrap_or_default();
+            let new_requests = match counts.requests.checked_sub(old.total_requests) {
+                _ if previous_reading.is_none_or(|read_at| counts.last < read_at) => 0,
+                Some(new_requests) if new_requests > 0 || counts.last == old.last_request => {
+                    new_requests
+                }
                 // The eBPF program evicted the address in the meantime, resetting its counter.
                 _ => counts.requests,
             };
-            let is_pending =
-                before.is_some_and(|before| before.since(known.last) < REPLY_TIMEOUT_MS);
+            let is_pending = previous_reading
+                .is_some_and(|read_at| read_at.since(old.last_request) < REPLY_TIMEOUT_MS);
             // Don't let requests for a silent host accumulate, or they would mask duplicate replies
             // later.
-            let pending = known.open_requests.min(known.new);
+            let pending = old.open_requests.min(old.new_requests);
             let balance = Balance {
                 total_requests: counts.requests,
-                last: counts.last,
-                new,
-                open_requests: if is_pending { new + pending } else { new },
-                early_replies: known.early_replies,
+                last_request: counts.last,
+                new_requests,
+                open_requests: if is_pending {
+                    new_requests + pending
+                } else {
+                    new_requests
+                },
+                early_replies: old.early_replies,
             };
             (counts.target, balance)
         };
@@ -96,67 +109,70 @@ impl OpenRequests {
     }
 
     /// When the last request for an address was sent.
-    pub(crate) fn last_sent(&self, place: VlanAddress) -> Option<Millis> {
-        Some(self.balances.as_ref()?.get(&place)?.last)
+    pub(crate) fn last_sent(&self, key: VlanAddress) -> Option<Millis> {
+        Some(self.balances.as_ref()?.get(&key)?.last_request)
     }
 
-    /// The addresses whose last replies were [`Replies::Early`].
+    /// The addresses whose last replies were [`ReplyPattern::Early`].
     pub(crate) fn addresses_with_early_replies(&self) -> impl Iterator<Item = VlanAddress> {
         self.balances
             .iter()
             .flatten()
             .filter(|(_, balance)| balance.early_replies > 0)
-            .map(|(place, _)| *place)
+            .map(|(key, _)| *key)
     }
 
     /// Matches the new replies in `claims` with the open requests for the address, and classifies
     /// them.
     pub(crate) fn match_replies(
         &mut self,
-        place: VlanAddress,
+        key: VlanAddress,
         claims: &[Claim],
         now: Millis,
-    ) -> Replies {
+    ) -> ReplyPattern {
         let repliers = claims
             .iter()
             .filter(|claim| claim.port.is_some())
             .filter_map(|claim| Some((claim, claim.last_answer?)));
         let Some(balances) = &mut self.balances else {
+            // Without request counts, only the virtual MACs of one router group show load sharing.
             let macs: BTreeSet<_> = repliers.map(|(claim, _)| claim.mac).collect();
             let is_forwarder = |one: &Mac| macs.iter().all(|other| are_forwarders(*one, *other));
             return if macs.first().is_some_and(is_forwarder) {
-                Replies::OneEach
+                ReplyPattern::OneEach
             } else {
-                Replies::Unsolicited
+                ReplyPattern::Unsolicited
             };
         };
-        let Some(balance) = balances.get_mut(&place) else {
-            return Replies::Unsolicited;
+        let Some(balance) = balances.get_mut(&key) else {
+            return ReplyPattern::Unsolicited;
         };
 
         let early_replies = std::mem::take(&mut balance.early_replies);
-        let new: u64 = repliers.clone().map(|(claim, _)| claim.new_replies()).sum();
+        let new_replies: u64 = repliers.clone().map(|(claim, _)| claim.new_replies()).sum();
         let requests = balance.open_requests;
-        let replies = early_replies + new;
+        let replies = early_replies + new_replies;
         balance.open_requests = requests.saturating_sub(replies);
         let surplus = replies.saturating_sub(requests);
         if surplus == 0 || surplus.saturating_mul(REQUESTS_PER_SURPLUS) < requests {
-            return Replies::OneEach;
+            return ReplyPattern::OneEach;
         }
+        // A reply at or after `now` arrived while the maps were being read.
         if early_replies == 0 && repliers.clone().any(|(_, at)| at >= now) {
             balance.early_replies = surplus;
-            return Replies::Early;
+            return ReplyPattern::Early;
         }
 
         let several_replied_within = |ms: u64| {
             // If there were several requests, the last may have been the agent's unicast probe,
             // which only reaches one host. Extend the window backwards.
-            let earlier = if requests > 1 {
+            let lookback_ms = if requests > 1 {
                 ms.min(REPLY_TIMEOUT_MS / 2)
             } else {
                 0
             };
-            let window = Millis(balance.last.0.saturating_sub(earlier))..balance.last.after(ms);
+            let window = Millis(balance.last_request.0.saturating_sub(lookback_ms))
+                ..balance.last_request.after(ms);
             let in_window = repliers.clone().filter(|(_, at)| window.contains(at));
             in_window
                 .map(|(claim, _)| claim.mac)
@@ -165,11 +181,11 @@ impl OpenRequests {
                 > 1
         };
         if several_replied_within(REPLY_TIMEOUT_MS) {
-            Replies::TwoForOne {
+            ReplyPattern::TwoForOne {
                 is_prompt: several_replied_within(PROMPT_MS),
             }
         } else {
-            Replies::Unsolicited
+            ReplyPattern::Unsolicited
         }
     }
 }
@@ -192,10 +208,10 @@ pub struct ProbeReplies {
 impl ProbeReplies {
     /// Records a frame received on `interface` and sets `is_resolved`. Only unicast replies add to
     /// the reply count.
-    pub fn note(&mut self, received: &Received, interface: usize) {
+    pub fn note(&mut self, received: &ReceivedFrame, interface: usize) {
         self.is_resolved = true;
         self.frames += 1;
-        if received.form == Form::Reply
+        if received.form == FrameKind::Reply
             && !received.destination.is_multicast()
             && self.replies.len() < MAX_REPLIERS
         {

@@ -1,5 +1,9 @@
 //! Tracks the ARP requests and NS that this node sends, whether they are answered, and whether the
 //! routers learn from the replies.
+//!
+//! A "reading" is one poll of the eBPF counters, normally every 2 s. A "row" is a router's
+//! `MAC_Binding` for the address. Followers get their rows by mirroring from one router, the
+//! source.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -37,6 +41,7 @@ pub(crate) struct Series {
 }
 
 impl Series {
+    /// Adds one reading's requests to `series`, or starts a new series.
     fn extended(series: Option<Self>, requests: u64, last: Millis) -> Self {
         let series = series.unwrap_or(Self {
             since: last,
@@ -61,7 +66,7 @@ impl Series {
 
 /// Request history for an address that this node is resolving.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Target {
+pub(crate) struct RequestHistory {
     /// The requests since the last reply.
     pub(crate) unanswered: Option<Series>,
     /// Requests that were answered while no router had a row.
@@ -80,7 +85,7 @@ pub struct RequestTable {
     /// Each address's request count and last request time, as of the last reading. `None` until the
     /// first reading.
     last_counts: Option<BTreeMap<IpAddr, (u64, Millis)>>,
-    targets: BTreeMap<IpAddr, Target>,
+    targets: BTreeMap<IpAddr, RequestHistory>,
     /// Our position in the binding table's deletion log.
     deletions_read: usize,
     /// Start times for `why` probes that finished since the last reading.
@@ -105,7 +110,7 @@ impl RequestTable {
 
     /// Updates the table from the eBPF counters. `neighbors` must be read after `counts` to avoid
     /// missing replies.
-    pub fn read(
+    pub fn update(
         &mut self,
         counts: impl IntoIterator<Item = RequestCounts>,
         neighbors: &NeighborTable,
@@ -153,7 +158,7 @@ impl RequestTable {
             let Some(last_counts) = &self.last_counts else {
                 break;
             };
-            let new = match last_counts.get(&address) {
+            let new_requests = match last_counts.get(&address) {
                 Some(&before) if before == (requests, last) => continue,
                 Some(&(before, _)) if before < requests => requests - before,
                 // The eBPF program evicted the address in the meantime, resetting its counter.
@@ -167,11 +172,12 @@ impl RequestTable {
             let target = self.targets.entry(address).or_default();
             target.last = last;
             if last_reply(neighbors, gateway, address).is_some_and(|reply| reply >= last) {
-                target.answered = Some(Series::extended(target.answered, new, last));
-                target.unlearnt = Some(Series::extended(target.unlearnt, new, last));
-                target.unmirrored = Some(Series::extended(target.unmirrored, new, last));
+                // Extend all three series. `expire_targets` then ends those that the rows rule out.
+                target.answered = Some(Series::extended(target.answered, new_requests, last));
+                target.unlearnt = Some(Series::extended(target.unlearnt, new_requests, last));
+                target.unmirrored = Some(Series::extended(target.unmirrored, new_requests, last));
             } else {
-                target.unanswered = Some(Series::extended(target.unanswered, new, last));
+                target.unanswered = Some(Series::extended(target.unanswered, new_requests, last));
             }
         }
         self.last_counts = Some(counts);
@@ -189,7 +195,7 @@ impl RequestTable {
         let index = bindings.map(Bindings::index);
         let probes = std::mem::take(&mut self.probes);
         self.targets.retain(|&address, target| {
-            let rows = index.as_ref().map(|index| index.macs(address).len());
+            let row_count = index.as_ref().map(|index| index.macs(address).len());
             let reply = last_reply(neighbors, gateway, address);
             let has_reply_since = |start: Millis| reply.is_some_and(|reply| reply >= start);
             let is_probe_answered = probes.get(&address).copied().is_some_and(has_reply_since);
@@ -205,35 +211,43 @@ impl RequestTable {
                 vlan: gateway.vlan(),
                 address,
             });
-            let has_sent = neighbour.is_some_and(|neighbour| neighbour.last_seen() > target.last);
+            let has_sent_since_request =
+                neighbour.is_some_and(|neighbour| neighbour.last_seen() > target.last);
             let is_idle = now.since(target.last) >= BUFFER_TIMEOUT_MS;
-            if is_idle && has_sent && target.unanswered.is_some_and(|series| series.max_rows == 0) {
+            if is_idle
+                && has_sent_since_request
+                && target.unanswered.is_some_and(|series| series.max_rows == 0)
+            {
                 target.unanswered = None;
             }
 
             if let Some(series) = &mut target.unanswered {
                 // If any monitored router has a row, assume the unmonitored ones may have one too.
-                let rows = match rows {
+                let row_count = match row_count {
                     None | Some(0) => 0,
-                    Some(rows) => rows + unread_routers,
+                    Some(row_count) => row_count + unread_routers,
                 };
-                series.max_rows = series.max_rows.max(rows);
+                series.max_rows = series.max_rows.max(row_count);
             }
-            if rows != Some(0) {
+
+            // `unlearnt` lasts only while there are no rows, and `unmirrored` only while the source
+            // has the sole row.
+            if row_count != Some(0) {
                 target.unlearnt = None;
             }
             let source_timestamp = index
                 .as_ref()
                 .and_then(|index| index.source_timestamp(address));
-            if rows != Some(1) || source_timestamp.is_none() {
+            if row_count != Some(1) || source_timestamp.is_none() {
                 target.unmirrored = None;
             }
 
-            let timeout = match rows {
+            // Keep an unresponsive next hop for longer, so that its incident stays open.
+            let timeout = match row_count {
                 _ if gateway.role(address) != Role::NextHop || target.unanswered.is_none() => {
                     BUFFER_TIMEOUT_MS
                 }
-                Some(0) if has_sent => BUFFER_TIMEOUT_MS,
+                Some(0) if has_sent_since_request => BUFFER_TIMEOUT_MS,
                 Some(0) => BINDING_AGE_MS,
                 _ => PROBE_TIMEOUT_MS,
             };
@@ -261,11 +275,11 @@ impl RequestTable {
         Some(*sent_at)
     }
 
-    pub(crate) fn target(&self, address: IpAddr) -> Option<&Target> {
+    pub(crate) fn target(&self, address: IpAddr) -> Option<&RequestHistory> {
         self.targets.get(&address)
     }
 
-    pub(crate) fn targets(&self) -> impl Iterator<Item = (IpAddr, &Target)> {
+    pub(crate) fn targets(&self) -> impl Iterator<Item = (IpAddr, &RequestHistory)> {
         self.targets
             .iter()
             .map(|(address, target)| (*address, target))

@@ -1,5 +1,7 @@
 //! A read-only view of the routers' MAC bindings, backed by either a mirror's table or a standalone
 //! copy.
+//!
+//! The "source" is the gateway router that learns the bindings. A mirror copies them to the others.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +30,7 @@ impl BindingTable {
     /// Builds a table from `rows`.
     #[doc(hidden)]
     #[must_use]
-    pub fn of_rows(rows: impl IntoIterator<Item = BindingRow>) -> Self {
+    pub fn from_rows(rows: impl IntoIterator<Item = BindingRow>) -> Self {
         let mut table = Self::default();
         for row in rows {
             table.upsert(row);
@@ -73,14 +75,14 @@ impl BindingTable {
     #[must_use]
     pub fn mac(&self, router: &GatewayRouter, address: IpAddr) -> Option<Mac> {
         let (mac, _) = self
-            .of_routers([router])
+            .for_routers([router])
             .source_mac_and_timestamp(address)?;
         Some(mac)
     }
 
     /// Returns the bindings for a group's routers, or `None` if the source's rows are not loaded.
     #[must_use]
-    pub fn of_group<'a>(&'a self, group: &'a BridgeGroup) -> Option<Bindings<'a>> {
+    pub fn for_group<'a>(&'a self, group: &'a BridgeGroup) -> Option<Bindings<'a>> {
         let has_source = self.ports.contains(&group.source.external_port);
         if has_source {
             Some(Bindings::new(Origin::Table(self, group)))
@@ -89,7 +91,8 @@ impl BindingTable {
         }
     }
 
-    pub(crate) fn of_routers<'a>(
+    /// Returns the rows of `routers`, treating the first one as the source.
+    pub(crate) fn for_routers<'a>(
         &'a self,
         routers: impl IntoIterator<Item = &'a GatewayRouter>,
     ) -> RouterRows<'a> {
@@ -141,8 +144,8 @@ impl<'a> Bindings<'a> {
         let Origin::Table(table, group) = self.origin else {
             return 0;
         };
-        let is_left_out = |router: &&GatewayRouter| !table.ports.contains(&router.external_port);
-        group.routers().filter(is_left_out).count()
+        let is_skipped = |router: &&GatewayRouter| !table.ports.contains(&router.external_port);
+        group.routers().filter(is_skipped).count()
     }
 
     /// Returns the number of rows per port, including ports on other bridges. This scans every row.
@@ -183,7 +186,7 @@ impl<'a> Bindings<'a> {
     pub(crate) fn index(self) -> BindingIndex<'a> {
         let rows = match self.origin {
             Origin::Mirror(mirror) => mirror.router_rows(),
-            Origin::Table(table, group) => table.of_routers(group.routers()),
+            Origin::Table(table, group) => table.for_routers(group.routers()),
         };
         BindingIndex {
             rows,
@@ -192,6 +195,7 @@ impl<'a> Bindings<'a> {
     }
 }
 
+/// One bridge's bindings, prepared for repeated lookups by address.
 pub(crate) struct BindingIndex<'a> {
     rows: RouterRows<'a>,
     redirects: &'a [Redirect],
@@ -221,12 +225,15 @@ impl<'a> BindingIndex<'a> {
             .iter()
             .find(|redirect| redirect.ip == address)
         {
-            let covered = if is_next_hop {
+            let redirected_macs = if is_next_hop {
                 &redirect.routed
             } else {
                 &redirect.from
             };
-            for (_, mac) in macs.iter_mut().filter(|(_, mac)| covered.contains(mac)) {
+            for (_, mac) in macs
+                .iter_mut()
+                .filter(|(_, mac)| redirected_macs.contains(mac))
+            {
                 *mac = redirect.to;
             }
         }

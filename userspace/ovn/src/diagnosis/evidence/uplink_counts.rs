@@ -21,7 +21,7 @@ const REFLECTION_MS: u64 = 1_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SenderKey {
     is_outgoing: bool,
-    place: VlanAddress,
+    address: VlanAddress,
     mac: Mac,
     /// Whether the Ethernet source differs from the claimed MAC.
     is_proxied: bool,
@@ -32,7 +32,7 @@ pub type InterfaceSenders = (Arc<str>, Vec<SenderCounts>);
 
 /// One sender's counts, merged over all interfaces.
 #[derive(Clone, Debug, Default)]
-struct Merged {
+struct MergedSender {
     /// The merged counts, or `None` if every frame so far was one of ours reflected by the switch.
     total: Option<SenderCounts>,
     /// Each interface's counters at the last reading.
@@ -42,7 +42,7 @@ struct Merged {
 /// ARP and NDP senders, merged across an uplink's interfaces. Bounded by the size of the eBPF maps.
 #[derive(Clone, Debug, Default)]
 pub struct UplinkCounts {
-    senders: BTreeMap<SenderKey, Merged>,
+    senders: BTreeMap<SenderKey, MergedSender>,
     /// The interfaces present in the last reading.
     interfaces: BTreeSet<Arc<str>>,
 }
@@ -50,20 +50,20 @@ pub struct UplinkCounts {
 impl UplinkCounts {
     /// Merges a reading of all interfaces. Returns the senders as the group's bridge sees them,
     /// incoming ones first, and the number of incoming frames since the last reading.
-    pub fn read(
+    pub fn merge_senders(
         &mut self,
         group: &BridgeGroup,
         reading: Vec<InterfaceSenders>,
     ) -> (Vec<SenderCounts>, u64) {
         let interfaces = reading.iter().map(|(name, _)| Arc::clone(name)).collect();
         let previous_interfaces = std::mem::replace(&mut self.interfaces, interfaces);
-        let copies = group_by_sender(group, reading);
+        let copies_by_sender = group_by_sender(group, reading);
         let is_bond = group
             .uplink_path
             .as_ref()
             .is_some_and(|path| path.bond.is_some());
         let is_reflected = |key: SenderKey, last: Millis| {
-            let mut sent = copies
+            let mut sent = copies_by_sender
                 .get(&SenderKey {
                     is_outgoing: true,
                     ..key
@@ -77,11 +77,12 @@ impl UplinkCounts {
         };
 
         let mut previous = std::mem::take(&mut self.senders);
-        let mut frames = 0;
-        for (&key, copies) in &copies {
+        let mut incoming_frames = 0;
+        for (&key, copies) in &copies_by_sender {
             let mut merged = previous.remove(&key).unwrap_or_default();
             let is_outgoing = key.is_outgoing;
             let is_known = merged.total.is_some();
+            // The increase in `[requests, replies, announcements]`.
             let mut new = [0; 3];
             for (interface, copy) in copies
                 .iter()
@@ -110,8 +111,9 @@ impl UplinkCounts {
                     *total += new;
                 }
             }
+            // A newly added interface brings frames of unknown age, which would distort the rate.
             if !is_outgoing && self.interfaces.is_subset(&previous_interfaces) {
-                frames += new.iter().sum::<u64>();
+                incoming_frames += new.iter().sum::<u64>();
             }
             let last_counts = copies
                 .iter()
@@ -124,13 +126,13 @@ impl UplinkCounts {
             .senders
             .values()
             .filter_map(|merged| merged.total.clone());
-        (totals.collect(), frames)
+        (totals.collect(), incoming_frames)
     }
 
     /// Sums outgoing requests across interfaces, translating each VLAN to the one used on the
     /// group's bridge.
     #[must_use]
-    pub fn requests(group: &BridgeGroup, counts: Vec<RequestCounts>) -> Vec<RequestCounts> {
+    pub fn merge_requests(group: &BridgeGroup, counts: Vec<RequestCounts>) -> Vec<RequestCounts> {
         let mut sums = BTreeMap::<VlanAddress, (u64, Millis)>::new();
         for counts in counts {
             if let Some(target) = to_bridge_vlan(group, counts.target) {
@@ -149,7 +151,7 @@ impl UplinkCounts {
     }
 }
 
-impl Merged {
+impl MergedSender {
     /// Returns the sender's new frames on an interface since the last reading, allowing for eBPF
     /// counter resets.
     fn new_frames(&self, interface: &Arc<str>, mut frames: [u64; 3]) -> [u64; 3] {
@@ -158,10 +160,10 @@ impl Merged {
         if frames
             .iter()
             .zip(before)
-            .all(|(now, before)| *now >= before)
+            .all(|(count, before)| *count >= before)
         {
-            for (now, before) in frames.iter_mut().zip(before) {
-                *now -= before;
+            for (count, before) in frames.iter_mut().zip(before) {
+                *count -= before;
             }
         }
         frames
@@ -186,17 +188,18 @@ fn group_by_sender(
     let mut copies = BTreeMap::<SenderKey, Vec<_>>::new();
     for (interface, senders) in reading {
         for sender in senders {
-            let Some(place) = to_bridge_vlan(group, sender.place) else {
+            let Some(address) = to_bridge_vlan(group, sender.place) else {
                 continue;
             };
             let key = SenderKey {
                 is_outgoing: sender.port.is_none(),
-                place,
+                address,
                 mac: sender.mac,
                 is_proxied: sender.is_proxied,
             };
             let sender = SenderCounts {
-                place,
+                place: address,
+                // Attribute incoming frames to the uplink, whichever interface received them.
                 port: sender
                     .port
                     .as_ref()
@@ -210,9 +213,9 @@ fn group_by_sender(
     copies
 }
 
-fn to_bridge_vlan(group: &BridgeGroup, place: VlanAddress) -> Option<VlanAddress> {
-    let vlan = group.vlan_from_wire(place.vlan)?;
-    Some(VlanAddress { vlan, ..place })
+fn to_bridge_vlan(group: &BridgeGroup, on_wire: VlanAddress) -> Option<VlanAddress> {
+    let vlan = group.vlan_from_wire(on_wire.vlan)?;
+    Some(VlanAddress { vlan, ..on_wire })
 }
 
 #[cfg(test)]
@@ -255,9 +258,10 @@ mod tests {
     fn broadcasts_are_counted_once_even_after_member_failure() {
         let group = group();
         let mut counts = UplinkCounts::default();
+        // Takes each member's counter, and returns the merged total and the number of new frames.
         let mut read = |eth0, eth1, second| {
             let members = [eth0, eth1].map(|frames| [incoming(HOST, frames, second)]);
-            let (senders, frames) = counts.read(&group, reading(&members[0], &members[1]));
+            let (senders, frames) = counts.merge_senders(&group, reading(&members[0], &members[1]));
             let [sender] = senders.try_into().unwrap();
             assert_eq!(sender.port.as_deref(), Some("patch-ex-to-phy"));
             assert_eq!(sender.place.vlan, 0);
@@ -279,11 +283,11 @@ mod tests {
         };
         let reflected = [incoming(HOST, 4, 1), incoming(group.bridge_mac, 9, 1)];
         let sent = std::slice::from_ref(&outgoing);
-        let (senders, _) = counts.read(&group, reading(sent, &reflected));
+        let (senders, _) = counts.merge_senders(&group, reading(sent, &reflected));
         assert!(matches!(&senders[..], [only] if only.port.is_none()));
         // The virtual machine has moved to another node.
         let moved = [incoming(HOST, 5, 9)];
-        let (senders, frames) = counts.read(&group, reading(sent, &moved));
+        let (senders, frames) = counts.merge_senders(&group, reading(sent, &moved));
         assert_eq!((senders[0].frames, frames), ([0, 0, 1], 1));
         assert!(senders[0].port.is_some());
     }
@@ -300,13 +304,14 @@ mod tests {
             requests,
             last: Millis(last),
         };
-        let last_counts = vec![request(100, 2, 7), request(0, 9, 9), request(100, 3, 5)];
+        // VLAN 100 on the wire is untagged (0) on the bridge.
+        let wire_counts = vec![request(100, 2, 7), request(0, 9, 9), request(100, 3, 5)];
         assert_eq!(
-            UplinkCounts::requests(&group, last_counts),
+            UplinkCounts::merge_requests(&group, wire_counts),
             [request(0, 5, 7)]
         );
         other.place.vlan = 200;
-        let (senders, _) = UplinkCounts::default().read(&group, reading(&[other], &[]));
+        let (senders, _) = UplinkCounts::default().merge_senders(&group, reading(&[other], &[]));
         assert_eq!(senders, []);
     }
 }

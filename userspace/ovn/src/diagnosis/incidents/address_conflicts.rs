@@ -1,5 +1,7 @@
 //! Detects addresses claimed by more than one MAC, and reports them as `node-address-taken` or
 //! `address-disputed`.
+//!
+//! A MAC "claims" an address by sending ARP or NDP as its owner.
 
 use std::{
     cell::LazyCell,
@@ -8,13 +10,15 @@ use std::{
 };
 
 use super::{
-    Cause, Diagnosis, Figures, Finding, Inspection, advice, finding::counted, other_interfaces,
+    Cause, Diagnosis, Figures, Finding, Inspection, advice, finding::pluralise, other_interfaces,
 };
 use crate::{
     base::text::names,
-    diagnosis::evidence::{Bindings, Claim, Dispute, DisputeKind, are_forwarders, is_link_local},
+    diagnosis::evidence::{
+        Bindings, Claim, Dispute, DisputeKind, RecentChanges, are_forwarders, is_link_local,
+    },
     ids::Mac,
-    mirroring::mirror::Moving,
+    mirroring::mirror::FlappingNeighbour,
     model::gateway::Role,
 };
 
@@ -22,14 +26,14 @@ use crate::{
 const PROXY_ADDRESSES: usize = 3;
 
 impl Inspection<'_> {
-    pub(super) fn check_addresses(&self, found: &mut Vec<Finding>) {
-        let table = self.evidence.book;
+    pub(super) fn check_addresses(&self, findings: &mut Vec<Finding>) {
+        let table = self.neighbour_table();
         let now = self.now;
         let bindings = self.bindings.map(Bindings::index);
         let on_gateway_vlan = || {
             table
                 .neighbours()
-                .filter(|(at, _)| at.vlan == self.gateway.vlan())
+                .filter(|(key, _)| key.vlan == self.gateway.vlan())
         };
         let disputes_by_mac = LazyCell::new(|| {
             let mut disputes = BTreeMap::<Mac, usize>::new();
@@ -42,18 +46,17 @@ impl Inspection<'_> {
             disputes
         });
 
-        for (at, neighbour) in on_gateway_vlan() {
-            let address = at.address;
-            let role = self.gateway.role(at.address);
+        for (key, neighbour) in on_gateway_vlan() {
+            let address = key.address;
+            let role = self.gateway.role(key.address);
             match role {
                 Role::Node | Role::Host | Role::Nat => {
-                    let other = self.own.taken_by(address);
-                    found.extend(
-                        other.map(|claim| self.address_taken_finding(address, role, claim)),
-                    );
+                    if let Some(rival) = self.own.rival_claim(address) {
+                        findings.push(self.address_taken_finding(address, role, rival));
+                    }
                 }
                 Role::NextHop | Role::Neighbor if let Some(dispute) = neighbour.dispute(now.at) => {
-                    found.push(self.address_disputed_finding(
+                    findings.push(self.address_disputed_finding(
                         address,
                         dispute.macs.clone(),
                         Some(dispute),
@@ -61,7 +64,7 @@ impl Inspection<'_> {
                     ));
                 }
                 Role::NextHop | Role::Neighbor => {
-                    found.extend(self.check_old_mac(address, neighbour, bindings.as_ref()))
+                    findings.extend(self.check_old_mac(address, neighbour, bindings.as_ref()))
                 }
                 // Routers never need bindings for these addresses, and every node sends its OVN
                 // probes from the masquerade addresses.
@@ -70,13 +73,16 @@ impl Inspection<'_> {
         }
 
         // Without eBPF counters, changes to the source row are the only sign of a dispute.
-        let moving = self.evidence.mirror.map(|mirror| mirror.moving(now));
-        for Moving { ip, macs, .. } in moving.unwrap_or_default() {
+        let flapping = self
+            .evidence
+            .mirror
+            .map(|mirror| mirror.flapping_neighbours(now));
+        for FlappingNeighbour { ip, macs, .. } in flapping.unwrap_or_default() {
             if self.neighbour(ip).is_none()
                 && self.gateway.role(ip).is_neighbor()
                 && !are_forwarders(macs[0], macs[1])
             {
-                found.push(self.address_disputed_finding(
+                findings.push(self.address_disputed_finding(
                     ip,
                     macs.into_iter().collect(),
                     None,
@@ -87,10 +93,10 @@ impl Inspection<'_> {
     }
 
     /// Builds a `node-address-taken` finding for a local address that another host claims.
-    fn address_taken_finding(&self, address: IpAddr, role: Role, other: &Claim) -> Finding {
-        let own = self.evidence.group.bridge_mac;
-        let mac = other.mac;
-        let frames: u64 = other.frames.iter().sum();
+    fn address_taken_finding(&self, address: IpAddr, role: Role, rival: &Claim) -> Finding {
+        let own_mac = self.evidence.group.bridge_mac;
+        let mac = rival.mac;
+        let frames: u64 = rival.frames.iter().sum();
         let (description, effect, advice) = match role {
             _ if is_link_local(address) => (
                 "a link-local address of this node",
@@ -124,20 +130,20 @@ impl Inspection<'_> {
         };
         let diagnosis = Diagnosis {
             what: format!(
-                "{sender} claims {address}, which is {description} ({own}), in {}",
-                counted(frames, "frame")
+                "{sender} claims {address}, which is {description} ({own_mac}), in {}",
+                pluralise(frames, "frame")
             ),
             effect: effect.to_owned(),
             advice: format!(
                 "{advice}; then announce the address from its owner ({})",
-                advice::announce_command(address, true)
+                advice::announce_command(address)
             ),
             ..self.new_diagnosis(Cause::NodeAddressTaken, address)
         };
-        diagnosis.with(Figures {
-            seconds: Some(other.last.since(other.first).div_ceil(1_000)),
+        diagnosis.with_figures(Figures {
+            seconds: Some(rival.last.since(rival.first).div_ceil(1_000)),
             macs: vec![mac],
-            is_past: !other.is_recent(self.now.at),
+            is_past: !rival.is_recent(self.now.at),
             ..Figures::new(frames, "frames")
         })
     }
@@ -151,6 +157,7 @@ impl Inspection<'_> {
         dispute: Option<&Dispute>,
         disputes_by_mac: &BTreeMap<Mac, usize>,
     ) -> Finding {
+        // Suspect proxy ARP or NDP if exactly one of the MACs is involved in many disputes.
         let proxies: Vec<_> = macs
             .iter()
             .filter_map(|mac| Some((*disputes_by_mac.get(mac)?, *mac)))
@@ -180,22 +187,22 @@ impl Inspection<'_> {
 
         let name = self.describe_address(address);
         let hosts = names(macs.iter().map(|mac| self.own.objects.describe_mac(*mac)));
-        let count = Figures::new(macs.len(), "hosts");
-        let (what, count) = match dispute.map(|dispute| (dispute.kind, dispute.changes)) {
+        let host_count = Figures::new(macs.len(), "hosts");
+        let (what, figures) = match dispute.map(|dispute| (dispute.kind, dispute.changes)) {
             Some((DisputeKind::TwoReplies, _)) => (
                 format!("{name} is claimed by {hosts}: each replies to the same request"),
-                count,
+                host_count,
             ),
-            None => (format!("{name} is claimed in turn by {hosts}"), count),
-            Some((_, (changes, seconds))) => (
+            None => (format!("{name} is claimed in turn by {hosts}"), host_count),
+            Some((_, RecentChanges { count, seconds })) => (
                 format!(
                     "{name} is claimed in turn by {hosts}: its MAC changed at least {} in \
                      {seconds} s",
-                    counted(changes, "time")
+                    pluralise(count, "time")
                 ),
                 Figures {
                     seconds: Some(seconds),
-                    ..Figures::new(changes, "changes")
+                    ..Figures::new(count, "changes")
                 },
             ),
         };
@@ -212,12 +219,12 @@ impl Inspection<'_> {
             advice,
             ..self.new_diagnosis(Cause::AddressDisputed, address)
         };
-        diagnosis.with(Figures {
+        diagnosis.with_figures(Figures {
             macs: macs.into_iter().collect(),
             is_past: dispute.is_some_and(|dispute| {
                 dispute.kind == DisputeKind::TwoReplies || dispute.is_quiet(self.now.at)
             }),
-            ..count
+            ..figures
         })
     }
 }

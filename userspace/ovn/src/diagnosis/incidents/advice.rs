@@ -4,16 +4,24 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::ids::Mac;
 
-/// Returns the Linux command for announcing an address. If the routers do not learn from the host's
-/// requests, the announcement must be sent as a reply.
-pub(super) fn announce_command(address: IpAddr, are_requests_learnt: bool) -> String {
+/// Returns the Linux command for announcing an address.
+pub(super) fn announce_command(address: IpAddr) -> String {
     match address {
-        IpAddr::V4(_) if !are_requests_learnt => format!(
-            "`arping -A -I INTERFACE {address}`; OVN ignores ARP requests from outside the \
-             node's subnet"
-        ),
         IpAddr::V4(_) => format!("`arping -U -I INTERFACE {address}`"),
         IpAddr::V6(_) => format!("`ndptool -t na -U -i INTERFACE -T {address} send`"),
+    }
+}
+
+/// Like [`announce_command`], for an announcement that this node's routers must learn from. If they
+/// ignore the host's requests, it must be sent as a reply.
+pub(super) fn announce_to_routers_command(address: IpAddr, are_requests_learnt: bool) -> String {
+    if address.is_ipv4() && !are_requests_learnt {
+        format!(
+            "`arping -A -I INTERFACE {address}`; OVN ignores ARP requests from outside the \
+             node's subnet"
+        )
+    } else {
+        announce_command(address)
     }
 }
 

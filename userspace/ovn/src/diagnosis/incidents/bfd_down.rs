@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::pluralise};
 use crate::{
     base::text::names,
     model::routes::{NextHop, Outage},
@@ -21,9 +21,9 @@ impl Inspection<'_> {
     /// The latter two are dropped if the address belongs to another node or to a next hop withdrawn
     /// by BFD. They are reworded for ECMP next hops, and when BFD has removed a route's last next
     /// hop.
-    pub(super) fn check_routes(&self, found: &mut Vec<Finding>) {
+    pub(super) fn check_routes(&self, findings: &mut Vec<Finding>) {
         let mut dead_hosts = BTreeSet::new();
-        found.retain_mut(|Finding { diagnosis, .. }| {
+        findings.retain_mut(|Finding { diagnosis, .. }| {
             let (Cause::NoAnswer | Cause::SilentHost, Some(address)) =
                 (diagnosis.cause, diagnosis.subject.address())
             else {
@@ -43,9 +43,10 @@ impl Inspection<'_> {
                         .advice
                         .push_str("; if the host is gone for good, delete its routes");
                 }
+                // BFD has removed the route's last next hop.
                 Some(NextHop::Lost) => {
                     diagnosis.effect =
-                        format!("BFD has taken out the routes for its packets: {REROUTE_EFFECT}");
+                        format!("BFD has withdrawn the routes for its packets: {REROUTE_EFFECT}");
                 }
                 Some(NextHop::Gateway) | None => {}
             }
@@ -55,18 +56,18 @@ impl Inspection<'_> {
         let outages = self.gateway.routes.outages().filter(|(hops, outage)| {
             self.has_lasted(outage.since, BFD_START_MS) && !hops.is_subset(&dead_hosts)
         });
-        found.extend(outages.filter_map(|(hops, outage)| self.bfd_down_finding(hops, outage)));
+        findings.extend(outages.filter_map(|(hops, outage)| self.bfd_down_finding(hops, outage)));
     }
 
     fn bfd_down_finding(&self, hops: &BTreeSet<IpAddr>, outage: &Outage) -> Option<Finding> {
         let networks = names(outage.ports.iter().map(|port| self.evidence.network(port)));
-        let more = match outage.count {
+        let other_routes = match outage.count {
             0 | 1 => String::new(),
-            count => format!(" and {}", counted(count - 1, "other route")),
+            count => format!(" and {}", pluralise(count - 1, "other route")),
         };
         let diagnosis = Diagnosis {
             what: format!(
-                "BFD to {} is down, so OVN has taken out {}{more} of {networks}",
+                "BFD to {} is down, so OVN has withdrawn {}{other_routes} of {networks}",
                 names(hops),
                 outage.example
             ),
@@ -76,7 +77,7 @@ impl Inspection<'_> {
                 .to_owned(),
             ..self.new_diagnosis(Cause::BfdDown, *hops.first()?)
         };
-        Some(diagnosis.with(Figures {
+        Some(diagnosis.with_figures(Figures {
             seconds: Some(self.now.at.since(outage.since) / 1_000),
             networks: self.network_names(&outage.ports),
             ..Figures::new(outage.count, "routes")

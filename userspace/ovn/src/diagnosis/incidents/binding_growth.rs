@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Cause, Diagnosis, Figures, Finding, finding::counted};
+use super::{Cause, Diagnosis, Figures, Finding, finding::pluralise};
 use crate::{
     base::text::names,
     model::{
@@ -34,7 +34,7 @@ pub struct RowCounts {
 impl RowCounts {
     /// Returns a router's row count, or 0 if its rows were not counted.
     #[must_use]
-    pub fn of(&self, router: &GatewayRouter) -> usize {
+    pub fn for_router(&self, router: &GatewayRouter) -> usize {
         self.by_port
             .get(&router.external_port)
             .copied()
@@ -59,7 +59,7 @@ enum WrongOption {
 impl BindingGrowth {
     /// Finds the routers in `group` whose options allow rows to accumulate.
     #[must_use]
-    pub fn of(group: &BridgeGroup, rows: &Rows) -> Self {
+    pub fn detect(group: &BridgeGroup, rows: &Rows) -> Self {
         // OVN defaults to true, and treats any value other than `false` as true.
         let always_learning: BTreeSet<_> = rows
             .routers
@@ -76,7 +76,12 @@ impl BindingGrowth {
         for router in group.routers() {
             // The threshold can vary by prefix, so use the node's own addresses as a proxy for its
             // neighbours.
-            let never_ages = |address| router.mac_binding_age_threshold.of(address).is_none();
+            let never_ages = |address| {
+                router
+                    .mac_binding_age_threshold
+                    .for_address(address)
+                    .is_none()
+            };
             let mut record = |option| {
                 routers
                     .entry(option)
@@ -129,8 +134,8 @@ impl WrongOption {
             .routers()
             .filter(|router| router_names.contains(&router.name))
             .collect();
-        let rows: usize = routers.iter().map(|router| counts.of(router)).sum();
-        let (option, state, growth, value) = match self {
+        let rows: usize = routers.iter().map(|router| counts.for_router(router)).sum();
+        let (option, state, growth, correct_value) = match self {
             Self::AlwaysLearns => (
                 ALWAYS_LEARN,
                 format!("{ALWAYS_LEARN}=true"),
@@ -153,8 +158,8 @@ impl WrongOption {
             subject: option.into(),
             what: format!(
                 "MAC_Binding has {at_least}{} for {} with {state}: {}",
-                counted(rows, "row"),
-                counted(routers.len(), "gateway router"),
+                pluralise(rows, "row"),
+                pluralise(routers.len(), "gateway router"),
                 names(router_names)
             ),
             effect: format!(
@@ -162,8 +167,8 @@ impl WrongOption {
                  delays first packets of all networks"
             ),
             advice: format!(
-                "run `ovn-nbctl set Logical_Router ROUTER options:{option}={value}` for each, as \
-                 OVN-Kubernetes sets it, and find out what has changed it"
+                "run `ovn-nbctl set Logical_Router ROUTER options:{option}={correct_value}` for \
+                 each, as OVN-Kubernetes sets it, and find out what has changed it"
             ),
         };
         let networks = routers
@@ -174,7 +179,7 @@ impl WrongOption {
             networks: networks.collect(),
             ..Figures::new(rows, "rows")
         };
-        diagnosis.with(figures)
+        diagnosis.with_figures(figures)
     }
 }
 
@@ -197,9 +202,9 @@ mod tests {
         let routers = rows.routers.values_mut();
         for router in routers.filter(|router| router.name.contains("net")) {
             router.options.remove(option);
-            router
-                .options
-                .extend(value.map(|value| (option.into(), value.into())));
+            if let Some(value) = value {
+                router.options.insert(option.into(), value.into());
+            }
         }
         let group = &build(&rows, &Incumbents::new()).groups[0];
         let by_port = group
@@ -209,7 +214,7 @@ mod tests {
             by_port: by_port.collect(),
             is_partial: false,
         };
-        BindingGrowth::of(group, &rows).findings(group, || counts)
+        BindingGrowth::detect(group, &rows).findings(group, || counts)
     }
 
     #[test]
@@ -247,7 +252,7 @@ mod tests {
     fn ovn_kubernetes_defaults_produce_no_warnings() {
         for node in [Recorded::STEERED, Recorded::LOCAL_GATEWAY, Recorded::VLAN] {
             for group in &node.topology().groups {
-                let growth = BindingGrowth::of(group, &node.rows());
+                let growth = BindingGrowth::detect(group, &node.rows());
                 assert_eq!(growth.warnings(group, &RowCounts::default()), []);
             }
         }

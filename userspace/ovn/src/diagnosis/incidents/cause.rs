@@ -28,7 +28,7 @@ const RUNBOOK: &str = "https://github.com/neighsteer/neighsteer/blob/main/docs/t
 pub enum Cause {
     /// The uplink has no carrier.
     NoCarrier,
-    /// OVN has taken out a route, because the BFD sessions to all its next hops are down.
+    /// OVN has withdrawn a route, because the BFD sessions to all its next hops are down.
     BfdDown,
     /// Gateway routers collect MAC bindings that no pod needs.
     BindingTableGrows,

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::{
     Cause, Finding, Inspection,
-    finding::{MAX_LISTED, counted},
+    finding::{MAX_LISTED, pluralise},
     no_answer::REPLY_TIMEOUT_MS,
 };
 use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
@@ -17,7 +17,7 @@ impl Inspection<'_> {
     /// Collapses all findings about missing answers into one if the routers appear to be cut off.
     /// That requires an unresponsive next hop or a host on another VLAN, and no traffic from any
     /// neighbour since.
-    pub(super) fn merge_if_cut_off(&self, found: &mut Vec<Finding>) {
+    pub(super) fn merge_if_cut_off(&self, findings: &mut Vec<Finding>) {
         let is_symptom = |finding: &Finding| SYMPTOMS.contains(&finding.cause());
         let address_of = |finding: &Finding| finding.diagnosis.subject.address();
         // Without an eBPF program, we cannot see whether other hosts are sending.
@@ -25,8 +25,8 @@ impl Inspection<'_> {
             return;
         };
 
-        // `scan` triggers one reading earlier than `no-answer`, so hold it back while a next hop is
-        // still undecided.
+        // `scan` triggers one reading earlier than `no-answer`, so hold it back while it is too
+        // soon to know whether a next hop will answer.
         let is_undecided = |hop| {
             let series = requests.target(hop).and_then(|target| target.unanswered);
             series.is_some_and(|series| {
@@ -38,11 +38,11 @@ impl Inspection<'_> {
             })
         };
         if self.gateway.next_hops().any(is_undecided) {
-            found.retain(|finding| finding.cause() != Cause::Scan);
+            findings.retain(|finding| finding.cause() != Cause::Scan);
         }
 
         // Choose the subject of the merged finding, preferring a next hop.
-        let Some(address) = found
+        let Some(address) = findings
             .iter()
             .filter(|finding| finding.cause() == Cause::NoAnswer)
             .filter_map(address_of)
@@ -52,13 +52,17 @@ impl Inspection<'_> {
             return;
         };
 
-        let symptoms: Vec<_> = found.iter().filter(|finding| is_symptom(finding)).collect();
+        // Leave the findings separate if any neighbour is active, or only the gateways are down.
+        let symptoms: Vec<_> = findings
+            .iter()
+            .filter(|finding| is_symptom(finding))
+            .collect();
         let series = requests
             .target(address)
             .and_then(|target| target.unanswered);
         let window_start = Millis(self.now.at.0.saturating_sub(BUFFER_TIMEOUT_MS));
         let since = series.map_or(window_start, |series| series.since.max(window_start));
-        let last_frame = self.last_neighbour_activity();
+        let last_activity = self.last_neighbour_activity();
         let mut addresses = symptoms.iter().map(|finding| address_of(finding));
         let on_other_vlan = addresses
             .clone()
@@ -70,16 +74,17 @@ impl Inspection<'_> {
             .all(|ip| ip.is_ipv4() == address.is_ipv4());
         // If only next hops are affected, assume the gateways are down, unless neither address
         // family has ever worked.
-        let only_gateways_down = (last_frame.is_some() || is_one_family)
+        let only_gateways_down = (last_activity.is_some() || is_one_family)
             && on_other_vlan.is_none()
             && addresses.all(|ip| ip.is_some_and(|ip| self.is_next_hop(ip)));
-        if symptoms.len() < 2 || last_frame.is_some_and(|at| at >= since) || only_gateways_down {
+        if symptoms.len() < 2 || last_activity.is_some_and(|at| at >= since) || only_gateways_down {
             return;
         }
 
+        // Replace the symptoms with one finding that lists all their addresses.
         let mut primary = None;
         let mut others = Vec::<IpAddr>::new();
-        for finding in found.extract_if(.., |finding| is_symptom(finding)) {
+        for finding in findings.extract_if(.., |finding| is_symptom(finding)) {
             match address_of(&finding) {
                 Some(ip) if ip == address => primary = Some(finding),
                 Some(ip) => others.push(ip),
@@ -92,7 +97,7 @@ impl Inspection<'_> {
             }
         }
         if let Some(primary) = primary {
-            found.push(self.merged_finding(primary, others, on_other_vlan));
+            findings.push(self.merged_finding(primary, others, on_other_vlan));
         }
     }
 
@@ -100,19 +105,21 @@ impl Inspection<'_> {
     fn last_neighbour_activity(&self) -> Option<Millis> {
         let uplink = self.evidence.group.uplink_name();
         let frames = self
-            .evidence
-            .book
+            .neighbour_table()
             .neighbours()
-            .filter(|(at, _)| self.gateway.accepts(at.vlan, at.address).is_ok())
+            .filter(|(key, _)| self.gateway.accepts(key.vlan, key.address).is_ok())
             .flat_map(|(_, neighbour)| &neighbour.claims)
             .filter(|claim| claim.port.as_ref() == Some(uplink))
             .map(|claim| claim.last);
+        // `count` holds the unanswered TCP SYNs and pings, so 0 means the last one was answered.
         let answered = self.attempts.iter().filter(|attempts| {
             attempts.count == 0 && self.gateway.role(attempts.address).is_neighbor()
         });
         frames.chain(answered.map(|attempts| attempts.last)).max()
     }
 
+    /// Rewords `primary` to cover the `others` too. `on_other_vlan` is a host that was seen on a
+    /// different VLAN, with a description of that VLAN.
     fn merged_finding(
         &self,
         mut primary: Finding,
@@ -125,9 +132,10 @@ impl Inspection<'_> {
         };
         let diagnosis = &mut primary.diagnosis;
         diagnosis.what = format!(
-            "no neighbour answers the gateway routers, which send {vlan}; {}; the same holds for {}",
+            "no neighbour answers the gateway routers, which send {vlan}; {}; the same \
+             applies to {}",
             diagnosis.what,
-            counted(others.len(), "other host")
+            pluralise(others.len(), "other host")
         );
         "all networks on this bridge are cut off from the external network"
             .clone_into(&mut diagnosis.effect);

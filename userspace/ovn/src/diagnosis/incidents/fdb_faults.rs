@@ -15,21 +15,24 @@ impl FdbSnapshot {
     #[doc(hidden)]
     #[must_use]
     pub const fn is_nearly_full(&self) -> bool {
-        self.most > 0 && self.entries * 100 >= self.most * FULL_PERCENT
+        let capacity = self.most;
+        capacity > 0 && self.entries * 100 >= capacity * FULL_PERCENT
     }
 }
 
 impl Inspection<'_> {
     /// Adds a finding for each problem with the bridge's FDB.
-    pub(super) fn check_fdb(&self, found: &mut Vec<Finding>) {
+    pub(super) fn check_fdb(&self, findings: &mut Vec<Finding>) {
         let Evidence {
-            group, forwarding, ..
+            group,
+            forwarding: fdb,
+            ..
         } = self.evidence;
         let bridge = &group.bridge;
-        let (entries, max) = forwarding.size();
-        let is_full = forwarding.last().is_nearly_full();
+        let (entries, max) = fdb.size();
+        let is_full = fdb.last().is_nearly_full();
         if is_full {
-            let busiest = forwarding.busiest_port().map(|(port, count)| {
+            let busiest = fdb.busiest_port().map(|(port, count)| {
                 format!("; the port with the most entries is {port}: {count}")
             });
             let condition = if entries < max {
@@ -52,13 +55,13 @@ impl Inspection<'_> {
                 ),
                 ..self.new_diagnosis(Cause::ForwardingTableFull, "forwarding table")
             };
-            found.push(diagnosis.with(Figures::for_table(entries, max)));
+            findings.push(diagnosis.with_figures(Figures::for_table(entries, max)));
         }
 
         // Ignore the node's own MAC, which every gateway router sends from until the bridge is
         // steered.
-        for ((_, mac), ports) in forwarding
-            .moving()
+        for ((_, mac), ports) in fdb
+            .flapping_macs()
             .filter(|((_, mac), _)| *mac != group.bridge_mac)
         {
             let diagnosis = Diagnosis {
@@ -72,7 +75,7 @@ impl Inspection<'_> {
                     .to_owned(),
                 ..self.new_diagnosis(Cause::MacMoves, mac)
             };
-            found.push(diagnosis.with(Figures {
+            findings.push(diagnosis.with_figures(Figures {
                 macs: vec![mac],
                 ..Figures::new(ports.len(), "ports")
             }));
@@ -80,11 +83,13 @@ impl Inspection<'_> {
 
         // Missing entries are expected if the table is full and evicting active hosts, or if the
         // switch has stalled.
-        let is_fdb_reliable = !is_full && self.has_lasted(Millis(0), SETTLE_MS);
+        // `has_lasted` counts from the later of the given time and the last stall.
+        let has_settled_since_stall = self.has_lasted(Millis(0), SETTLE_MS);
+        let is_fdb_reliable = !is_full && has_settled_since_stall;
         // Other VLANs may never reach the bridge, because a pod's VLAN interface terminates them or
         // the port does not trunk them.
-        let is_switched = |vlan: u16| vlan == self.gateway.vlan() || forwarding.has_vlan(vlan);
-        let missing = forwarding.not_learnt();
+        let is_switched = |vlan: u16| vlan == self.gateway.vlan() || fdb.has_vlan(vlan);
+        let missing = fdb.not_learnt();
         for (_, mac) in missing.filter(|(vlan, _)| is_fdb_reliable && is_switched(*vlan)) {
             let diagnosis = Diagnosis {
                 what: format!("{mac} sends to {bridge}, which does not learn its port"),
@@ -94,7 +99,7 @@ impl Inspection<'_> {
                     .to_owned(),
                 ..self.new_diagnosis(Cause::NotLearnt, mac)
             };
-            found.push(diagnosis.with(Figures {
+            findings.push(diagnosis.with_figures(Figures {
                 macs: vec![mac],
                 ..Figures::new(1_u64, "hosts")
             }));

@@ -119,7 +119,7 @@ impl From<Diagnosis> for Finding {
 }
 
 impl Diagnosis {
-    pub(super) const fn with(self, figures: Figures) -> Finding {
+    pub(super) const fn with_figures(self, figures: Figures) -> Finding {
         Finding {
             diagnosis: self,
             figures: Some(figures),
@@ -128,7 +128,7 @@ impl Diagnosis {
 }
 
 /// Formats a count and a noun, appending `s` unless the count is 1.
-pub(super) fn counted(count: impl Display, noun: &str) -> String {
+pub(super) fn pluralise(count: impl Display, noun: &str) -> String {
     match count.to_string() {
         one if one == "1" => format!("1 {noun}"),
         count => format!("{count} {noun}s"),

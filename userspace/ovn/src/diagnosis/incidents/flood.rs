@@ -9,7 +9,7 @@ const FLOOD_RATE: u64 = 1_000;
 
 impl Inspection<'_> {
     pub(super) fn check_flood(&self) -> Option<Finding> {
-        let table = self.evidence.book;
+        let table = self.neighbour_table();
         let Rate {
             frames,
             most: busiest,
@@ -25,7 +25,9 @@ impl Inspection<'_> {
 
         // The two counters are not read atomically, so ignore an excess that is small relative to
         // the reply rate.
-        if frames.saturating_sub(table.solicited_rate()) >= FLOOD_RATE.max(table.solicited_rate()) {
+        let unsolicited_rate = frames.saturating_sub(table.solicited_rate());
+        if unsolicited_rate >= FLOOD_RATE.max(table.solicited_rate()) {
+            // Name the busiest sender only if it accounts for at least half of the frames.
             let sender = busiest.filter(|(_, rate)| rate * 2 >= frames);
             let diagnosis = Diagnosis {
                 what: match sender {
@@ -41,7 +43,7 @@ impl Inspection<'_> {
                         .to_owned(),
                 ..self.new_diagnosis(Cause::Flood, Scope::Uplink)
             };
-            return Some(diagnosis.with(Figures {
+            return Some(diagnosis.with_figures(Figures {
                 macs: sender.map(|(mac, _)| mac).into_iter().collect(),
                 ..figures(frames)
             }));
@@ -61,6 +63,6 @@ impl Inspection<'_> {
                 .to_owned(),
             ..self.new_diagnosis(Cause::Flood, Scope::ThisNode)
         };
-        Some(diagnosis.with(figures(replies)))
+        Some(diagnosis.with_figures(figures(replies)))
     }
 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    Affected, Attempts, Bindings, Cause, Diagnosis, Finding, Forwarding, NeighborTable, Neighbour,
+    Affected, Attempts, Bindings, Cause, Diagnosis, FdbHistory, Finding, NeighborTable, Neighbour,
     OwnAddresses, RequestTable, VlanAddress, merge_findings::merge_by_cause,
 };
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     ids::Mac,
     mirroring::{
         mirror::Mirror,
-        statics::{BridgeBindings, Wanted},
+        statics::{BridgeBindings, WantedBinding},
     },
     model::{
         gateway::{Gateway, Role, network_name},
@@ -29,7 +29,7 @@ use crate::{
 pub struct Evidence<'a> {
     /// The bridge's gateway routers.
     pub group: &'a BridgeGroup,
-    /// The MACs that claim each address on the wire.
+    /// The neighbour table: the MACs that claim each address on the wire.
     pub book: &'a NeighborTable,
     /// The routers' bindings and requests; `None` if nothing is mirrored.
     pub mirror: Option<&'a Mirror>,
@@ -37,7 +37,7 @@ pub struct Evidence<'a> {
     /// resubmit limit.
     pub missed: &'a [Arc<str>],
     /// The bridge's forwarding table.
-    pub forwarding: &'a Forwarding,
+    pub forwarding: &'a FdbHistory,
     /// The host kernel's neighbour table.
     pub host: &'a BTreeMap<IpAddr, Mac>,
     /// Addresses and MACs from the other nodes' Node objects, or `None` if Node objects are not
@@ -49,8 +49,8 @@ impl Evidence<'_> {
     /// Looks up the MAC for an address in the Node objects.
     pub(super) fn node_mac(&self, address: IpAddr) -> Option<Mac> {
         match self.nodes?.bindings.get(&address)? {
-            Wanted::Binding(mac) => Some(*mac),
-            Wanted::Keep => None,
+            WantedBinding::Binding(mac) => Some(*mac),
+            WantedBinding::Keep => None,
         }
     }
 
@@ -113,18 +113,20 @@ impl Inspection<'_> {
     #[must_use]
     #[doc(hidden)]
     pub fn diagnose(&self) -> Vec<Finding> {
-        let mut found: Vec<_> = self.check_flood().into_iter().collect();
-        found.extend(self.check_lookup_limit());
-        self.check_fdb(&mut found);
-        self.check_addresses(&mut found);
-        self.check_resolution(&mut found);
-        self.check_silent_hosts(&mut found);
-        self.check_other_interfaces(&mut found);
-        self.check_routes(&mut found);
-        self.merge_if_cut_off(&mut found);
-        self.check_identity(&mut found);
-        found.extend(self.check_mirror_limit());
-        merge_by_cause(found, |address| self.is_next_hop(address))
+        let mut findings: Vec<_> = self.check_flood().into_iter().collect();
+        findings.extend(self.check_lookup_limit());
+        self.check_fdb(&mut findings);
+        self.check_addresses(&mut findings);
+        self.check_resolution(&mut findings);
+        self.check_silent_hosts(&mut findings);
+
+        // These checks also replace or merge earlier findings, so their order matters.
+        self.check_other_interfaces(&mut findings);
+        self.check_routes(&mut findings);
+        self.merge_if_cut_off(&mut findings);
+        self.check_identity(&mut findings);
+        findings.extend(self.check_mirror_limit());
+        merge_by_cause(findings, |address| self.is_next_hop(address))
     }
 
     /// Creates a diagnosis for this bridge, leaving the messages for the caller to fill in.
@@ -139,13 +141,19 @@ impl Inspection<'_> {
         }
     }
 
+    /// The neighbours seen in ARP and NDP frames on this bridge.
+    pub(super) const fn neighbour_table(&self) -> &NeighborTable {
+        self.evidence.book
+    }
+
     /// The MACs that have claimed an address in ARP or NDP frames on the routers' VLAN.
     pub(super) fn neighbour(&self, address: IpAddr) -> Option<&Neighbour> {
         let vlan = self.gateway.vlan();
-        self.evidence.book.get(VlanAddress { vlan, address })
+        self.neighbour_table().get(VlanAddress { vlan, address })
     }
 
-    /// The MAC that the shared lookup supplies to followers without their own row.
+    /// The MAC that the shared lookup supplies to followers without their own row. The shared
+    /// lookup is a set of flows that lets followers use the source router's bindings.
     pub(super) fn shared_mac(&self, address: IpAddr) -> Option<Mac> {
         self.evidence.mirror?.shared_mac(address)
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Cause, Diagnosis, Figures, Finding, finding::counted};
+use super::{Cause, Diagnosis, Figures, Finding, finding::pluralise};
 
 /// The `kernel-table-full` threshold, as a percentage of `gc_thresh3`.
 const FULL_PERCENT: u64 = 90;
@@ -79,27 +79,28 @@ impl KernelTableUse {
         if !has_overflowed && entries * 100 < limit * FULL_PERCENT {
             return None;
         }
-        let condition = if has_overflowed || entries >= limit {
+        let effect_prefix = if has_overflowed || entries >= limit {
             ""
         } else {
             "once it is full, "
         };
-        let (sysctl, option) = match family {
+        let (sysctl, family_flag) = match family {
             "IPv4" => ("net.ipv4.neigh.default", "-4"),
             _ => ("net.ipv6.neigh.default", "-6"),
         };
         let busiest = self.host.as_ref().and_then(|host| host.busiest.as_ref());
+        // Add a hint if one source accounts for more than half of the entries.
         let hint = match busiest {
             _ if self.in_other_namespaces() * 2 > entries => {
                 format!(
-                    "; `ip {option} neigh` lists the entries of pods only in their own network \
-                     namespaces"
+                    "; `ip {family_flag} neigh` lists the entries of pods only in their own \
+                     network namespaces"
                 )
             }
             Some(interface) if interface.unresolved * 2 > entries => {
                 format!(
-                    ", or stop whatever is sending to unused addresses: `ip {option} neigh show \
-                     dev {}` lists them",
+                    ", or stop whatever is sending to unused addresses: `ip {family_flag} neigh \
+                     show dev {}` lists them",
                     interface.name
                 )
             }
@@ -111,12 +112,12 @@ impl KernelTableUse {
             subject: family.into(),
             what: format!("the host's {family} neighbour table has {self}"),
             effect: format!(
-                "{condition}neither this node nor its pods can reach new neighbours: all network \
-                 namespaces share this table"
+                "{effect_prefix}neither this node nor its pods can reach new neighbours: all \
+                 network namespaces share this table"
             ),
             advice: format!("raise {sysctl}.gc_thresh3, and gc_thresh2 with it{hint}"),
         };
-        Some(diagnosis.with(Figures::for_table(entries, limit)))
+        Some(diagnosis.with_figures(Figures::for_table(entries, limit)))
     }
 }
 
@@ -133,7 +134,7 @@ impl fmt::Display for KernelTableUse {
             write!(
                 f,
                 ", and has just overflowed {}",
-                counted(self.overflows, "time")
+                pluralise(self.overflows, "time")
             )?;
         }
         let Some(host) = &self.host else {
@@ -153,7 +154,8 @@ impl fmt::Display for KernelTableUse {
                 write!(f, ", {unresolved} of them unresolved")?;
             }
         }
-        if let others @ 1.. = self.in_other_namespaces() {
+        let others = self.in_other_namespaces();
+        if others > 0 {
             write!(f, "; in other network namespaces, such as pods': {others}")?;
         }
         if host.exempt > 0 {
@@ -220,18 +222,24 @@ mod tests {
             unresolved: 0,
             exempt: 0,
         };
-        let found = table("IPv4", total_entries, host)
+        let diagnosis = table("IPv4", total_entries, host)
             .finding()
             .unwrap()
             .diagnosis;
         assert_eq!(
-            found.what,
+            diagnosis.what,
             "the host's IPv4 neighbour table has 1020 of 1024 entries (gc_thresh3); the \
              interface with the most entries is br-ex: 200; in other network namespaces, such as \
              pods': 820"
         );
-        assert!(found.effect.starts_with("once it is full"), "{found:?}");
-        assert!(found.advice.contains("entries of pods"), "{found:?}");
+        assert!(
+            diagnosis.effect.starts_with("once it is full"),
+            "{diagnosis:?}"
+        );
+        assert!(
+            diagnosis.advice.contains("entries of pods"),
+            "{diagnosis:?}"
+        );
     }
 
     #[test]
@@ -242,16 +250,20 @@ mod tests {
             unresolved: 990,
             exempt: 0,
         };
-        let found = table("IPv6", total_entries, host)
+        let diagnosis = table("IPv6", total_entries, host)
             .finding()
             .unwrap()
             .diagnosis;
-        assert!(found.what.contains("br-ex: 1000, 990 of them unresolved"));
+        assert!(
+            diagnosis
+                .what
+                .contains("br-ex: 1000, 990 of them unresolved")
+        );
         for expected in [
             "net.ipv6.neigh.default.gc_thresh3",
             "`ip -6 neigh show dev br-ex`",
         ] {
-            assert!(found.advice.contains(expected), "{found:?}");
+            assert!(diagnosis.advice.contains(expected), "{diagnosis:?}");
         }
     }
 
@@ -266,10 +278,10 @@ mod tests {
         let mut table = table("IPv4", total_entries, host);
         assert_eq!(table.finding(), None);
         table.overflows = 40;
-        let found = table.finding().unwrap().diagnosis;
+        let diagnosis = table.finding().unwrap().diagnosis;
         assert!(
-            found.what.contains("has just overflowed 40 times"),
-            "{found:?}"
+            diagnosis.what.contains("has just overflowed 40 times"),
+            "{diagnosis:?}"
         );
     }
 }

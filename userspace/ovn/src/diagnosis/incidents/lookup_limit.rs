@@ -36,7 +36,7 @@ impl Inspection<'_> {
             advice: advice.to_owned(),
             ..self.new_diagnosis(Cause::LookupLimit, Scope::Uplink)
         };
-        Some(diagnosis.with(Figures {
+        Some(diagnosis.with_figures(Figures {
             limit: Some(total as u64),
             networks: self.network_names(missed),
             ..Figures::new(count, "routers")

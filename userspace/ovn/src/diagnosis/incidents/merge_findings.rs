@@ -11,27 +11,29 @@ const MERGE_THRESHOLD: usize = 8;
 /// Merges each group of more than `MERGE_THRESHOLD` findings that share a cause. Next hop findings
 /// are kept separate and listed first, with `Figures::is_next_hop` set.
 pub(super) fn merge_by_cause(
-    mut found: Vec<Finding>,
+    mut findings: Vec<Finding>,
     is_next_hop: impl Fn(IpAddr) -> bool,
 ) -> Vec<Finding> {
-    found.sort_by_key(Finding::cause);
+    findings.sort_by_key(Finding::cause);
     // A next hop affects all pods that send through it, so its findings are never merged.
-    let (mut hops, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|finding| {
-        finding
-            .diagnosis
-            .subject
-            .address()
-            .is_some_and(&is_next_hop)
-    });
-    for figures in hops
+    let (mut next_hop_findings, others): (Vec<_>, Vec<_>) =
+        findings.into_iter().partition(|finding| {
+            finding
+                .diagnosis
+                .subject
+                .address()
+                .is_some_and(&is_next_hop)
+        });
+    for figures in next_hop_findings
         .iter_mut()
         .filter_map(|finding| finding.figures.as_mut())
     {
         figures.is_next_hop = true;
     }
     let by_cause = others.chunk_by(|one, other| one.cause() == other.cause());
-    hops.extend(by_cause.flat_map(merge_group));
-    hops
+    let mut merged = next_hop_findings;
+    merged.extend(by_cause.flat_map(merge_group));
+    merged
 }
 
 /// Merges findings that share a cause if there are more than [`MERGE_THRESHOLD`]. Otherwise,
@@ -52,7 +54,7 @@ fn merge_group(findings: &[Finding]) -> Vec<Finding> {
         ),
         ..first.diagnosis.clone()
     };
-    let subjects = || {
+    let listed_subjects = || {
         findings
             .iter()
             .take(MAX_LISTED)
@@ -61,9 +63,9 @@ fn merge_group(findings: &[Finding]) -> Vec<Finding> {
     let mut figures = findings
         .iter()
         .filter_map(|finding| finding.figures.as_ref());
-    let merged = diagnosis.with(Figures {
-        addresses: subjects().filter_map(Affected::address).collect(),
-        macs: subjects().filter_map(Affected::mac).collect(),
+    let merged = diagnosis.with_figures(Figures {
+        addresses: listed_subjects().filter_map(Affected::address).collect(),
+        macs: listed_subjects().filter_map(Affected::mac).collect(),
         is_past: figures.all(|figures| figures.is_past),
         ..Figures::new(count, "subjects")
     });

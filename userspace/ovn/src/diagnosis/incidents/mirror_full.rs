@@ -1,18 +1,18 @@
 //! Reports `mirror-full` when the number of neighbours exceeds the mirror's limit.
 
-use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::pluralise};
 
 impl Inspection<'_> {
     pub(super) fn check_mirror_limit(&self) -> Option<Finding> {
-        let (left_out, max) = self.evidence.mirror?.left_out();
-        if left_out == 0 {
+        let (skipped, max) = self.evidence.mirror?.excluded_count_and_limit();
+        if skipped == 0 {
             return None;
         }
 
         let diagnosis = Diagnosis {
             what: format!(
-                "the mirror leaves out {}: its limit is {max}",
-                counted(left_out, "neighbour")
+                "the mirror skips {}: its limit is {max}",
+                pluralise(skipped, "neighbour")
             ),
             effect: "user-defined networks resolve these neighbours themselves".to_owned(),
             advice:
@@ -20,9 +20,9 @@ impl Inspection<'_> {
                     .to_owned(),
             ..self.new_diagnosis(Cause::MirrorFull, "mirror")
         };
-        Some(diagnosis.with(Figures {
+        Some(diagnosis.with_figures(Figures {
             limit: Some(max as u64),
-            ..Figures::new(left_out, "neighbours")
+            ..Figures::new(skipped, "neighbours")
         }))
     }
 }

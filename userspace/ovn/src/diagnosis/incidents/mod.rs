@@ -42,7 +42,7 @@ pub use self::{
     finding::{Diagnosis, Figures, Finding},
     inspection::{AgentMode, Evidence, Inspection},
     kernel_table::KernelTable,
-    neighbor_list::{Listed, ListedClaim, Role},
+    neighbor_list::{ListedClaim, ListedNeighbour, Role},
     rate_limit::{MeterDrops, MeterHistory},
     tracker::{Incident, Incidents},
 };
@@ -59,7 +59,9 @@ pub use super::evidence::{
     ArpResponder, BlindSpot, Destination, Destinations, HostInterfaces, HostTraffic, ProbeReplies,
 };
 pub use super::evidence::{
-    Attempts, BindingTable, Bindings, Claim, FdbKey, FdbSnapshot, Forwarding, InterfaceSenders,
+    Attempts, BindingTable, Bindings, Claim, FdbHistory, FdbKey, FdbSnapshot, InterfaceSenders,
     NeighborTable, Neighbour, OwnAddresses, Rate, RequestCounts, RequestTable, SenderCounts,
     UplinkCounts, VlanAddress,
 };
+#[cfg(not(without_released))]
+pub use crate::released::incident_types::*;

@@ -19,7 +19,7 @@ use crate::{
 /// An entry in the neighbour list, showing both the claims seen on the wire and what the gateway
 /// routers have learnt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Listed {
+pub struct ListedNeighbour {
     /// The bridge.
     pub bridge: Arc<str>,
     /// The VLAN ID, or 0 if untagged.
@@ -102,40 +102,45 @@ impl Inspection<'_> {
     /// Lists the bridge's neighbours, sorted by VLAN and address. At most 10,000 addresses are read
     /// from router rows, because a host can spoof arbitrarily many.
     #[must_use]
-    pub fn list(&self) -> Vec<Listed> {
+    pub fn list(&self) -> Vec<ListedNeighbour> {
         let evidence = self.evidence;
         let now = self.now;
         let bindings = self.bindings.map(Bindings::index);
         let group = evidence.group;
-        let table = evidence.book;
+        let table = self.neighbour_table();
         let mirror = evidence.mirror;
-        let own_vlan = group.gateway_vlan.unwrap_or_default();
+        let gateway_vlan = group.gateway_vlan.unwrap_or_default();
 
         let mut requesters = BTreeMap::<IpAddr, Vec<Arc<str>>>::new();
-        for (address, port, _) in mirror.iter().flat_map(|mirror| mirror.unanswered(now)) {
+        for (address, port, _) in mirror
+            .iter()
+            .flat_map(|mirror| mirror.pending_requests(now))
+        {
             let network = evidence.network(&port);
             requesters.entry(address).or_default().push(network);
         }
 
         let on_gateway_vlan = |address| VlanAddress {
-            vlan: own_vlan,
+            vlan: gateway_vlan,
             address,
         };
-        let known = bindings
+        let bound_addresses = bindings
             .iter()
             .flat_map(|rows| rows.addresses(MAX_NEIGHBOURS));
-        let places = known.chain(requesters.keys().copied()).map(on_gateway_vlan);
-        let seen = table.neighbours().map(|(place, _)| *place);
+        let bound_or_requested = bound_addresses
+            .chain(requesters.keys().copied())
+            .map(on_gateway_vlan);
+        let seen = table.neighbours().map(|(key, _)| *key);
         // Skip the unspecified address, which hosts use during duplicate address detection.
-        let places: BTreeSet<VlanAddress> = seen
-            .chain(places)
-            .filter(|place| !place.address.is_unspecified())
+        let keys: BTreeSet<VlanAddress> = seen
+            .chain(bound_or_requested)
+            .filter(|key| !key.address.is_unspecified())
             .collect();
 
-        let listed = places.into_iter().map(|place| {
-            let VlanAddress { vlan, address } = place;
-            let is_gateway_vlan = vlan == own_vlan;
-            let neighbour = table.get(place);
+        let listed = keys.into_iter().map(|key| {
+            let VlanAddress { vlan, address } = key;
+            let is_gateway_vlan = vlan == gateway_vlan;
+            let neighbour = table.get(key);
             let rows = match &bindings {
                 Some(bindings) if is_gateway_vlan => bindings.macs(address),
                 _ => Vec::new(),
@@ -146,8 +151,8 @@ impl Inspection<'_> {
                 .iter()
                 .find(|(port, _)| **port == group.source.external_port)
                 .map(|(_, mac)| *mac);
-            let mac = neighbour
-                .and_then(|known| known.mac())
+            let current_mac = neighbour
+                .and_then(|neighbour| neighbour.mac())
                 .or(source)
                 .or_else(|| rows.first().map(|(_, mac)| *mac));
 
@@ -157,14 +162,18 @@ impl Inspection<'_> {
             } else {
                 None
             };
-            let routers_with_mac = if shared.is_some() {
+            let routers_with_any_mac = if shared.is_some() {
+                // Every follower, plus the source router.
                 rows.len().max(group.followers.len() + 1)
             } else {
                 rows.len()
             };
-            let mut routers = rows.iter().filter(|(_, known)| Some(*known) == mac).count();
-            if shared == mac {
-                routers += routers_with_mac - rows.len();
+            let mut routers_with_current_mac = rows
+                .iter()
+                .filter(|(_, row_mac)| Some(*row_mac) == current_mac)
+                .count();
+            if shared == current_mac {
+                routers_with_current_mac += routers_with_any_mac - rows.len();
             }
 
             let node = if is_gateway_vlan {
@@ -177,46 +186,37 @@ impl Inspection<'_> {
             } else {
                 None
             };
-            let claims = neighbour.iter().flat_map(|known| &known.claims);
-            Listed {
+            let claims = neighbour.iter().flat_map(|neighbour| &neighbour.claims);
+            ListedNeighbour {
                 bridge: Arc::clone(&group.bridge),
                 vlan,
                 address,
-                role: match self.gateway.role(address) {
-                    gateway::Role::Node | gateway::Role::Host | gateway::Role::Masquerade
-                        if is_gateway_vlan =>
-                    {
-                        Some(Role::ThisNode)
-                    }
-                    gateway::Role::NextHop if is_gateway_vlan => Some(Role::NextHop),
-                    _ if is_gateway_vlan
-                        && self.gateway.routes.get(address) == Some(NextHop::Node) =>
-                    {
-                        Some(Role::Node)
-                    }
-                    _ => node.map(|_| Role::Node),
+                role: if is_gateway_vlan {
+                    self.listed_role(address)
+                } else {
+                    None
                 },
                 node,
                 claims: claims
                     .map(|claim| {
-                        let [asked, answered, announced] = claim.frames;
+                        let [requests, replies, announcements] = claim.frames;
                         ListedClaim {
                             mac: claim.mac,
                             port: claim.port.clone(),
-                            asked,
-                            answered,
-                            announced,
+                            asked: requests,
+                            answered: replies,
+                            announced: announcements,
                             first_ms: now.wall_ms_of(claim.first),
                             last_ms: now.wall_ms_of(claim.last),
                         }
                     })
                     .collect(),
-                is_disputed: neighbour.is_some_and(|known| known.is_disputed(now.at)),
+                is_disputed: neighbour.is_some_and(|neighbour| neighbour.is_disputed(now.at)),
                 source,
                 host,
-                port: mac.and_then(|mac| evidence.forwarding.port((vlan, mac)).cloned()),
-                routers,
-                others: routers_with_mac - routers,
+                port: current_mac.and_then(|mac| evidence.forwarding.port((vlan, mac)).cloned()),
+                routers: routers_with_current_mac,
+                others: routers_with_any_mac - routers_with_current_mac,
                 asked_by: if is_gateway_vlan {
                     requesters.get(&address).cloned().unwrap_or_default()
                 } else {
@@ -225,5 +225,17 @@ impl Inspection<'_> {
             }
         });
         listed.collect()
+    }
+
+    /// Returns the role to show for an address on the gateway VLAN.
+    fn listed_role(&self, address: IpAddr) -> Option<Role> {
+        match self.gateway.role(address) {
+            gateway::Role::Node | gateway::Role::Host | gateway::Role::Masquerade => {
+                Some(Role::ThisNode)
+            }
+            gateway::Role::NextHop => Some(Role::NextHop),
+            _ if self.gateway.routes.get(address) == Some(NextHop::Node) => Some(Role::Node),
+            _ => self.evidence.node_mac(address).map(|_| Role::Node),
+        }
     }
 }

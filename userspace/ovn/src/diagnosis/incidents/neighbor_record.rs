@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 pub use neighsteer_contract::neighbors::Record;
 
-use super::{Inspection, Listed};
+use super::{Inspection, ListedNeighbour};
 use crate::diagnosis::evidence::{Answers, BindingIndex, Destinations, DisputeKind, VlanAddress};
 
 impl Inspection<'_> {
@@ -13,10 +13,10 @@ impl Inspection<'_> {
     /// answered ARP, NDP, TCP SYNs and pings.
     #[doc(hidden)]
     #[must_use]
-    pub fn records(&self, destinations: &Destinations) -> Vec<(Listed, Record)> {
+    pub fn records(&self, destinations: &Destinations) -> Vec<(ListedNeighbour, Record)> {
         let answers = destinations.answers(self.gateway);
         let rows = self.bindings.map(super::Bindings::index);
-        let with_record = |listed: Listed| {
+        let with_record = |listed: ListedNeighbour| {
             let record = self.record(listed.vlan, listed.address, rows.as_ref(), &answers);
             (listed, record)
         };
@@ -33,6 +33,7 @@ impl Inspection<'_> {
         let now = self.now;
         let mut record = Record::default();
         if vlan == self.gateway.vlan() {
+            // The MACs that the routers send to, and how many packets went unanswered.
             let rows = rows.into_iter().flat_map(|rows| rows.macs(address));
             record.shared_lookup = self.shared_mac(address);
             record.sent_to = rows.map(|(_, mac)| mac).collect();
@@ -43,6 +44,7 @@ impl Inspection<'_> {
                 .filter(|attempts| attempts.address == address);
             record.unanswered_packets = attempts.map(|attempts| attempts.count).max().unwrap_or(0);
 
+            // Answers to TCP SYNs and pings. Those that a next hop forwards count for it too.
             let mut next_hop_macs = Vec::new();
             if self.is_next_hop(address) {
                 next_hop_macs.extend(record.sent_to.iter().copied());
@@ -53,7 +55,8 @@ impl Inspection<'_> {
             }
         }
 
-        let Some(neighbour) = self.evidence.book.get(VlanAddress { vlan, address }) else {
+        // ARP and NDP replies and announcements. Claims without a port are this node's own.
+        let Some(neighbour) = self.neighbour_table().get(VlanAddress { vlan, address }) else {
             return record;
         };
         for claim in neighbour.claims.iter().filter(|claim| claim.port.is_some()) {
@@ -66,6 +69,7 @@ impl Inspection<'_> {
             }
         }
 
+        // Several MACs belong either to rival hosts or to one host with several interfaces.
         if let Some(dispute) = neighbour.dispute(now.at) {
             if dispute.kind == DisputeKind::TwoReplies {
                 record.duplicates.clone_from(&dispute.macs);

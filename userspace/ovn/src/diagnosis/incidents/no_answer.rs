@@ -3,16 +3,18 @@
 //!
 //! The uplink counters show which requests are sent and whether replies arrive. Since the host and
 //! all routers share one MAC, only the mirror's packet-ins can identify the requesting network.
+//!
+//! A "row" is a router's `MAC_Binding` row, and a `Series` is a run of requests for one address.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{
     AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, Neighbour, RequestTable,
-    finding::counted,
+    finding::pluralise,
 };
 use crate::{
     base::text::names,
-    diagnosis::evidence::{Series, Target, is_link_local},
+    diagnosis::evidence::{RequestHistory, Series, is_link_local},
     model::constants::{BUFFER_TIMEOUT_MS, PROBE_INTERVAL_SIXTEENTHS},
 };
 
@@ -22,6 +24,10 @@ pub(super) const REPLY_TIMEOUT_MS: u64 = 3_000;
 /// Minimum number of unanswered requests for an incident. Anything less could be ordinary packet
 /// loss.
 const MIN_REQUESTS: u64 = 3;
+/// How many polls of the eBPF counters must show new requests before `no-answer` is reported.
+const MIN_UNANSWERED_READINGS: u32 = 2;
+/// The same, for `answer-lost`.
+const MIN_UNLEARNT_READINGS: u32 = 3;
 /// How long OVN is allowed to take to create a row from a reply, in ms.
 const LEARN_TIMEOUT_MS: u64 = 3_000;
 
@@ -29,14 +35,14 @@ const LEARN_TIMEOUT_MS: u64 = 3_000;
 #[derive(Debug, Default)]
 pub(super) struct WaitingFollowers {
     pub(super) ports: Vec<Arc<str>>,
-    pub(super) ms: u64,
+    pub(super) longest_wait_ms: u64,
 }
 
 impl WaitingFollowers {
     /// Whether a follower has kept requesting for longer than OVN buffers a packet. A single
     /// request may be a probe whose row has just aged out.
     const fn is_repeated(&self) -> bool {
-        self.ms > BUFFER_TIMEOUT_MS
+        self.longest_wait_ms > BUFFER_TIMEOUT_MS
     }
 }
 
@@ -46,7 +52,7 @@ impl Inspection<'_> {
     #[must_use]
     pub fn unanswered_addresses(&self) -> Vec<IpAddr> {
         let mirror = self.evidence.mirror.iter();
-        let awaited = mirror.flat_map(|mirror| mirror.unanswered(self.now));
+        let awaited = mirror.flat_map(|mirror| mirror.pending_requests(self.now));
         self.requests
             .into_iter()
             .flat_map(RequestTable::unanswered_addresses)
@@ -54,22 +60,23 @@ impl Inspection<'_> {
             .collect()
     }
 
-    pub(super) fn check_resolution(&self, found: &mut Vec<Finding>) {
+    /// Adds the `scan`, `no-answer` and `answer-lost` findings.
+    pub(super) fn check_resolution(&self, findings: &mut Vec<Finding>) {
         let mut waiting = BTreeMap::<IpAddr, WaitingFollowers>::new();
-        for (address, port, ms) in self
+        for (address, port, wait_ms) in self
             .evidence
             .mirror
             .iter()
-            .flat_map(|mirror| mirror.unanswered(self.now))
+            .flat_map(|mirror| mirror.pending_requests(self.now))
         {
             if self.gateway.role(address).is_neighbor() {
                 let waiting = waiting.entry(address).or_default();
                 waiting.ports.push(port);
-                waiting.ms = waiting.ms.max(ms);
+                waiting.longest_wait_ms = waiting.longest_wait_ms.max(wait_ms);
             }
         }
 
-        let scanned = self.check_scans(&waiting, found);
+        let scanned = self.check_scans(&waiting, findings);
         let Some(requests) = self.requests else {
             // No eBPF program is counting outgoing requests, so fall back to packet-ins.
             let persistent = waiting
@@ -78,29 +85,29 @@ impl Inspection<'_> {
             for (&address, waiting) in persistent {
                 let reply = self.neighbour(address).and_then(Neighbour::last_reply);
                 if reply.is_some_and(|at| self.now.at.since(at) < BUFFER_TIMEOUT_MS) {
-                    found.push(self.answer_lost_finding(address, None, waiting));
+                    findings.push(self.answer_lost_finding(address, None, waiting));
                 } else if !self.gateway.is_service(address) {
-                    found.push(self.no_answer_finding(address, None, waiting));
+                    findings.push(self.no_answer_finding(address, None, waiting));
                 }
             }
             return;
         };
 
         let none_waiting = WaitingFollowers::default();
-        for (address, target) in requests
+        for (address, history) in requests
             .targets()
             .filter(|(address, _)| !scanned.contains(address))
         {
             let waiting = waiting.get(&address).unwrap_or(&none_waiting);
-            if let Some(series) = target
+            if let Some(series) = history
                 .unanswered
                 .filter(|series| self.indicates_packet_loss(address, series, waiting))
             {
-                found.push(self.no_answer_finding(address, Some(series), waiting));
-            } else if let Some(series) = self.lost_replies(target, waiting) {
-                found.push(self.answer_lost_finding(address, Some(series), waiting));
+                findings.push(self.no_answer_finding(address, Some(series), waiting));
+            } else if let Some(series) = self.lost_replies(history, waiting) {
+                findings.push(self.answer_lost_finding(address, Some(series), waiting));
             } else {
-                found.extend(self.check_mirrored(address, target, waiting));
+                findings.extend(self.check_mirrored(address, history, waiting));
             }
         }
     }
@@ -113,7 +120,7 @@ impl Inspection<'_> {
         series: &Series,
         waiting: &WaitingFollowers,
     ) -> bool {
-        let is_persistent = series.readings >= 2
+        let is_persistent = series.readings >= MIN_UNANSWERED_READINGS
             && series.requests >= MIN_REQUESTS
             && series.span_ms() >= REPLY_TIMEOUT_MS;
 
@@ -135,13 +142,13 @@ impl Inspection<'_> {
     /// Whether there are more requests than OVN's periodic probes can account for.
     fn exceeds_probes(&self, address: IpAddr, series: &Series) -> bool {
         // ovn-controller probes a row at most once every 3/16 of the age threshold.
-        let age = self
+        let age_threshold = self
             .evidence
             .group
             .source
             .mac_binding_age_threshold
-            .of(address);
-        let period_ms = age.map(|age| {
+            .for_address(address);
+        let period_ms = age_threshold.map(|age| {
             u64::try_from(age.as_millis() * u128::from(PROBE_INTERVAL_SIXTEENTHS) / 16)
                 .unwrap_or(u64::MAX)
         });
@@ -153,24 +160,27 @@ impl Inspection<'_> {
                 .saturating_add(period / 2)
                 .checked_div(period)
         });
-        let probes = rounds.map_or(0, |rounds| (rounds + 1) * series.max_rows as u64);
-        self.bindings.is_some() && series.requests - series.untimed_requests > probes
+        let max_probes = rounds.map_or(0, |rounds| (rounds + 1) * series.max_rows as u64);
+        // Leave out the first reading's requests, whose age is unknown.
+        self.bindings.is_some() && series.requests - series.untimed_requests > max_probes
     }
 
     /// Finds requests that keep repeating despite being answered, because a router fails to create
     /// a row.
-    fn lost_replies(&self, target: &Target, waiting: &WaitingFollowers) -> Option<Series> {
+    fn lost_replies(&self, history: &RequestHistory, waiting: &WaitingFollowers) -> Option<Series> {
         let follower_series = if waiting.is_repeated() {
-            target.answered
+            history.answered
         } else {
             None
         };
-        let mut series = [target.unlearnt, follower_series].into_iter().flatten();
+        let mut series = [history.unlearnt, follower_series].into_iter().flatten();
         series.find(|series| self.exceeds_learn_timeout(series))
     }
 
+    /// Whether the requests went on for longer than OVN needs to create a row, counting only the
+    /// time since the agent or ovs-vswitchd last stalled.
     fn exceeds_learn_timeout(&self, series: &Series) -> bool {
-        series.readings >= 3
+        series.readings >= MIN_UNLEARNT_READINGS
             && series.last.since(series.since.max(self.stalled)) >= LEARN_TIMEOUT_MS
     }
 
@@ -179,12 +189,13 @@ impl Inspection<'_> {
     fn check_mirrored(
         &self,
         address: IpAddr,
-        target: &Target,
+        history: &RequestHistory,
         waiting: &WaitingFollowers,
     ) -> Option<Finding> {
-        let series = target.unmirrored.filter(|series| {
+        let series = history.unmirrored.filter(|series| {
             self.mode == AgentMode::StandingDown && self.exceeds_learn_timeout(series)
         })?;
+        // A missing row can only be noticed if the rows of at least one follower are read.
         let reads_followers =
             self.bindings?.routers_not_read() < self.evidence.group.followers.len();
         // OVN-Kubernetes uses static bindings rather than mirroring for node addresses.
@@ -220,10 +231,11 @@ impl Inspection<'_> {
             .map(|rows| rows.index().macs(address))
             .unwrap_or_default();
         self.add_shared_bindings(address, &mut rows);
-        let last_seen = self.neighbour(address).and_then(Neighbour::mac);
-        let mac = rows.first().map(|(_, mac)| *mac).or(last_seen);
+        let last_seen_mac = self.neighbour(address).and_then(Neighbour::mac);
+        let mac = rows.first().map(|(_, mac)| *mac).or(last_seen_mac);
 
-        let check = "check that the host is up, and that its switch port is in this network";
+        let check_host_advice =
+            "check that the host is up, and that its switch port is in this network";
         let (what, advice) = match (mac, self.describe_other_vlan(address)) {
             (_, Some(vlan)) => (
                 format!("{name} sends its frames {vlan}, but the gateway routers do not: {sent}"),
@@ -232,11 +244,11 @@ impl Inspection<'_> {
             (Some(mac), _) if !rows.is_empty() => (
                 format!(
                     "{name} does not answer, and {mac} is still its MAC on {}: {sent}",
-                    counted(rows.len(), "gateway router")
+                    pluralise(rows.len(), "gateway router")
                 ),
                 format!(
-                    "{check}; if it has a new MAC, have it announce that ({})",
-                    super::advice::announce_command(
+                    "{check_host_advice}; if it has a new MAC, have it announce that ({})",
+                    super::advice::announce_to_routers_command(
                         address,
                         self.gateway.learns_from_requests_of(address)
                     )
@@ -244,7 +256,7 @@ impl Inspection<'_> {
             ),
             (Some(mac), _) => (
                 format!("{name} does not answer any more; it was at {mac}: {sent}"),
-                check.to_owned(),
+                check_host_advice.to_owned(),
             ),
             (None, _) => (
                 format!("no host answers for {name}: {sent}"),
@@ -258,7 +270,7 @@ impl Inspection<'_> {
             advice,
             ..self.new_diagnosis(Cause::NoAnswer, address)
         };
-        diagnosis.with(Figures {
+        diagnosis.with_figures(Figures {
             macs: mac.into_iter().collect(),
             ..self.request_figures(series, waiting)
         })
@@ -303,7 +315,7 @@ impl Inspection<'_> {
             advice,
             ..self.new_diagnosis(Cause::AnswerLost, address)
         };
-        diagnosis.with(Figures {
+        diagnosis.with_figures(Figures {
             macs: claim.map(|claim| claim.mac).into_iter().collect(),
             ..self.request_figures(series, waiting)
         })
@@ -312,10 +324,10 @@ impl Inspection<'_> {
     /// Picks a waiting network whose name is safe to use unquoted in a shell, falling back to the
     /// placeholder `NETWORK`.
     fn example_network(&self, waiting: &WaitingFollowers) -> String {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-./".contains(c);
+        let is_shell_safe = |c: char| c.is_ascii_alphanumeric() || "-./".contains(c);
         self.network_names(&waiting.ports)
             .into_iter()
-            .find(|name| name.chars().all(is_plain) && !name.starts_with('-'))
+            .find(|name| name.chars().all(is_shell_safe) && !name.starts_with('-'))
             .unwrap_or_else(|| "NETWORK".to_owned())
     }
 
@@ -330,7 +342,7 @@ impl Inspection<'_> {
         let Some(series) = series else {
             return format!(
                 "requests have come from {networks} for {} s",
-                waiting.ms / 1_000
+                waiting.longest_wait_ms / 1_000
             );
         };
         let kind = if address.is_ipv4() {
@@ -338,7 +350,7 @@ impl Inspection<'_> {
         } else {
             "neighbour solicitation"
         };
-        let requests = counted(series.requests, kind);
+        let requests = pluralise(series.requests, kind);
         let seconds = series.span_ms().div_ceil(1_000);
         let sent = format!("this node has sent {requests} in {seconds} s");
         if networks.is_empty() {
@@ -349,18 +361,18 @@ impl Inspection<'_> {
     }
 
     fn request_figures(&self, series: Option<Series>, waiting: &WaitingFollowers) -> Figures {
-        let counted = series.map_or_else(
+        let figures = series.map_or_else(
             || Figures::new(waiting.ports.len(), "routers"),
             |series| Figures::new(series.requests, "requests"),
         );
         Figures {
             seconds: Some(
                 series
-                    .map_or(waiting.ms, |series| series.span_ms())
+                    .map_or(waiting.longest_wait_ms, |series| series.span_ms())
                     .div_ceil(1_000),
             ),
             networks: self.network_names(&waiting.ports),
-            ..counted
+            ..figures
         }
     }
 
@@ -380,9 +392,8 @@ impl Inspection<'_> {
             return None;
         }
         let vlan = self
-            .evidence
-            .book
-            .vlans_of(address, self.now.at)
+            .neighbour_table()
+            .vlans_claiming(address, self.now.at)
             .into_iter()
             .find(|vlan| *vlan != self.gateway.vlan())?;
         Some(match vlan {

@@ -69,7 +69,7 @@ impl Carrier {
     /// Returns `true` if the ARP and NDP requests, TCP SYNs and pings sent so far may have been
     /// dropped due to carrier loss. In that case, the caller must not blame neighbours for the
     /// missing answers.
-    pub fn read(
+    pub fn update(
         &mut self,
         links: BTreeMap<Arc<str>, LinkState>,
         last_frame: Option<Millis>,
@@ -82,12 +82,14 @@ impl Carrier {
         }
         let is_down = !links.is_empty() && links.values().all(|link| !link.has_carrier);
         self.links = links;
-        let before = std::mem::replace(&mut self.read_at, now);
+        let previous_read_at = std::mem::replace(&mut self.read_at, now);
 
         let state = match self.state {
             Some(State::Down(since)) if is_down => State::Down(since),
             _ if is_down => State::Down(now),
-            Some(State::Down(_)) if last_frame.is_some_and(|at| at > before) => State::Working(now),
+            Some(State::Down(_)) if last_frame.is_some_and(|at| at > previous_read_at) => {
+                State::Working(now)
+            }
             Some(State::Down(_)) => State::AwaitingFrames(now),
             _ if losses > 0 => State::AwaitingFrames(now),
             Some(State::AwaitingFrames(since)) if last_frame.is_some_and(|at| at >= since) => {
@@ -110,8 +112,10 @@ impl Carrier {
         links
             .iter()
             .filter_map(|(name, link)| {
+                // A bond is only down while all its members are, hence the minimum below.
                 let before = self.links.get(name).unwrap_or(link);
                 let losses = link.losses.saturating_sub(before.losses);
+                // Skip members that were down throughout, since they did not keep the uplink up.
                 if losses > 0 || before.has_carrier || link.has_carrier {
                     Some(losses)
                 } else {
@@ -128,7 +132,7 @@ impl Carrier {
     ///
     /// `sees_requests` indicates whether an eBPF program counts outgoing requests. Without one,
     /// those findings stay suppressed for `BUFFER_TIMEOUT_MS` after traffic resumes.
-    pub fn explain(
+    pub fn replace_symptoms(
         &self,
         group: &BridgeGroup,
         findings: &mut Vec<Finding>,
@@ -165,13 +169,19 @@ impl Carrier {
                     Figures::new(self.links.len(), "interfaces"),
                 )
             }
-            Some(State::AwaitingFrames(_)) if remove_symptoms(group, findings) => (
-                "has a carrier again, but no answer has come in since".to_owned(),
-                "if the switch runs spanning tree, make its port an edge port (portfast): \
+            Some(State::AwaitingFrames(_)) => {
+                let had_symptoms = remove_symptoms(group, findings);
+                if !had_symptoms {
+                    return;
+                }
+                (
+                    "has a carrier again, but no answer has come in since".to_owned(),
+                    "if the switch runs spanning tree, make its port an edge port (portfast): \
                  otherwise it forwards only after 30 s"
-                    .to_owned(),
-                Figures::new(self.links.len(), "interfaces"),
-            ),
+                        .to_owned(),
+                    Figures::new(self.links.len(), "interfaces"),
+                )
+            }
             Some(State::Working(since))
                 if !sees_requests && now.since(since) <= BUFFER_TIMEOUT_MS =>
             {
@@ -205,7 +215,7 @@ impl Carrier {
                 .to_owned(),
             advice,
         };
-        findings.push(diagnosis.with(figures));
+        findings.push(diagnosis.with_figures(figures));
     }
 }
 

@@ -18,8 +18,10 @@ const AGREEMENT_TIMEOUT_MS: u64 = 10_000;
 /// Other hosts that use one of this node's MACs.
 #[derive(Default)]
 struct Clones {
+    /// The names of the clones that are cluster nodes.
     nodes: BTreeSet<Arc<str>>,
     addresses: BTreeSet<IpAddr>,
+    /// Whether a clone was seen in ARP or NDP, rather than only in a Node object.
     is_on_wire: bool,
 }
 
@@ -27,23 +29,24 @@ impl Inspection<'_> {
     /// Adds `node-address-taken` if another host uses this node's MAC, replacing any other findings
     /// about that host. Adds `old-mac` if the local host, routers and Node object disagree on the
     /// MAC or addresses.
-    pub(super) fn check_identity(&self, found: &mut Vec<Finding>) {
+    pub(super) fn check_identity(&self, findings: &mut Vec<Finding>) {
         let group = self.evidence.group;
+        // `other_mac` is the host's MAC on the bridge, if it differs from the routers'.
         for mac in group.other_mac.into_iter().chain([group.bridge_mac]) {
             let clones = self.find_clones(mac);
             if clones.addresses.is_empty() {
                 continue;
             }
-            found.retain(|finding| {
+            findings.retain(|finding| {
                 let subject = &finding.diagnosis.subject;
                 subject.mac() != Some(mac)
                     && !subject
                         .address()
                         .is_some_and(|ip| clones.addresses.contains(&ip))
             });
-            found.push(self.mac_taken_finding(mac, &clones));
+            findings.push(self.mac_taken_finding(mac, &clones));
         }
-        found.extend(self.check_disagreement());
+        findings.extend(self.check_disagreement());
     }
 
     fn find_clones(&self, mac: Mac) -> Clones {
@@ -73,7 +76,7 @@ impl Inspection<'_> {
         if self.requests.is_none() {
             return clones;
         }
-        for (at, neighbour) in self.evidence.book.neighbours() {
+        for (key, neighbour) in self.neighbour_table().neighbours() {
             let claims = || neighbour.claims.iter().filter(|claim| claim.mac == mac);
             // Idle hosts rarely send ARP, so keep an older claim until the address is seen with a
             // different MAC.
@@ -84,11 +87,11 @@ impl Inspection<'_> {
                     && (claim.is_recent(self.now.at) || neighbour.mac() == Some(mac))
             });
             if was_received
-                && !claims().any(Claim::has_left)
-                && at.vlan == self.gateway.vlan()
-                && is_foreign(at.address)
+                && !claims().any(Claim::was_sent_on_uplink)
+                && key.vlan == self.gateway.vlan()
+                && is_foreign(key.address)
             {
-                clones.addresses.insert(at.address);
+                clones.addresses.insert(key.address);
                 clones.is_on_wire = true;
             }
         }
@@ -123,7 +126,7 @@ impl Inspection<'_> {
             ),
             ..self.new_diagnosis(Cause::NodeAddressTaken, mac)
         };
-        diagnosis.with(Figures {
+        diagnosis.with_figures(Figures {
             macs: vec![mac],
             ..Figures::new(clones.addresses.len(), "addresses")
         })
@@ -146,35 +149,35 @@ impl Inspection<'_> {
             return None;
         }
 
-        let mismatches = disagreements(group, self.gateway, &self.own.objects);
+        let differences = disagreements(group, self.gateway, &self.own.objects);
         let mac = group.bridge_mac;
-        let first = mismatches.first()?;
-        let differences: Vec<_> = mismatches
+        let first = differences.first()?;
+        let descriptions: Vec<_> = differences
             .iter()
             .map(|difference| &*difference.what)
             .collect();
-        let restart = "restart ovnkube-node, which gives the routers and the Node \
+        let restart_advice = "restart ovnkube-node, which gives the routers and the Node \
             object the host's MAC and addresses";
         let diagnosis = Diagnosis {
             what: format!(
                 "{} has {mac} and {}, but {}",
                 group.source.name,
                 names(&group.node_addresses),
-                names(differences)
+                names(descriptions)
             ),
             effect: first.effect.to_owned(),
             advice: group
-                .mac_trouble()
-                .map_or_else(|| restart.to_owned(), |(_, advice)| advice),
+                .describe_mac_mismatch()
+                .map_or_else(|| restart_advice.to_owned(), |(_, advice)| advice),
             ..self.new_diagnosis(Cause::OldMac, Scope::ThisNode)
         };
-        let others: BTreeSet<_> = mismatches
+        let other_macs: BTreeSet<_> = differences
             .iter()
             .filter_map(|difference| difference.mac)
             .collect();
-        Some(diagnosis.with(Figures {
-            macs: std::iter::once(mac).chain(others).collect(),
-            ..Figures::new(mismatches.len(), "differences")
+        Some(diagnosis.with_figures(Figures {
+            macs: std::iter::once(mac).chain(other_macs).collect(),
+            ..Figures::new(differences.len(), "differences")
         }))
     }
 }

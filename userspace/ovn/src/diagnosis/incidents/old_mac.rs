@@ -14,6 +14,8 @@ use crate::{
 
 /// Grace period for routers to learn a neighbour's new MAC, in ms.
 const LEARN_TIMEOUT_MS: u64 = 5_000;
+/// A row only counts as newer than a frame if it was written more than this many ms later.
+const ROW_DELAY_MS: i64 = 1_000;
 /// The label used in messages when the host kernel has a stale entry.
 const HOST: &str = "the host";
 
@@ -26,6 +28,7 @@ impl Inspection<'_> {
         neighbour: &Neighbour,
         bindings: Option<&BindingIndex<'_>>,
     ) -> Option<Finding> {
+        // If no change was seen, count from the first frame of the newest claim.
         let changed_at = neighbour
             .changed
             .or_else(|| Some(neighbour.claims.first()?.first))?;
@@ -33,25 +36,28 @@ impl Inspection<'_> {
             return None;
         }
 
+        // The holder is the host that most recently used the address in ARP or NDP.
         let holder = neighbour.holder()?;
         let mac = holder.mac;
-        let current = LazyCell::new(|| neighbour.current_macs(self.now.at));
-        let working = LazyCell::new(|| self.working_macs(address, changed_at));
+        let current_macs = LazyCell::new(|| neighbour.current_macs(self.now.at));
+        let working_macs = LazyCell::new(|| self.working_macs(address, changed_at));
+        // Another MAC is not old if it is a forwarder of the same virtual router, is still in use
+        // by the neighbour, or still answers traffic.
         let is_old = |other: Mac| {
             other != mac
                 && !are_forwarders(mac, other)
-                && !current.contains(&other)
-                && !working.contains(&other)
+                && !current_macs.contains(&other)
+                && !working_macs.contains(&other)
         };
 
-        let host = self.evidence.host.get(&address).copied();
-        let other_stale: Vec<_> = [
-            (host, HOST),
+        let mac_in_kernel = self.evidence.host.get(&address).copied();
+        let stale_non_routers: Vec<_> = [
+            (mac_in_kernel, HOST),
             (self.evidence.node_mac(address), "its Node object"),
         ]
         .into_iter()
-        .filter_map(|(known, name)| Some((known?, name)))
-        .filter(|(known, _)| is_old(*known))
+        .filter_map(|(stored_mac, name)| Some((stored_mac?, name)))
+        .filter(|(stored_mac, _)| is_old(*stored_mac))
         .collect();
         let mut routers = bindings
             .map(|rows| rows.macs_on_wire(address, self.is_next_hop(address)))
@@ -61,76 +67,79 @@ impl Inspection<'_> {
         // we have never seen overrides the claim. A newer timestamp is not enough, because OVN
         // refreshes any row in use, even an incorrect one.
         let source = &self.evidence.group.source.external_port;
-        let was_observed = |known: Mac| neighbour.claims.iter().any(|claim| claim.mac == known);
+        let was_observed =
+            |stored_mac: Mac| neighbour.claims.iter().any(|claim| claim.mac == stored_mac);
         let is_row_newer = bindings
             .and_then(|rows| rows.source_timestamp(address))
-            .is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000);
+            .is_some_and(|at| at > self.now.wall_ms_of(holder.last) + ROW_DELAY_MS);
         let was_row_mac_observed = routers
             .iter()
-            .any(|(port, known)| *port == source && was_observed(*known));
+            .any(|(port, stored_mac)| *port == source && was_observed(*stored_mac));
         if is_row_newer && !was_row_mac_observed {
             return None;
         }
 
-        if routers.iter().any(|(_, known)| is_old(*known)) {
-            if bindings.is_some_and(|rows| self.may_have_just_moved(address, mac, rows)) {
+        // Narrow `routers` down to those that send traffic to an old MAC.
+        if routers.iter().any(|(_, stored_mac)| is_old(*stored_mac)) {
+            if bindings.is_some_and(|rows| self.may_have_just_moved(address, holder.mac, rows)) {
                 return None;
             }
             self.add_shared_bindings(address, &mut routers);
         }
         let routers_with_mac = routers.len();
-        routers.retain(|(port, known)| is_old(*known) && !self.gateway.is_bypassed(port));
+        routers.retain(|(port, stored_mac)| is_old(*stored_mac) && !self.gateway.is_bypassed(port));
         let is_source_stale = routers.iter().any(|(port, _)| *port == source);
+        // Whether the new MAC has sent nothing but Neighbor Solicitations since the change.
         let has_only_solicited = address.is_ipv6()
             && holder
                 .last_answer
                 .max(holder.last_announcement())
                 .is_none_or(|at| at < changed_at);
 
-        let (effect, advice) = match (routers.is_empty(), other_stale.first()) {
-            (false, _) => (
-                self.stale_rows_effect(address, host.is_some_and(is_old)),
+        let (effect, advice) = match stale_non_routers.first() {
+            _ if !routers.is_empty() => (
+                self.stale_rows_effect(address, mac_in_kernel.is_some_and(is_old)),
                 self.stale_rows_advice(address, is_source_stale, has_only_solicited),
             ),
-            (true, Some((_, HOST))) => (
+            Some((_, HOST)) => (
                 format!("this node itself cannot reach {address}"),
                 format!(
                     "`ip neigh del {address} dev {}` makes the kernel resolve it again",
                     self.evidence.group.bridge
                 ),
             ),
-            (true, Some(_)) => (
+            Some(_) => (
                 format!("gateway routers with a static binding cannot reach {address}"),
                 "check the annotation k8s.ovn.org/l3-gateway-config of that node: ovnkube-node \
                  writes it"
                     .to_owned(),
             ),
-            (true, None) => return None,
+            None => return None,
         };
 
-        let old: BTreeSet<Mac> = routers
+        let old_macs: BTreeSet<Mac> = routers
             .iter()
             .map(|(_, mac)| *mac)
-            .chain(other_stale.iter().map(|(mac, _)| *mac))
+            .chain(stale_non_routers.iter().map(|(mac, _)| *mac))
             .collect();
-        let stale = routers
+        let stale_users = routers
             .iter()
             .map(|(port, _)| self.evidence.network(port))
-            .chain(other_stale.iter().map(|(_, name)| (*name).into()));
+            .chain(stale_non_routers.iter().map(|(_, name)| (*name).into()));
         let diagnosis = Diagnosis {
             what: format!(
                 "{} is at {mac}. Still using {}: {}",
                 self.describe_address(address),
-                names(&old),
-                names(stale)
+                names(&old_macs),
+                names(stale_users)
             ),
             effect,
             advice,
             ..self.new_diagnosis(Cause::OldMac, address)
         };
-        Some(diagnosis.with(Figures {
+        Some(diagnosis.with_figures(Figures {
             limit: Some(routers_with_mac as u64),
-            macs: std::iter::once(mac).chain(old).collect(),
+            macs: std::iter::once(mac).chain(old_macs).collect(),
             networks: self.network_names(routers.iter().map(|(port, _)| *port)),
             ..Figures::new(routers.len(), "routers")
         }))
@@ -146,7 +155,7 @@ impl Inspection<'_> {
         mac: Mac,
         rows: &BindingIndex<'_>,
     ) -> bool {
-        let read_at = self.evidence.book.read_at().unwrap_or(self.now.at);
+        let read_at = self.neighbour_table().read_at().unwrap_or(self.now.at);
         let since_reading = self.now.wall_ms_of(read_at)..=self.now.wall_ms;
         rows.macs_written_in(address, since_reading)
             .chain(rows.redirect_target(address))
@@ -165,7 +174,8 @@ impl Inspection<'_> {
         self.attempts
             .iter()
             .filter(|attempts| {
-                attempts.count == 0
+                let was_answered = attempts.count == 0;
+                was_answered
                     && attempts.last > since
                     && (attempts.address == address || is_next_hop && is_routed(attempts.address))
             })
@@ -195,12 +205,12 @@ impl Inspection<'_> {
         let skip_reason = self
             .evidence
             .mirror
-            .and_then(|mirror| mirror.refuses(address, self.now));
+            .and_then(|mirror| mirror.skip_reason(address, self.now));
         let are_requests_learnt = self.gateway.learns_from_requests_of(address);
         let manual_fix = format!(
             "run `neighsteer why NETWORK {address}`, whose probe corrects rows, or have the host \
              announce its address ({}); --heal repairs the paths that are in use",
-            advice::announce_command(address, are_requests_learnt)
+            advice::announce_to_routers_command(address, are_requests_learnt)
         );
         match self.mode {
             _ if skip_reason == Some(Skip::BadMac) => {
@@ -247,16 +257,19 @@ impl From<Failover> for Diagnosis {
         let Failover {
             bridge,
             ip,
-            node,
-            wire,
+            node: node_mac,
+            wire: wire_mac,
         } = failover;
         Self {
             cause: Cause::OldMac,
             bridge: Some(bridge),
             subject: ip.into(),
-            what: format!("{ip} answers at {wire}, but not at {node}, the MAC in its Node object"),
+            what: format!(
+                "{ip} answers at {wire_mac}, but not at {node_mac}, the MAC in its Node object"
+            ),
             effect: format!(
-                "its static bindings have {wire} until {node} answers again or the object changes"
+                "its static bindings have {wire_mac} until {node_mac} answers again or the object \
+                 changes"
             ),
             advice: "restart ovnkube-node on that node, which writes \
                 k8s.ovn.org/l3-gateway-config; if the node is down, another host has \

@@ -18,13 +18,13 @@ impl Inspection<'_> {
     /// Drops conflicts where only the host's own MACs claim an address on one of its other
     /// interfaces. Also replaces `silent-host` with `node-address-taken` if the neighbour may be
     /// sending its answers to such an interface.
-    pub(super) fn check_other_interfaces(&self, found: &mut Vec<Finding>) {
-        let host = &self.own.interfaces;
-        let is_own = |mac: &Mac| host.macs.contains_key(mac) || self.own.is_own_mac(*mac);
-        found.retain(|finding| {
+    pub(super) fn check_other_interfaces(&self, findings: &mut Vec<Finding>) {
+        let interfaces = &self.own.interfaces;
+        let is_own = |mac: &Mac| interfaces.macs.contains_key(mac) || self.own.is_own_mac(*mac);
+        findings.retain(|finding| {
             let address = finding.diagnosis.subject.address();
             let is_internal = matches!(finding.cause(), Cause::AddressDisputed | Cause::OldMac)
-                && address.is_some_and(|address| host.addresses.contains(&address))
+                && address.is_some_and(|address| interfaces.addresses.contains(&address))
                 && finding
                     .figures
                     .iter()
@@ -33,11 +33,12 @@ impl Inspection<'_> {
             !is_internal
         });
 
+        // A responder is another interface that answers ARP for the node's address.
         let node_addresses = &self.evidence.group.node_addresses;
-        let Some(own) = node_addresses.iter().copied().find(IpAddr::is_ipv4) else {
+        let Some(node_address) = node_addresses.iter().copied().find(IpAddr::is_ipv4) else {
             return;
         };
-        for responder in &host.responders {
+        for responder in &interfaces.responders {
             let is_diverted = |finding: &mut Finding| {
                 let address = finding.diagnosis.subject.address();
                 let mut macs = finding.figures.iter().flat_map(|figures| &figures.macs);
@@ -45,23 +46,23 @@ impl Inspection<'_> {
                     && macs.all(|mac| self.local_port(*mac).is_none())
                     && address.is_some_and(|ip| responder.neighbours.contains(&ip))
             };
-            let hosts: Vec<_> = found
+            let hosts: Vec<_> = findings
                 .extract_if(.., is_diverted)
                 .filter_map(|finding| finding.diagnosis.subject.address())
                 .collect();
             let is_reported = |finding: &Finding| {
                 finding.cause() == Cause::NodeAddressTaken
-                    && finding.diagnosis.subject.address() == Some(own)
+                    && finding.diagnosis.subject.address() == Some(node_address)
             };
-            if !hosts.is_empty() && !found.iter().any(is_reported) {
-                found.push(self.diversion_finding(own, responder, &hosts));
+            if !hosts.is_empty() && !findings.iter().any(is_reported) {
+                findings.push(self.diversion_finding(node_address, responder, &hosts));
             }
         }
     }
 
     fn diversion_finding(
         &self,
-        own: IpAddr,
+        node_address: IpAddr,
         responder: &ArpResponder,
         hosts: &[IpAddr],
     ) -> Finding {
@@ -70,16 +71,16 @@ impl Inspection<'_> {
         let silent = names(hosts.iter().map(|host| self.describe_address(*host)));
         let diagnosis = Diagnosis {
             what: format!(
-                "this node's interface {name} ({mac}) also answers ARP for {own}, the address of \
-                 {bridge}, and nothing comes back to {bridge} from {silent}"
+                "this node's interface {name} ({mac}) also answers ARP for {node_address}, the \
+                 address of {bridge}, and nothing comes back to {bridge} from {silent}"
             ),
             effect: format!(
                 "hosts that learn this MAC send the pods' packets to {name}, where they are lost"
             ),
-            advice: format!("{}; if the loss goes on, check {silent}", advice(name)),
-            ..self.new_diagnosis(Cause::NodeAddressTaken, own)
+            advice: format!("{}; if the loss continues, check {silent}", advice(name)),
+            ..self.new_diagnosis(Cause::NodeAddressTaken, node_address)
         };
-        diagnosis.with(Figures {
+        diagnosis.with_figures(Figures {
             macs: vec![*mac],
             ..Figures::new(hosts.len(), "hosts")
         })

@@ -1,5 +1,8 @@
 //! Detects `rate-limit` by tracking drops in OVN's control-plane protection meters (`Copp` and
 //! `Meter` in ovn-nb(5)) and assessing whether they affected pods.
+//!
+//! There are two kinds of meter. Those with `resolve` in their name limit the packets that make a
+//! router send a request. The others limit the incoming frames that routers learn from.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,7 +10,7 @@ use std::{
 };
 
 use super::{
-    AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, NeighborTable, finding::counted,
+    AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, NeighborTable, finding::pluralise,
 };
 use crate::{
     base::{text::names, time::Millis},
@@ -52,6 +55,7 @@ struct Drops {
     packets: u64,
     /// The number of meter reads that showed new drops.
     reads: u32,
+    /// The meter's limit in packets per second, if known.
     rate: Option<u32>,
     since: Millis,
     last: Millis,
@@ -64,10 +68,15 @@ struct Drops {
 impl MeterHistory {
     /// Records the drops since the last call for ARP and NDP meters, which are recognised by name.
     /// `rates` maps meter names to their limits in packets per second.
-    pub fn read(&mut self, drops: &[MeterDrops], rates: &BTreeMap<String, u32>, now: Millis) {
-        let since = self.read_at.replace(now).unwrap_or(now);
+    pub fn record_drops(
+        &mut self,
+        drops: &[MeterDrops],
+        rates: &BTreeMap<String, u32>,
+        now: Millis,
+    ) {
+        let previous_read_at = self.read_at.replace(now).unwrap_or(now);
         self.meters
-            .retain(|_, known| known.is_new || now.since(known.last) < RESET_AFTER_MS);
+            .retain(|_, drops| drops.is_new || now.since(drops.last) < RESET_AFTER_MS);
         for MeterDrops { meter, packets } in drops {
             // Skip `nd-ra-opts`. It limits router solicitations, which routers do not learn
             // neighbours from.
@@ -81,7 +90,7 @@ impl MeterHistory {
                     packets: before.map_or(0, |before| before.packets) + packets,
                     reads: before.map_or(0, |before| before.reads).saturating_add(1),
                     rate: rates.get(meter).copied(),
-                    since: before.map_or(since, |before| before.since),
+                    since: before.map_or(previous_read_at, |before| before.since),
                     last: now,
                     is_new: true,
                     is_reported: before.is_some_and(|before| before.is_reported),
@@ -130,14 +139,16 @@ impl MeterHistory {
         mode: AgentMode,
         busiest: Option<&NeighborTable>,
     ) -> Vec<Finding> {
-        let mut found = Vec::new();
+        let mut findings = Vec::new();
         for (meter, drops) in &mut self.meters {
             let is_new = std::mem::take(&mut drops.is_new);
             if is_new && drops.are_harmful(meter, busiest) {
-                found.push(drops.finding(meter, remedy(mode), busiest, None, &[]));
+                // Neither the routers' rows nor other findings are available here.
+                let unlearnt = None;
+                findings.push(drops.finding(meter, remedy(mode), busiest, unlearnt, &[]));
             }
         }
-        found
+        findings
     }
 
     /// Like `take_findings`, but checks the rows on `bridges` to determine the impact and the
@@ -147,11 +158,11 @@ impl MeterHistory {
     pub fn assess(&mut self, bridges: &[Inspection<'_>], others: &[Finding]) -> Vec<Finding> {
         let Some(busiest) = bridges
             .iter()
-            .max_by_key(|bridge| bridge.evidence.book.rate().frames)
+            .max_by_key(|bridge| bridge.neighbour_table().rate().frames)
         else {
             return self.take_findings(AgentMode::default(), None);
         };
-        let table = Some(busiest.evidence.book);
+        let table = Some(busiest.neighbour_table());
         let remedy = match busiest.mode {
             AgentMode::Observing if busiest.gateway.is_local => {
                 "in local gateway mode, only pods with an EgressIP or an external gateway need \
@@ -161,7 +172,7 @@ impl MeterHistory {
             mode => remedy(mode),
         };
 
-        let mut found = Vec::new();
+        let mut findings = Vec::new();
         for (meter, drops) in &mut self.meters {
             let is_for_learning = !limits_requests(meter);
             let is_due = std::mem::take(&mut drops.is_new)
@@ -170,6 +181,7 @@ impl MeterHistory {
                 continue;
             }
 
+            // `None` means that the impact on the routers' rows is unknown.
             let by_bridge: Option<Vec<_>> = if is_for_learning {
                 bridges
                     .iter()
@@ -179,15 +191,15 @@ impl MeterHistory {
                 None
             };
             let unlearnt = by_bridge.map(|addresses| addresses.concat());
-            drops.is_reported |= drops.reads >= SUSTAINED_READS
-                || unlearnt
-                    .as_ref()
-                    .is_none_or(|addresses| !addresses.is_empty());
+            let may_lack_macs = unlearnt
+                .as_ref()
+                .is_none_or(|addresses| !addresses.is_empty());
+            drops.is_reported |= drops.reads >= SUSTAINED_READS || may_lack_macs;
             if drops.is_reported {
-                found.push(drops.finding(meter, remedy, table, unlearnt.as_deref(), others));
+                findings.push(drops.finding(meter, remedy, table, unlearnt.as_deref(), others));
             }
         }
-        found
+        findings
     }
 }
 
@@ -196,6 +208,7 @@ impl Inspection<'_> {
     /// but whose MAC some router has not learnt. Returns `None` if frame or row data is
     /// unavailable.
     fn unlearnt_addresses(&self, meter: &str, since: Millis) -> Option<Vec<IpAddr>> {
+        // `requests` is only checked for presence: without it, no eBPF program observes frames.
         let bindings = self.requests.and(self.bindings)?;
         let now = self.now.at;
         let rows = bindings.index();
@@ -204,7 +217,8 @@ impl Inspection<'_> {
             .group
             .routers()
             .filter(|router| !self.gateway.is_bypassed(&router.external_port));
-        let receivers = match self.mode {
+        // With steering only the source learns from a reply. Without it, every router does.
+        let expected_rows = match self.mode {
             AgentMode::Steering { .. } | AgentMode::StandingDown => 1,
             AgentMode::Observing | AgentMode::Paused => routers_in_use
                 .count()
@@ -214,39 +228,42 @@ impl Inspection<'_> {
             .evidence
             .mirror
             .iter()
-            .flat_map(|mirror| mirror.unanswered(self.now))
+            .flat_map(|mirror| mirror.pending_requests(self.now))
             .map(|(address, ..)| address)
             .collect();
 
-        let unlearnt = self.evidence.book.neighbours().filter(|(at, neighbour)| {
-            let address = at.address;
-            if neighbour.last_seen() < since
-                || !limits_family_of(meter, address)
-                || self.gateway.accepts(at.vlan, address).is_err()
-            {
-                return false;
-            }
+        let unlearnt = self
+            .neighbour_table()
+            .neighbours()
+            .filter(|(key, neighbour)| {
+                let address = key.address;
+                if neighbour.last_seen() < since
+                    || !limits_family_of(meter, address)
+                    || self.gateway.accepts(key.vlan, address).is_err()
+                {
+                    return false;
+                }
 
-            let mut macs = rows.macs_on_wire(address, self.is_next_hop(address));
-            macs.retain(|(port, _)| !self.gateway.is_bypassed(port));
-            let current = neighbour.current_macs(now);
-            let has_replied = neighbour.claims.iter().any(|claim| {
-                claim.last_answer.is_some_and(|at| at >= since)
-                    && self.has_lasted(claim.first, LEARN_MS)
+                let mut macs = rows.macs_on_wire(address, self.is_next_hop(address));
+                macs.retain(|(port, _)| !self.gateway.is_bypassed(port));
+                let current = neighbour.current_macs(now);
+                let has_replied = neighbour.claims.iter().any(|claim| {
+                    claim.last_answer.is_some_and(|at| at >= since)
+                        && self.has_lasted(claim.first, LEARN_MS)
+                });
+                let has_moved = neighbour
+                    .changed
+                    .or_else(|| Some(neighbour.holder()?.first))
+                    .is_some_and(|at| self.has_lasted(at, PROPAGATION_MS));
+                let is_row_missing =
+                    has_replied && (macs.len() < expected_rows || waiting.contains(&address));
+                let may_have_just_moved = |mac| self.may_have_just_moved(address, mac, &rows);
+                let is_row_stale = has_moved
+                    && macs.iter().any(|(_, mac)| !current.contains(mac))
+                    && !neighbour.mac().is_some_and(may_have_just_moved);
+                is_row_missing || is_row_stale
             });
-            let has_moved = neighbour
-                .changed
-                .or_else(|| Some(neighbour.holder()?.first))
-                .is_some_and(|at| self.has_lasted(at, PROPAGATION_MS));
-            let is_row_missing =
-                has_replied && (macs.len() < receivers || waiting.contains(&address));
-            let may_have_just_moved = |mac| self.may_have_just_moved(address, mac, &rows);
-            let is_row_stale = has_moved
-                && macs.iter().any(|(_, mac)| !current.contains(mac))
-                && !neighbour.mac().is_some_and(may_have_just_moved);
-            is_row_missing || is_row_stale
-        });
-        Some(unlearnt.map(|(at, _)| at.address).collect())
+        Some(unlearnt.map(|(key, _)| key.address).collect())
     }
 }
 
@@ -277,6 +294,7 @@ fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
         .filter(is_same_family)
         .map(|finding| finding.diagnosis.cause)
         .filter(|cause| matches!(cause, Cause::Scan | Cause::NoAnswer | Cause::AnswerLost));
+    // If several causes apply, name the one that sorts last.
     causes.max().map_or_else(
         || {
             "pods have sent many packets at once to neighbours without a MAC binding; senders \
@@ -285,7 +303,7 @@ fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
         },
         |cause| {
             format!(
-                "packets for addresses that stay unresolved use it up: see the `{cause}` incident"
+                "packets for unresolved addresses exhaust the meter: see the `{cause}` incident"
             )
         },
     )
@@ -293,24 +311,25 @@ fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
 
 /// Returns advice for a meter that limits the frames routers learn from.
 fn advice_for_learning(remedy: &str, busiest: Option<&NeighborTable>) -> String {
-    let is_own = busiest.is_some_and(|table| table.solicited_rate() * 2 > table.rate().frames);
-    let own = if is_own {
+    let is_mostly_solicited =
+        busiest.is_some_and(|table| table.solicited_rate() * 2 > table.rate().frames);
+    let origin_note = if is_mostly_solicited {
         "most frames are replies to this node's own requests; "
     } else {
         ""
     };
-    format!("{remedy}{own}`neighsteer top` shows who sends most")
+    format!("{remedy}{origin_note}`neighsteer top` shows the busiest senders")
 }
 
 /// Returns an advice prefix explaining how the agent can reduce the load on a meter.
 const fn remedy(mode: AgentMode) -> &'static str {
     match mode {
         AgentMode::Observing => {
-            "steer this node (--steer): a frame then counts once, and not once for each gateway \
+            "steer this node (--steer): a frame then counts once instead of once per gateway \
              router; "
         }
         AgentMode::Paused => {
-            "run `neighsteer resume`: a frame then counts once, and not once for each gateway \
+            "run `neighsteer resume`: a frame then counts once instead of once per gateway \
              router; "
         }
         AgentMode::Steering { .. } | AgentMode::StandingDown => "",
@@ -341,6 +360,8 @@ impl Drops {
                 || is_burst())
     }
 
+    /// Builds the `rate-limit` finding. `unlearnt` lists the addresses whose current MAC some
+    /// router lacks, or is `None` if that is unknown. `others` holds the other current findings.
     fn finding(
         &self,
         meter: &str,
@@ -352,7 +373,7 @@ impl Drops {
         let seconds = self.last.since(self.since).div_ceil(1_000).max(1);
         let rate = self
             .rate
-            .map(|rate| format!(", which allows {} a second,", counted(rate, "packet")));
+            .map(|rate| format!(", which allows {} a second,", pluralise(rate, "packet")));
         let (effect, advice) = if limits_requests(meter) {
             let effect = "each is a pod's packet for which no request was sent: first \
                 packets to new neighbours are lost in all networks";
@@ -379,12 +400,12 @@ impl Drops {
             what: format!(
                 "OVN's meter {meter}{} dropped {} in {seconds} s",
                 rate.unwrap_or_default(),
-                counted(self.packets, "packet")
+                pluralise(self.packets, "packet")
             ),
             effect,
             advice,
         };
-        diagnosis.with(Figures {
+        diagnosis.with_figures(Figures {
             seconds: Some(seconds),
             limit: self.rate.map(u64::from),
             ..Figures::new(self.packets, "packets")

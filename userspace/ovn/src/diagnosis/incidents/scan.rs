@@ -22,8 +22,9 @@ impl Inspection<'_> {
     pub(super) fn check_scans(
         &self,
         waiting: &BTreeMap<IpAddr, WaitingFollowers>,
-        found: &mut Vec<Finding>,
+        findings: &mut Vec<Finding>,
     ) -> BTreeSet<IpAddr> {
+        // Collect the addresses whose requests have timed out.
         let silent: Vec<IpAddr> = match self.requests {
             Some(requests) => {
                 // The mirror forgets who sent a request when OVN's buffer times out, so expire the
@@ -31,7 +32,8 @@ impl Inspection<'_> {
                 let is_silent = |series: Series| {
                     let first_age = self.now.at.since(series.since);
                     let last_age = self.now.at.since(series.last);
-                    series.max_rows == 0
+                    let never_had_row = series.max_rows == 0;
+                    never_had_row
                         && first_age >= REPLY_TIMEOUT_MS
                         && last_age < BUFFER_TIMEOUT_MS - 1_000
                 };
@@ -43,31 +45,35 @@ impl Inspection<'_> {
             }
             None => waiting
                 .iter()
-                .filter(|(_, waiting)| waiting.ms >= REPLY_TIMEOUT_MS)
+                .filter(|(_, waiting)| waiting.longest_wait_ms >= REPLY_TIMEOUT_MS)
                 .map(|(address, _)| *address)
                 .collect(),
         };
 
+        // Keyed by the requesting follower's external port, or `None` if the sender is unknown.
         let mut by_sender = BTreeMap::<Option<&Arc<str>>, Vec<IpAddr>>::new();
         // Hosts that used to exist and cluster services are not part of a scan.
-        let is_unknown = |address: &IpAddr| {
+        let is_unused_address = |address: &IpAddr| {
             self.neighbour(*address).is_none()
                 && !self.is_next_hop(*address)
                 && self.describe_other_vlan(*address).is_none()
                 && self.gateway.routes.get(*address).is_none()
                 && !self.gateway.is_service(*address)
         };
-        for address in silent.into_iter().filter(is_unknown) {
+        for address in silent.into_iter().filter(is_unused_address) {
             match waiting
                 .get(&address)
                 .map(|waiting| waiting.ports.as_slice())
             {
                 Some([port]) => by_sender.entry(Some(port)).or_default().push(address),
+                // An address that several routers want is not attributed to a scan.
                 Some(_) => {}
                 None => by_sender.entry(None).or_default().push(address),
             }
         }
 
+        // A sender is scanning if it has too many unanswered addresses, or if it sends so many
+        // requests that the mirror ignores some.
         let ignored_requests = self
             .evidence
             .mirror
@@ -80,21 +86,23 @@ impl Inspection<'_> {
 
         let mut scanned: BTreeSet<_> = by_sender.values().flatten().copied().collect();
         if let Some(requests) = self.requests {
-            // At the start and end of a sweep, too few addresses are pending to qualify as a scan.
+            // At the start and end of a scan, too few addresses are pending to qualify as a scan.
             // Avoid reporting them individually.
-            let is_swept = |series: Series| {
+            let is_part_of_scan = |series: Series| {
                 let is_in_use = series.span_ms() > BUFFER_TIMEOUT_MS
                     && self.now.at.since(series.last) < 2 * REPLY_TIMEOUT_MS;
-                series.max_rows == 0
-                    && requests
-                        .last_sweep
-                        .is_some_and(|sweep| series.last <= sweep)
-                    && !is_in_use
+                let never_had_row = series.max_rows == 0;
+                let last_scan = requests.last_sweep;
+                never_had_row && last_scan.is_some_and(|at| series.last <= at) && !is_in_use
             };
-            let swept = requests
+            let scan_targets = requests
                 .targets()
-                .filter(|(_, target)| target.unanswered.is_some_and(is_swept));
-            scanned.extend(swept.map(|(address, _)| address).filter(is_unknown));
+                .filter(|(_, target)| target.unanswered.is_some_and(is_part_of_scan));
+            scanned.extend(
+                scan_targets
+                    .map(|(address, _)| address)
+                    .filter(is_unused_address),
+            );
         }
 
         // The mirror only tracks some of a scanning follower's requests, so assume the unattributed
@@ -103,7 +111,7 @@ impl Inspection<'_> {
             by_sender.remove(&None);
         }
         for (port, addresses) in &by_sender {
-            found.push(self.scan_finding(*port, addresses));
+            findings.push(self.scan_finding(*port, addresses));
         }
         scanned
     }
@@ -159,7 +167,7 @@ impl Inspection<'_> {
             advice: advice.to_owned(),
             ..self.new_diagnosis(Cause::Scan, subject)
         };
-        diagnosis.with(Figures {
+        diagnosis.with_figures(Figures {
             networks: self.network_names(port),
             addresses: addresses.iter().copied().take(MAX_LISTED).collect(),
             ..Figures::new(addresses.len(), "addresses")

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::pluralise};
 use crate::{
     base::time::Millis,
     diagnosis::evidence::{Attempts, BindingIndex, Neighbour, RETRY_MS},
@@ -28,13 +28,13 @@ pub(super) const QUIET_MS: u64 = 3_000;
 
 /// Unanswered TCP SYNs and pings that were sent to one MAC.
 #[derive(Clone, Copy)]
-struct Series {
+struct AttemptSeries {
     /// The combined attempts across all destinations. `address` is taken from the first one.
     attempts: Attempts,
     destinations: usize,
 }
 
-impl Series {
+impl AttemptSeries {
     const fn new(attempts: &Attempts) -> Self {
         Self {
             attempts: *attempts,
@@ -51,31 +51,31 @@ impl Series {
         self.destinations += 1;
     }
 
-    /// Whether the series is long enough to report. Time before `stalled` is excluded, since the
-    /// node itself may have dropped those packets.
-    fn is_persistent(&self, stalled: Millis) -> bool {
+    /// Whether the series is long enough to report. Time before `last_stall` is excluded, since
+    /// the node itself may have dropped those packets.
+    fn is_persistent(&self, last_stall: Millis) -> bool {
         let Attempts {
             count, first, last, ..
         } = self.attempts;
-        count >= MIN_ATTEMPTS && last.since(first.max(stalled)) >= MIN_SPAN_MS
+        count >= MIN_ATTEMPTS && last.since(first.max(last_stall)) >= MIN_SPAN_MS
     }
 }
 
 impl Inspection<'_> {
     /// Adds `silent-host` for each neighbour that fails to answer TCP SYNs or pings and is not
-    /// already in `found`.
-    pub(super) fn check_silent_hosts(&self, found: &mut Vec<Finding>) {
-        let is_persistent = |series: &Series| series.is_persistent(self.stalled);
+    /// already in `findings`.
+    pub(super) fn check_silent_hosts(&self, findings: &mut Vec<Finding>) {
+        let is_persistent = |series: &AttemptSeries| series.is_persistent(self.stalled);
         let mut persistent = self.recent_series().filter(is_persistent).peekable();
         if persistent.peek().is_none() {
             return;
         }
 
         let rows = self.bindings.map(|rows| rows.index());
-        let mut silent = BTreeMap::<IpAddr, Series>::new();
+        let mut silent = BTreeMap::<IpAddr, AttemptSeries>::new();
         for series in persistent {
             let attempts = &series.attempts;
-            let neighbor = match self.gateway.role(attempts.address) {
+            let suspect = match self.gateway.role(attempts.address) {
                 Role::Remote => self.silent_next_hop(attempts, rows.as_ref()),
                 // A router can forward traffic while dropping packets addressed to it, as a VRRP
                 // backup does after taking over.
@@ -85,26 +85,25 @@ impl Inspection<'_> {
                 }
                 _ => None,
             };
-            if let Some(neighbor) = neighbor.filter(|neighbor| !self.has_moved(*neighbor, attempts))
-            {
-                silent.entry(neighbor).or_insert(series);
+            if let Some(address) = suspect.filter(|address| !self.has_moved(*address, attempts)) {
+                silent.entry(address).or_insert(series);
             }
         }
 
         silent.retain(|address, _| {
-            !found
+            !findings
                 .iter()
                 .any(|finding| finding.diagnosis.subject.address() == Some(*address))
         });
         for (address, series) in &silent {
-            found.push(self.silent_host_finding(*address, series, rows.as_ref()));
+            findings.push(self.silent_host_finding(*address, series, rows.as_ref()));
         }
     }
 
     /// Yields recent unanswered attempts, first aggregated by next hop MAC and then per
     /// destination. Aggregating catches clients that cycle through remote addresses without waiting
     /// long for any of them.
-    fn recent_series(&self) -> impl Iterator<Item = Series> {
+    fn recent_series(&self) -> impl Iterator<Item = AttemptSeries> {
         let recent = self
             .attempts
             .iter()
@@ -114,13 +113,14 @@ impl Inspection<'_> {
                 && mac_silent_since(attempts).is_some()
                 && self.gateway.role(attempts.address) == Role::Remote
         });
-        let mut sums = BTreeMap::<(Mac, bool), Series>::new();
+        // Keyed by `(next hop MAC, is_ipv4)`.
+        let mut sums = BTreeMap::<(Mac, bool), AttemptSeries>::new();
         for attempts in routed {
             sums.entry((attempts.mac, attempts.address.is_ipv4()))
                 .and_modify(|sum| sum.add(attempts))
-                .or_insert(Series::new(attempts));
+                .or_insert(AttemptSeries::new(attempts));
         }
-        sums.into_values().chain(recent.map(Series::new))
+        sums.into_values().chain(recent.map(AttemptSeries::new))
     }
 
     /// Whether a firewall could explain the silence, i.e. these attempts have never been answered
@@ -132,7 +132,9 @@ impl Inspection<'_> {
         }
         let neighbour = self.neighbour(address);
         let request = self.requests.and_then(|table| table.last_request(address));
-        let mut claims = neighbour.into_iter().flat_map(|known| &known.claims);
+        let mut claims = neighbour
+            .into_iter()
+            .flat_map(|neighbour| &neighbour.claims);
         (request.is_some() && neighbour.and_then(Neighbour::last_reply).is_some())
             || claims.any(|claim| claim.mac == attempts.mac && claim.last > attempts.first)
     }
@@ -173,21 +175,21 @@ impl Inspection<'_> {
     }
 
     /// Whether the neighbour has used a different MAC in ARP or NDP since the last attempt.
-    fn has_moved(&self, neighbor: IpAddr, attempts: &Attempts) -> bool {
+    fn has_moved(&self, address: IpAddr, attempts: &Attempts) -> bool {
         let claim = self
-            .neighbour(neighbor)
-            .and_then(|known| known.claims.first());
+            .neighbour(address)
+            .and_then(|neighbour| neighbour.claims.first());
         claim.is_some_and(|claim| claim.mac != attempts.mac && claim.last >= attempts.last)
     }
 
     /// Whether the neighbour has replied with `attempts.mac` since the first attempt, and no
     /// request for it is overdue.
-    fn still_resolves(&self, neighbor: IpAddr, attempts: &Attempts) -> bool {
+    fn still_resolves(&self, address: IpAddr, attempts: &Attempts) -> bool {
         let mut claims = self
-            .neighbour(neighbor)
+            .neighbour(address)
             .into_iter()
-            .flat_map(|known| &known.claims);
-        !self.is_unresolved(neighbor)
+            .flat_map(|neighbour| &neighbour.claims);
+        !self.is_unresolved(address)
             && claims.any(|claim| {
                 claim.mac == attempts.mac && claim.last_answer.is_some_and(|at| at > attempts.first)
             })
@@ -195,8 +197,8 @@ impl Inspection<'_> {
 
     /// Returns the MAC that last replied for a neighbour if it has since been displaced by `mac`,
     /// which only sends requests. Returns `None` for a switch pair, where this is normal.
-    fn displaced_replier(&self, neighbor: IpAddr, mac: Mac) -> Option<Mac> {
-        let neighbour = self.neighbour(neighbor)?;
+    fn displaced_replier(&self, address: IpAddr, mac: Mac) -> Option<Mac> {
+        let neighbour = self.neighbour(address)?;
         if neighbour.same_host_macs(self.now.at).contains(&mac) {
             return None;
         }
@@ -227,7 +229,7 @@ impl Inspection<'_> {
     fn silent_host_finding(
         &self,
         address: IpAddr,
-        series: &Series,
+        series: &AttemptSeries,
         rows: Option<&BindingIndex<'_>>,
     ) -> Finding {
         let attempts = &series.attempts;
@@ -239,16 +241,17 @@ impl Inspection<'_> {
         routers.retain(|(_, row_mac)| *row_mac == mac);
         let used_by = match routers.len() {
             0 => String::new(),
-            count => format!(", used by {}", counted(count, "gateway router")),
+            count => format!(", used by {}", pluralise(count, "gateway router")),
         };
 
-        let has_host_moved = self
+        let kernel_has_other_mac = self
             .evidence
             .host
             .get(&address)
-            .is_some_and(|known| *known != mac);
-        let effect = if self.gateway.is_local && has_host_moved {
-            self.stale_rows_effect(address, false)
+            .is_some_and(|kernel_mac| *kernel_mac != mac);
+        let effect = if self.gateway.is_local && kernel_has_other_mac {
+            let is_host_stale = false;
+            self.stale_rows_effect(address, is_host_stale)
         } else if self.is_next_hop(address) {
             format!("whole networks are cut off from everything that is routed through {address}")
         } else {
@@ -276,6 +279,7 @@ impl Inspection<'_> {
             format!("if this node sends to no other remote address, only {destination} may be down")
         };
 
+        // Choose the most specific explanation that the evidence supports.
         let (what, effect, advice) = if let Some(port) = self.local_port(mac) {
             let group = self.evidence.group;
             (
@@ -332,7 +336,7 @@ impl Inspection<'_> {
             advice,
             ..self.new_diagnosis(Cause::SilentHost, address)
         };
-        diagnosis.with(Figures {
+        diagnosis.with_figures(Figures {
             seconds: Some(seconds),
             macs: vec![mac],
             networks: self.network_names(routers.iter().map(|(port, _)| *port)),
@@ -352,5 +356,5 @@ fn is_mac_silent(attempts: &Attempts) -> bool {
 fn mac_silent_since(attempts: &Attempts) -> Option<Millis> {
     attempts
         .silent_since
-        .filter(|since| since.since(attempts.first) <= RETRY_MS)
+        .filter(|silent_at| silent_at.since(attempts.first) <= RETRY_MS)
 }

@@ -14,7 +14,7 @@ use crate::base::time::{Millis, Now};
 /// Maximum number of open incidents.
 const MAX_OPEN: usize = 200;
 /// Maximum number of closed incidents retained per cause.
-const MAX_ENDED: usize = 20;
+const MAX_CLOSED: usize = 20;
 /// An incident closes after this many ms without a finding.
 const QUIET_MS: u64 = 10_000;
 
@@ -37,6 +37,7 @@ pub struct Incident {
     pub is_over: bool,
     /// The URL of the page that explains the cause.
     pub runbook: String,
+    /// When the fault was last detected, on the monotonic clock.
     #[serde(skip)]
     pub(crate) seen: Millis,
 }
@@ -50,17 +51,17 @@ impl Incident {
 }
 
 /// Identifies an incident by cause, bridge and subject.
-type Key = (Cause, Option<Arc<str>>, Affected);
+type IncidentKey = (Cause, Option<Arc<str>>, Affected);
 
 /// All open incidents, plus the most recently closed ones.
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
-    open: BTreeMap<Key, Incident>,
-    over: VecDeque<Incident>,
+    open: BTreeMap<IncidentKey, Incident>,
+    closed: VecDeque<Incident>,
     /// The number of incidents opened since the agent started, by cause.
     opened: BTreeMap<Cause, u64>,
     /// The number of findings that exceeded [`MAX_OPEN`] at the last update.
-    left_out: u64,
+    dropped_findings: u64,
 }
 
 impl Incidents {
@@ -71,11 +72,12 @@ impl Incidents {
         findings: impl IntoIterator<Item = Finding>,
         now: Now,
     ) -> Vec<Incident> {
-        self.update_partly(findings, |_| false, now)
+        let is_unchecked = |_: &Incident| false;
+        self.update_partly(findings, is_unchecked, now)
     }
 
     /// Like [`update`](Self::update), but keeps an incident open if `is_unchecked` returns true for
-    /// it.
+    /// it, meaning that its check could not run this time.
     #[doc(hidden)]
     pub fn update_partly(
         &mut self,
@@ -84,17 +86,17 @@ impl Incidents {
         now: Now,
     ) -> Vec<Incident> {
         let mut changes = Vec::new();
-        self.left_out = 0;
+        self.dropped_findings = 0;
         for finding in findings {
             let cause = finding.cause();
-            let issue = finding.diagnosis;
+            let diagnosis = finding.diagnosis;
             let figures = finding.figures;
-            let key = (cause, issue.bridge.clone(), issue.subject.clone());
+            let key = (cause, diagnosis.bridge.clone(), diagnosis.subject.clone());
             if let Some(incident) = self.open.get_mut(&key) {
-                if incident.issue != issue {
+                if incident.issue != diagnosis {
                     incident.changed_ms = Some(now.wall_ms);
                 }
-                incident.issue = issue;
+                incident.issue = diagnosis;
                 incident.last_ms = now.wall_ms;
                 incident.seen = now.at;
                 incident.figures = figures;
@@ -102,7 +104,7 @@ impl Incidents {
                 *self.opened.entry(cause).or_default() += 1;
                 let incident = Incident {
                     runbook: cause.runbook(),
-                    issue,
+                    issue: diagnosis,
                     figures,
                     since_ms: now.wall_ms,
                     changed_ms: None,
@@ -113,11 +115,11 @@ impl Incidents {
                 changes.push(incident.clone());
                 self.open.insert(key, incident);
             } else {
-                self.left_out += 1;
+                self.dropped_findings += 1;
             }
         }
 
-        let is_over = |_: &Key, incident: &mut Incident| {
+        let is_over = |_: &IncidentKey, incident: &mut Incident| {
             let quiet_ms = match incident.issue.cause {
                 Cause::SilentHost => silent_host::QUIET_MS,
                 _ => QUIET_MS,
@@ -130,16 +132,16 @@ impl Incidents {
 
             // Make room by dropping the oldest closed incident with the same cause.
             let mut same_cause = self
-                .over
+                .closed
                 .iter()
                 .enumerate()
                 .filter(|(_, other)| other.cause() == incident.cause());
             if let Some((oldest, _)) = same_cause.next()
-                && same_cause.count() + 1 >= MAX_ENDED
+                && same_cause.count() + 1 >= MAX_CLOSED
             {
-                self.over.remove(oldest);
+                self.closed.remove(oldest);
             }
-            self.over.push_back(incident);
+            self.closed.push_back(incident);
         }
         changes
     }
@@ -150,8 +152,8 @@ impl Incidents {
     }
 
     /// The last 20 closed incidents per cause, newest first.
-    pub fn over(&self) -> impl Iterator<Item = &Incident> {
-        self.over.iter().rev()
+    pub fn closed(&self) -> impl Iterator<Item = &Incident> {
+        self.closed.iter().rev()
     }
 
     /// The number of incidents opened with this cause since the agent started.
@@ -162,7 +164,7 @@ impl Incidents {
 
     /// The number of findings dropped in the last update because too many incidents were open.
     #[must_use]
-    pub const fn left_out(&self) -> u64 {
-        self.left_out
+    pub const fn dropped_findings(&self) -> u64 {
+        self.dropped_findings
     }
 }

@@ -1,5 +1,5 @@
-//! Keeps `no-answer` and `silent-host` incidents open after pods stop retrying, since a lack of
-//! traffic does not mean that the fault is fixed.
+//! Keeps `no-answer` and `silent-host` incidents open after pods stop sending to the neighbour,
+//! since a lack of traffic does not mean that the fault is fixed.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -18,20 +18,21 @@ pub struct Unrepaired {
 }
 
 impl Unrepaired {
-    /// Adds the latest finding for each open incident back to `found` if the neighbour has stayed
-    /// silent.
-    pub fn keep(
+    /// Adds the latest finding for each open incident back to `findings` if the neighbour has
+    /// stayed silent.
+    pub fn carry_over(
         &mut self,
         inspection: &Inspection<'_>,
         destinations: &Destinations,
         incidents: &Incidents,
-        found: &mut Vec<Finding>,
+        findings: &mut Vec<Finding>,
     ) {
         let now = inspection.now.at;
         let last_reading = std::mem::replace(&mut self.last_reading, now);
         let mut previous = std::mem::take(&mut self.findings);
 
-        for finding in &*found {
+        // Remember the current findings. An unchanged count means that no more packets were lost.
+        for finding in &*findings {
             if let Some(figures) = finding
                 .figures
                 .as_ref()
@@ -43,10 +44,11 @@ impl Unrepaired {
             let Some(address) = finding.diagnosis.subject.address() else {
                 continue;
             };
-            let count = |finding: &Finding| finding.figures.as_ref().map(|figures| figures.count);
+            let lost_count =
+                |finding: &Finding| finding.figures.as_ref().map(|figures| figures.count);
             let unchanged = previous
                 .remove(&address)
-                .filter(|(old, _)| count(old) == count(finding));
+                .filter(|(old, _)| lost_count(old) == lost_count(finding));
             let has_room =
                 self.findings.len() + previous.len() < MAX_KEPT || inspection.is_next_hop(address);
             if has_room && matches!(finding.diagnosis.cause, Cause::NoAnswer | Cause::SilentHost) {
@@ -55,26 +57,29 @@ impl Unrepaired {
             }
         }
 
+        // What is left in `previous` was not detected this time. Restore it if nothing shows a
+        // repair.
         for (address, (mut finding, since)) in previous {
             let Some(figures) = &mut finding.figures else {
                 continue;
             };
-            // If the address never belonged to a host, the problem is resolved once pods stop using
-            // it.
+            // A finding without a MAC is for an address that never belonged to a host. It is not
+            // restored, since that problem ends once pods stop using the address.
             let is_silent = figures
                 .macs
                 .first()
                 .is_some_and(|mac| !destinations.has_answered(address, *mac, since))
                 && inspection
                     .neighbour(address)
-                    .is_none_or(|known| known.last_seen() <= since);
+                    .is_none_or(|neighbour| neighbour.last_seen() <= since);
             let has_same_role = inspection.gateway.role(address).is_neighbor()
                 && !inspection.gateway.is_service(address)
                 && inspection.is_next_hop(address) == figures.is_next_hop;
             let is_open = incidents.open().any(|open| open.issue == finding.diagnosis);
             if is_open && is_silent && has_same_role && now.since(since) < BINDING_AGE_MS {
+                // Mark the figures as describing earlier losses rather than ongoing ones.
                 figures.is_past = true;
-                found.push(finding.clone());
+                findings.push(finding.clone());
                 self.findings.insert(address, (finding, since));
             }
         }

@@ -34,11 +34,11 @@ pub enum Read {
 impl Read {
     /// Returns the polling interval that limits this read to 0.04% of a core (0.125% for traces).
     const fn period_ms(self, cost_us: u64) -> u64 {
-        let factor = match self {
+        let period_to_cost_ratio = match self {
             Self::Traces => 800,
             _ => 2_500,
         };
-        cost_us * factor / 1_000
+        cost_us * period_to_cost_ratio / 1_000
     }
 }
 
@@ -74,7 +74,7 @@ pub struct Cost {
 impl Cost {
     /// Returns the cost of opening a connection and dumping `entries` entries.
     #[must_use]
-    pub const fn of_dump(entries: usize) -> Self {
+    pub const fn for_dump(entries: usize) -> Self {
         Self {
             turns: 3,
             entries,
@@ -84,7 +84,7 @@ impl Cost {
 
     /// Returns the cost of running one trace over an existing connection.
     #[must_use]
-    pub const fn of_trace(resubmits: usize) -> Self {
+    pub const fn for_trace(resubmits: usize) -> Self {
         Self {
             turns: 1,
             entries: 0,
@@ -95,7 +95,13 @@ impl Cost {
     /// Estimates the main thread's time in µs.
     /// The factors were measured with Open vSwitch 4.0 on an AMD EPYC, at 50 networks.
     const fn micros(self, ports: usize) -> u64 {
-        (self.turns * (50 + 4 * ports) + self.entries * 4 + self.resubmits * 19) as u64
+        const LOOP_US: usize = 50;
+        const PORT_US: usize = 4;
+        const ENTRY_US: usize = 4;
+        const RESUBMIT_US: usize = 19;
+
+        let main_loop_us = self.turns * (LOOP_US + PORT_US * ports);
+        (main_loop_us + self.entries * ENTRY_US + self.resubmits * RESUBMIT_US) as u64
     }
 }
 
@@ -112,6 +118,7 @@ impl AddAssign for Cost {
 pub struct Budget {
     /// The number of ports on all bridges.
     pub ports: usize,
+    /// When each kind of read is next due.
     timers: BTreeMap<Read, Millis>,
     /// When the reserve will be full again.
     full_at: Millis,
@@ -127,6 +134,7 @@ impl Budget {
     /// Returns `true` if enough reserve remains to start a read ahead of its timer.
     #[must_use]
     pub fn has_reserve(&self, urgency: Urgency, now: Millis) -> bool {
+        // The time left until the reserve is full shows how much of it has been used.
         let used_ms = self.full_at.since(now) / REFILL_RATIO;
         match urgency {
             Urgency::Timer => false,
@@ -139,11 +147,9 @@ impl Budget {
     /// Records a completed read and resets its timer. Early reads are charged to the reserve.
     pub fn charge(&mut self, read: Read, cost: Cost, started_at: Millis) {
         let due = started_at.after(read.period_ms(cost.micros(self.ports)));
-        if self
-            .timers
-            .insert(read, due)
-            .is_some_and(|due| started_at < due)
-        {
+        let previous_due = self.timers.insert(read, due);
+        let was_early = previous_due.is_some_and(|at| started_at < at);
+        if was_early {
             self.charge_reserve(cost, started_at);
         }
     }
@@ -166,7 +172,8 @@ mod tests {
     use super::*;
 
     const DAY: Millis = Millis(86_400_000);
-    const FAN_OUT: Cost = Cost::of_trace(4_096);
+    /// The most expensive trace: a fan-out that runs into the resubmit limit.
+    const FAN_OUT: Cost = Cost::for_trace(4_096);
 
     /// Simulates a day of tracing as often as the budget allows. Returns the average cost in µs per
     /// second.
@@ -212,9 +219,10 @@ mod tests {
     #[test]
     fn evidence_reads_bypass_budget_with_bounded_debt() {
         let mut budget = Budget::default();
+        // Every read is allowed, which makes one trace every 2 s.
         assert_eq!(
             simulate_day(&mut budget, Urgency::Evidence),
-            FAN_OUT.micros(0) / 2
+            FAN_OUT.micros(budget.ports) / 2
         );
         assert!(!budget.has_reserve(Urgency::Change, DAY));
         assert!(budget.has_reserve(Urgency::Change, DAY.after(20_000)));

@@ -1,7 +1,7 @@
 //! Health checks for the OVS and OVN daemons involved in neighbour resolution. Failures are
 //! reported as `daemon-down`.
 
-use super::{Fault, fault::Nature};
+use super::{Fault, fault::Certainty};
 use crate::diagnosis::incidents::Cause;
 
 /// A daemon that handles a pod's first packet to a neighbour.
@@ -73,14 +73,15 @@ impl Daemon {
 
     /// Builds the fault to report when a database server fails a transaction with a storage error.
     #[must_use]
-    pub fn cannot_write(self, error: &str) -> Fault {
+    pub fn storage_fault(self, error: &str) -> Fault {
+        // The cause, subject and effect are the same as for a stalled server.
         let fault = self.fault(DaemonState::Stalled).unwrap_or_default();
         Fault {
             what: format!("the ovsdb-server of {} cannot write: {error}", self.name()),
             advice: "check the free space and the state of the file system that holds its \
                 database, and read its log"
                 .to_owned(),
-            nature: Nature::Certain,
+            certainty: Certainty::Certain,
             ..fault
         }
     }
@@ -134,7 +135,7 @@ impl Daemon {
 impl DaemonState {
     /// Parses the reply to one of [`Daemon::commands`].
     #[must_use]
-    pub fn of_reply(reply: &str) -> Self {
+    pub fn from_reply(reply: &str) -> Self {
         match reply.trim() {
             "paused" => Self::Paused,
             "not connected" => Self::Disconnected,

@@ -45,20 +45,20 @@ pub struct Fault {
     #[serde(skip)]
     pub(super) neighbours: Vec<String>,
     #[serde(skip)]
-    pub(super) nature: Nature,
+    pub(super) certainty: Certainty,
 }
 
 /// Whether a routine restart could explain a fault. This determines how long the fault must persist
 /// before it becomes an incident.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Nature {
+pub(super) enum Certainty {
     /// A restart produces the same symptom for a few seconds.
     #[default]
-    LikeRestart,
+    MayBeRestart,
     /// The fault cannot be explained by a restart.
     Certain,
     /// ovnkube-node deliberately causes this condition during startup.
-    Startup,
+    ExpectedAtStartup,
 }
 
 impl Fault {
@@ -66,7 +66,7 @@ impl Fault {
     pub const STARTUP_ADVICE: &str =
         "wait; if it takes more than a few minutes, read the log of ovnkube-node";
 
-    pub(super) fn on(bridge: &Arc<str>, cause: Cause, subject: impl Display) -> Self {
+    pub(super) fn for_bridge(bridge: &Arc<str>, cause: Cause, subject: impl Display) -> Self {
         Self {
             cause,
             bridge: Some(Arc::clone(bridge)),
@@ -75,17 +75,18 @@ impl Fault {
         }
     }
 
+    /// Builds the fault for followers whose patch ports have the `no-flood` flag set.
     pub(super) fn from_no_flood(group: &BridgeGroup, flags: &FollowerNoFlood) -> Self {
         let flagged = group
             .routers()
             .filter(|router| flags.ofports.contains(&router.ofport));
-        let networks = networks_of(flagged);
+        let networks = network_names(flagged);
         Self {
-            what: flags.trouble(),
+            what: flags.description(),
             effect: format!("this affects {}", format_networks(&networks)),
             advice: flags.advice(),
             networks,
-            ..Self::on(&group.bridge, Cause::NoFlood, "followers")
+            ..Self::for_bridge(&group.bridge, Cause::NoFlood, "followers")
         }
     }
 
@@ -157,7 +158,9 @@ impl From<Incident> for Fault {
     }
 }
 
-pub(super) fn networks_of<'a>(routers: impl IntoIterator<Item = &'a GatewayRouter>) -> Vec<String> {
+pub(super) fn network_names<'a>(
+    routers: impl IntoIterator<Item = &'a GatewayRouter>,
+) -> Vec<String> {
     routers
         .into_iter()
         .map(|router| network_name(router.network.as_deref()))

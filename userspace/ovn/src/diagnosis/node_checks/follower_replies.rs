@@ -16,9 +16,9 @@ use crate::{
 
 /// Number of followers in each round-robin batch. Every trace costs ovs-vswitchd one main loop
 /// iteration.
-const MAX_TRACED: usize = 8;
+const BATCH_SIZE: usize = 8;
 /// Maximum number of failing followers to track. These are retraced on every check.
-const MAX_LOST: usize = 32;
+const MAX_FAILING_FOLLOWERS: usize = 32;
 
 /// A reply to trace from the other end of a follower's patch port.
 #[derive(Clone, Debug)]
@@ -35,6 +35,7 @@ pub struct FollowerReply {
 /// Tracks followers that lose replies, meaning that their latest trace did not produce a packet-in.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FollowerReplies {
+    /// The kinds of reply that are lost, keyed by router name.
     lost: BTreeMap<Arc<str>, BTreeSet<TrafficKind>>,
     /// Replies traced since the first loss was detected. If there are no losses, this only covers
     /// the latest check.
@@ -45,8 +46,8 @@ pub(super) struct FollowerReplies {
 
 impl FollowerReplies {
     /// Starts a check and returns the replies to trace: any that were previously lost, plus the
-    /// next round-robin batch.
-    pub(super) fn start(&mut self, subject: &Subject) -> Vec<FollowerReply> {
+    /// next round-robin batch. `subject` is the bridge being checked.
+    pub(super) fn start_check(&mut self, subject: &Subject) -> Vec<FollowerReply> {
         let followers = &subject.group.followers;
         let lost = &self.lost;
         let mut frames = probes(&subject.group);
@@ -54,11 +55,15 @@ impl FollowerReplies {
         if lost.is_empty() {
             self.traced.clear();
         } else {
-            let present: BTreeSet<_> = followers.iter().map(|router| &router.name).collect();
-            self.traced.retain(|router, _| present.contains(router));
+            let current_followers: BTreeSet<_> =
+                followers.iter().map(|router| &router.name).collect();
+            self.traced
+                .retain(|router, _| current_followers.contains(router));
         }
 
-        let batch_size = MAX_LOST.saturating_sub(lost.len()).min(MAX_TRACED);
+        let batch_size = MAX_FAILING_FOLLOWERS
+            .saturating_sub(lost.len())
+            .min(BATCH_SIZE);
         let batch = self.next_batch_start..self.next_batch_start + batch_size;
         self.next_batch_start = if batch.end < followers.len() {
             batch.end
@@ -77,7 +82,7 @@ impl FollowerReplies {
                     port,
                     frames: frames
                         .iter()
-                        .map(|(kind, frame)| (*kind, Fields::of(frame)))
+                        .map(|(kind, frame)| (*kind, Fields::from_frame(frame)))
                         .collect(),
                     router: Arc::clone(&router.name),
                 })
@@ -106,6 +111,7 @@ impl FollowerReplies {
             .insert(kind);
         // Traces that pass through conntrack are unreliable because they have to guess the
         // connection state.
+        // Such a trace has more than one list of datapath actions.
         let is_certain = translation.datapath_actions.len() == 1 && translation.failures.is_empty();
         let is_lost = is_certain
             && translation
@@ -183,7 +189,7 @@ mod tests {
         let mut replies = FollowerReplies::default();
         for expected in [0..8, 8..16, 16..20, 0..8] {
             let traced = replies
-                .start(&subject)
+                .start_check(&subject)
                 .into_iter()
                 .map(|reply| reply.router.parse::<u8>().unwrap());
             assert_eq!(traced.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
@@ -197,7 +203,7 @@ mod tests {
         let dropped = Translation::parse("Datapath actions: drop\n");
         // Each check traces 8 more of the 20 followers.
         for (networks, is_partial) in [(8, true), (16, true), (20, false), (20, false)] {
-            for reply in traces.followers.start(&subject) {
+            for reply in traces.followers.start_check(&subject) {
                 traces.insert_follower(&reply, TrafficKind::UnicastArp, &dropped);
             }
             let mut faults = Vec::new();
@@ -218,12 +224,13 @@ mod tests {
             "bridge(\"{bridge}\")\n----------------\n 0. arp,in_port=1, priority \
              {STEERING_PRIORITY}\n    output:{port}\n\nDatapath actions: drop\n"
         ));
-        let probe = subject
+        let (probe, ..) = subject
             .probes(&[], &[].into())
             .into_iter()
-            .find(|(probe, ..)| probe.kind == TrafficKind::UnicastArp);
+            .find(|(probe, ..)| probe.kind == TrafficKind::UnicastArp)
+            .unwrap();
         let mut traces = Traces::default();
-        traces.insert(subject, probe.unwrap().0, &steered, &[]);
+        traces.insert(subject, probe, &steered, &[]);
         let dropped = Translation::parse("Datapath actions: drop\n");
         for reply in traces.follower_replies(subject) {
             traces.insert_follower(&reply, TrafficKind::UnicastArp, &dropped);
@@ -260,17 +267,20 @@ mod tests {
     fn loss_persists_until_cleared_by_new_trace() {
         let subject = subject();
         let mut replies = FollowerReplies::default();
-        let reply = replies.start(&subject).remove(0);
+        let reply = replies.start_check(&subject).remove(0);
         let dropped = Translation::parse("Datapath actions: drop\n");
         for (kind, _) in &reply.frames {
-            assert!(replies.insert(&reply, *kind, &dropped));
+            let is_lost = replies.insert(&reply, *kind, &dropped);
+            assert!(is_lost);
         }
-        let (first, _) = reply.frames[0];
+        let (first_kind, _) = reply.frames[0];
         for _ in 0..3 {
-            assert_eq!(replies.start(&subject)[0].router, reply.router);
-            assert!(replies.is_lost(&subject.group.followers[0], first));
+            assert_eq!(replies.start_check(&subject)[0].router, reply.router);
+            assert!(replies.is_lost(&subject.group.followers[0], first_kind));
         }
-        assert!(!replies.insert(&reply, first, &Translation::parse("")));
+        let inconclusive = Translation::parse("");
+        let is_lost = replies.insert(&reply, first_kind, &inconclusive);
+        assert!(!is_lost);
         assert!(replies.lost.is_empty());
     }
 }

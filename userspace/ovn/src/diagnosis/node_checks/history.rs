@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Daemon, Fault, Urgency, fault::Nature};
+use super::{Daemon, Fault, Urgency, fault::Certainty};
 use crate::{
     base::time::{Millis, Now},
     diagnosis::incidents::{Cause, Finding, Incidents, Scope},
@@ -46,21 +46,23 @@ pub enum Check {
 }
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct TrackedFault {
     fault: Fault,
     /// When each network or neighbour was first affected. These are timed separately because, while
     /// networks are being created, some are always waiting for flows.
     affected_since: BTreeMap<String, Millis>,
+    /// When the fault was first detected.
     since: Millis,
     /// Start time of the latest check that detected the fault.
     last_checked: Millis,
     /// When a network last recovered after failing several checks.
     last_progress: Option<Millis>,
+    /// Whether the fault is reported, because it is certain or has outlasted its grace period.
     is_confirmed: bool,
     repaired_at: Option<Millis>,
 }
 
-impl Entry {
+impl TrackedFault {
     /// Returns when the network backlog last made progress, taking the latest `fault` into account.
     /// Progress is ignored once an incident has opened.
     fn latest_progress_at(&self, fault: &Fault, now: Millis) -> Option<Millis> {
@@ -68,10 +70,11 @@ impl Entry {
             return None;
         }
         let waiting: BTreeSet<_> = fault.networks.iter().collect();
+        // Progress means that a network which failed at least two checks is no longer affected.
         let has_progressed = self
             .affected_since
             .iter()
-            .any(|(part, since)| *since < self.last_checked && !waiting.contains(part));
+            .any(|(name, since)| *since < self.last_checked && !waiting.contains(name));
         if has_progressed {
             Some(now)
         } else {
@@ -79,6 +82,7 @@ impl Entry {
         }
     }
 
+    /// Returns `true` if `finding` is an expected symptom of this fault.
     fn explains(&self, finding: &Finding) -> bool {
         let fault = &self.fault;
         let other = &finding.diagnosis;
@@ -87,6 +91,7 @@ impl Entry {
         if is_on_other_bridge || fault.is(Cause::LookupLimit) || other.subject.is(Scope::ThisNode) {
             return false;
         }
+        // A fault in only some networks explains nothing but their lost replies.
         if !fault.networks.is_empty() {
             return self.is_confirmed && other.cause == Cause::AnswerLost;
         }
@@ -99,7 +104,7 @@ impl Entry {
 
 /// Identifies a fault across runs of the same check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
+struct FaultKey {
     check: Check,
     cause: Cause,
     bridge: Option<Arc<str>>,
@@ -109,7 +114,7 @@ struct Key {
 /// Active and recently cleared faults on this node.
 #[derive(Clone, Debug, Default)]
 pub struct FaultHistory {
-    entries: BTreeMap<Key, Entry>,
+    entries: BTreeMap<FaultKey, TrackedFault>,
 }
 
 impl FaultHistory {
@@ -121,7 +126,8 @@ impl FaultHistory {
         began: Millis,
         ended: Millis,
     ) {
-        self.update_partly(check, faults, |_| false, [began, ended]);
+        let is_unchecked = |_: &Fault| false;
+        self.update_partly(check, faults, is_unchecked, [began, ended]);
     }
 
     /// Like [`update`](Self::update), but for a check that only partly succeeded. Confirmed faults
@@ -138,7 +144,7 @@ impl FaultHistory {
             .extract_if(.., |key, _| key.check == *check)
             .collect();
         for fault in faults {
-            let key = Key {
+            let key = FaultKey {
                 check: check.clone(),
                 cause: fault.cause,
                 bridge: fault.bridge.clone(),
@@ -147,34 +153,34 @@ impl FaultHistory {
             let old = previous
                 .remove(&key)
                 .filter(|old| old.repaired_at.is_none());
-            let parts = if !fault.neighbours.is_empty() {
+            let affected = if !fault.neighbours.is_empty() {
                 fault.neighbours.clone()
             } else if !fault.networks.is_empty() {
                 fault.networks.clone()
             } else {
-                // Time the fault as a single unnamed part.
+                // The fault lists nothing to time separately, so use one placeholder name.
                 vec![String::new()]
             };
 
-            let since = |part: &String| old.as_ref()?.affected_since.get(part).copied();
+            let first_affected_at = |name: &String| old.as_ref()?.affected_since.get(name).copied();
             let last_progress = old
                 .as_ref()
                 .and_then(|old| old.latest_progress_at(&fault, ended));
             let grace = match last_progress {
                 Some(at) if ended.since(at) < GRACE_MS => BACKLOG_GRACE_MS,
-                _ if fault.nature == Nature::Startup => BACKLOG_GRACE_MS,
+                _ if fault.certainty == Certainty::ExpectedAtStartup => BACKLOG_GRACE_MS,
                 _ => GRACE_MS,
             };
-            let has_lasted = parts
+            let has_outlasted_grace = affected
                 .iter()
-                .filter_map(since)
+                .filter_map(first_affected_at)
                 .any(|since| ended.since(since) >= grace);
 
-            let entry = Entry {
-                is_confirmed: has_lasted || fault.nature == Nature::Certain,
-                affected_since: parts
+            let entry = TrackedFault {
+                is_confirmed: has_outlasted_grace || fault.certainty == Certainty::Certain,
+                affected_since: affected
                     .iter()
-                    .map(|part| (part.clone(), since(part).unwrap_or(began)))
+                    .map(|name| (name.clone(), first_affected_at(name).unwrap_or(began)))
                     .collect(),
                 since: old.as_ref().map_or(began, |old| old.since),
                 last_checked: began,
@@ -185,6 +191,7 @@ impl FaultHistory {
             self.entries.insert(key, entry);
         }
 
+        // What remains in `previous` was not found again by this check.
         for (key, mut entry) in previous {
             if entry.is_confirmed && entry.repaired_at.is_none() && is_unchecked(&entry.fault) {
                 self.entries.insert(key, entry);
@@ -192,7 +199,8 @@ impl FaultHistory {
             }
             // Keep a cleared fault for as long as it lasted, up to `AFTERMATH_MS`.
             let repaired_at = *entry.repaired_at.get_or_insert(ended);
-            if ended.since(repaired_at) < repaired_at.since(entry.since).min(AFTERMATH_MS) {
+            let retention_ms = repaired_at.since(entry.since).min(AFTERMATH_MS);
+            if ended.since(repaired_at) < retention_ms {
                 self.entries.insert(key, entry);
             }
         }
@@ -206,11 +214,13 @@ impl FaultHistory {
             if entry.fault.is(Cause::LookupLimit) {
                 // This fault can only clear when ports or flows change.
                 Urgency::Timer
-            } else if (entry.is_confirmed || entry.fault.nature == Nature::Startup)
+            } else if (entry.is_confirmed || entry.fault.certainty == Certainty::ExpectedAtStartup)
                 && entry.repaired_at.is_none()
             {
                 Urgency::Fault
             } else {
+                // The fault is new or has just cleared. It is suppressing symptoms, so recheck it
+                // without delay.
                 Urgency::Evidence
             }
         });
@@ -219,12 +229,12 @@ impl FaultHistory {
 
     /// Returns faults that are attributed to ovnkube-node starting up and are still within their
     /// grace period.
-    pub fn of_startup(&self) -> impl Iterator<Item = &Fault> {
+    pub fn startup_faults(&self) -> impl Iterator<Item = &Fault> {
         self.entries
             .values()
             .filter(|entry| !entry.is_confirmed && entry.repaired_at.is_none())
             .map(|entry| &entry.fault)
-            .filter(|fault| fault.nature == Nature::Startup)
+            .filter(|fault| fault.certainty == Certainty::ExpectedAtStartup)
     }
 
     /// Adds confirmed faults to `findings` and removes their symptoms.
@@ -233,15 +243,15 @@ impl FaultHistory {
     /// the fault.
     pub fn explain(&self, findings: &mut Vec<Finding>, incidents: &Incidents, now: Now) {
         for entry in self.entries.values() {
-            let is_older = |finding: &Finding| {
-                let new = &finding.diagnosis;
+            let predates_fault = |finding: &Finding| {
+                let diagnosis = &finding.diagnosis;
                 incidents.open().any(|open| {
                     open.since_ms < now.wall_ms_of(entry.since) - UNRELATED_INCIDENT_AGE_MS
                         && (open.cause(), &open.issue.bridge, &open.issue.subject)
-                            == (finding.cause(), &new.bridge, &new.subject)
+                            == (finding.cause(), &diagnosis.bridge, &diagnosis.subject)
                 })
             };
-            findings.retain(|finding| !entry.explains(finding) || is_older(finding));
+            findings.retain(|finding| !entry.explains(finding) || predates_fault(finding));
         }
 
         let confirmed = self

@@ -1,6 +1,6 @@
 //! Reads OVN's rate limits (`Copp`, `Meter` and `Meter_Band` in ovn-nb(5)) and the gateway mode
-//! from the northbound database. The verdict needs both, since the mode determines which traffic
-//! the limits affect.
+//! from the northbound database. Both go into the verdict on whether a node needs steering, since
+//! the mode determines which traffic the limits affect.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -56,7 +56,7 @@ impl Meters {
 
     /// Reads all rows of a northbound snapshot.
     #[must_use]
-    pub fn read(snapshot: &Snapshot) -> Self {
+    pub fn from_snapshot(snapshot: &Snapshot) -> Self {
         let mut meters = Self::default();
         for (table, rows) in &snapshot.tables {
             for (uuid, row) in rows {
@@ -73,12 +73,12 @@ impl Meters {
     }
 
     fn try_insert(&mut self, table: &str, uuid: Uuid, row: &Row) -> Result<(), RowError> {
-        let packets = |column| Ok(u32::try_from(row.integer(column)?).unwrap_or(u32::MAX));
+        let read_u32 = |column| Ok(u32::try_from(row.integer(column)?).unwrap_or(u32::MAX));
         match table {
             ROUTER => {
                 self.routers.insert(row.string("name")?, row.uuids("copp")?);
             }
-            ROUTE => self.is_local_gateway |= leads_to_host(row)?,
+            ROUTE => self.is_local_gateway |= is_local_gateway_route(row)?,
             POLICY => {
                 self.policies.insert(uuid, row.string_map("meters")?);
             }
@@ -87,8 +87,8 @@ impl Meters {
                 self.meters.insert(row.string("name")?, meter);
             }
             BAND => {
-                let rate = packets("rate")?;
-                let burst = packets("burst_size")?;
+                let rate = read_u32("rate")?;
+                let burst = read_u32("burst_size")?;
                 self.bands.insert(uuid, Meter::Packets { rate, burst });
             }
             _ => {}
@@ -98,8 +98,8 @@ impl Meters {
 
     /// Returns the meter and gateway mode that apply to a bridge's routers.
     #[must_use]
-    pub fn of(&self, group: &BridgeGroup) -> Setup {
-        self.of_routers(
+    pub fn setup_for_bridge(&self, group: &BridgeGroup) -> Setup {
+        self.setup_for_routers(
             group.routers().map(|router| &*router.name),
             &group.node_addresses,
         )
@@ -107,13 +107,13 @@ impl Meters {
 
     /// Returns the meter and gateway mode for the named routers. The node's `addresses` select the
     /// IP families to consider.
-    pub fn of_routers<'a>(
+    pub fn setup_for_routers<'a>(
         &self,
         routers: impl Iterator<Item = &'a str>,
         addresses: &[IpAddr],
     ) -> Setup {
         // Skip routers that were created after we read the database.
-        let known: Vec<_> = routers.filter_map(|name| self.routers.get(name)).collect();
+        let router_policies: Vec<_> = routers.filter_map(|name| self.routers.get(name)).collect();
         let meters = addresses.iter().map(|address| {
             let meter = match address {
                 IpAddr::V4(_) if self.are_assumed => Meter::Packets {
@@ -121,12 +121,13 @@ impl Meters {
                     burst: 0,
                 },
                 IpAddr::V6(_) if self.are_assumed => Meter::Unlimited,
-                IpAddr::V4(_) => self.tightest_meter(&known, "arp"),
-                IpAddr::V6(_) => self.tightest_meter(&known, "nd-na"),
+                IpAddr::V4(_) => self.tightest_meter(&router_policies, "arp"),
+                IpAddr::V6(_) => self.tightest_meter(&router_policies, "nd-na"),
             };
             (meter, address.is_ipv6())
         });
-        // `NotRead` sorts first because its capacity is unknown.
+        // Pick the tightest meter. `Unlimited` sorts last, and `NotRead` first because its capacity
+        // is unknown.
         let (meter, is_meter_for_ipv6) = meters
             .min_by_key(|(meter, _)| (*meter == Meter::Unlimited, meter.capacity()))
             .unwrap_or_default();
@@ -139,15 +140,15 @@ impl Meters {
     }
 
     /// Returns the most restrictive meter for `protocol` across the routers' policies.
-    fn tightest_meter(&self, routers: &[&Vec<Uuid>], protocol: &str) -> Meter {
-        let bands: Option<Vec<_>> = routers
+    fn tightest_meter(&self, router_policies: &[&Vec<Uuid>], protocol: &str) -> Meter {
+        let bands: Option<Vec<_>> = router_policies
             .iter()
             .copied()
             .flatten()
             .map(|policy| self.bands_of(*policy, protocol))
             .collect();
         match bands {
-            Some(bands) if !routers.is_empty() => bands
+            Some(bands) if !router_policies.is_empty() => bands
                 .into_iter()
                 .flatten()
                 .min_by_key(|band| band.capacity())
@@ -177,7 +178,7 @@ impl Meters {
 /// Returns `true` if `route` sends all default-network pod traffic to a next hop inside the pod
 /// subnet. That next hop is the management port, which indicates local gateway mode. In shared mode
 /// it would be on the join switch.
-fn leads_to_host(route: &Row) -> Result<bool, RowError> {
+fn is_local_gateway_route(route: &Row) -> Result<bool, RowError> {
     if route.optional_string("policy")?.as_deref() != Some("src-ip") {
         return Ok(false);
     }
@@ -209,7 +210,9 @@ mod tests {
                 meters.insert(&change.table, change.uuid, &change.new.unwrap());
             }
             assert_eq!(
-                meters.of(&node.topology().groups[0]).is_local_gateway,
+                meters
+                    .setup_for_bridge(&node.topology().groups[0])
+                    .is_local_gateway,
                 is_local
             );
         }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-use super::{Fault, fault::networks_of};
+use super::{Fault, fault::network_names};
 use crate::{
     base::text::names,
     diagnosis::{evidence::Bindings, incidents::Cause},
@@ -14,6 +14,7 @@ use crate::{
 /// Minimum number of unmirrored neighbours to report. Below this, a working mirror may simply have
 /// lost a few rows, and `answer-lost` reports any that pods need.
 const MIN_NEIGHBOURS: usize = 3;
+/// Maximum number of addresses to examine.
 const MAX_ADDRESSES: usize = 20_000;
 
 /// Looks for neighbours whose only MAC binding is on the source. `nodes` lists the addresses from
@@ -25,6 +26,7 @@ pub fn not_mirrored(
     routing: &Routing,
     nodes: impl IntoIterator<Item = IpAddr>,
 ) -> Option<Fault> {
+    // There is nothing to compare if the followers' bindings have not been read.
     if bindings.routers_not_read() >= group.followers.len() {
         return None;
     }
@@ -35,14 +37,18 @@ pub fn not_mirrored(
         .chain(routing.routes().node_addresses())
         .collect();
     let index = bindings.index();
-    let members = GroupMembers::of(group, Arc::default());
+    let members = GroupMembers::for_group(group, Arc::default());
     let mut addresses = index.addresses(MAX_ADDRESSES);
+    // Whether only the source has a row for the address, although a mirror should copy it.
+    let is_unmirrored = |ip: IpAddr| match index.macs(ip).as_slice() {
+        [(port, mac)] => {
+            **port == group.source.external_port && members.exclusion_reason(ip, *mac).is_none()
+        }
+        _ => false,
+    };
     addresses.retain(|ip| {
         let is_link_local = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-        !is_link_local
-            && !nodes.contains(ip)
-            && matches!(index.macs(*ip).as_slice(), [(port, mac)]
-                if **port == group.source.external_port && members.refuse(*ip, *mac).is_none())
+        !is_link_local && !nodes.contains(ip) && is_unmirrored(*ip)
     });
     if addresses.len() < MIN_NEIGHBOURS {
         return None;
@@ -50,15 +56,15 @@ pub fn not_mirrored(
 
     Some(Fault {
         what: format!(
-            "another program steers {}, and no program mirrors: only the source has MAC bindings \
-             for {}",
+            "another program steers {}, and nothing mirrors its bindings: only the source \
+             has MAC bindings for {}",
             group.bridge,
             names(&addresses)
         ),
         effect: "the other networks cannot reach these or any new neighbours".to_owned(),
         advice: "check that ovnkube-node runs on this node, and read its log".to_owned(),
-        networks: networks_of(&group.followers),
+        networks: network_names(&group.followers),
         neighbours: addresses.iter().map(ToString::to_string).collect(),
-        ..Fault::on(&group.bridge, Cause::NotMirrored, "followers")
+        ..Fault::for_bridge(&group.bridge, Cause::NotMirrored, "followers")
     })
 }

@@ -1,12 +1,14 @@
 //! Measures how many resubmits an ARP or NDP request for the node's address consumes. This is the
 //! worst case among ordinary frames, because every router that receives the request replies to it.
+//!
+//! Each flow table lookup in a trace counts as one resubmit.
 
 use neighsteer_contract::need::Cost;
 
 use crate::{
     diagnosis::audit::{Delivery, Fields, PROBE_MAC, RESUBMIT_LIMIT, Translation, neighbour_of},
     model::{
-        frames::{Message, Neighbour},
+        frames::{Message, NeighbourMessage},
         topology::BridgeGroup,
     },
 };
@@ -24,9 +26,10 @@ pub fn node_requests(group: &BridgeGroup) -> Vec<Fields> {
             .node_addresses
             .iter()
             .find(|address| address.is_ipv4() == is_ipv4)?;
-        Some(Neighbour {
+        // `answer` only supplies the addresses, from a neighbour to this node.
+        Some(NeighbourMessage {
             message,
-            ..Neighbour::answer(group, neighbour_of(*node), PROBE_MAC)
+            ..NeighbourMessage::answer(group, neighbour_of(*node), PROBE_MAC)
         })
     });
     requests
@@ -37,7 +40,7 @@ pub fn node_requests(group: &BridgeGroup) -> Vec<Fields> {
             ]
         })
         .flatten()
-        .map(|frame| Fields::of(&frame))
+        .map(|frame| Fields::from_frame(&frame))
         .collect()
 }
 
@@ -62,8 +65,11 @@ pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> 
     for visit in &translation.visits {
         let lookups = visit.steps.len();
         match (visit.depth, copies.last_mut()) {
+            // The request on the external bridge.
             (0, _) => bridge_lookups += lookups,
+            // A copy of the request on the integration bridge.
             (1, _) => {
+                // A copy that gets no further than its first lookup has no entry in `deliveries`.
                 let delivery = if lookups > 1 { deliveries.next() } else { None };
                 copies.push(RequestCopy {
                     lookups,
@@ -71,7 +77,9 @@ pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> 
                     is_cut_off: visit.cut_off,
                 });
             }
+            // That copy's reply, back on the external bridge.
             (2, Some(copy)) => copy.lookups += lookups,
+            // The flood of that reply.
             _ => {}
         }
     }
@@ -82,27 +90,30 @@ pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> 
         .map(|copy| copy.lookups)
         .max()
         .unwrap_or_default();
-    let lookups = |copy: &RequestCopy| {
+    let copy_cost = |copy: &RequestCopy| {
         if copy.is_cut_off {
             lookups_per_router
         } else {
             copy.lookups
         }
     };
-    let resubmits = bridge_lookups + copies.iter().map(lookups).sum::<usize>();
-    let routers = copies
+    let resubmits = bridge_lookups + copies.iter().map(copy_cost).sum::<usize>();
+    let router_copies = copies
         .iter()
         .filter(|copy| copy.is_for_router || copy.is_cut_off);
     // Two copies don't imply a fan-out, since both may be for the source.
-    let is_fanned_out = routers.count() > 2;
-    let room = if is_fanned_out {
+    let is_fanned_out = router_copies.count() > 2;
+    let networks_left = if is_fanned_out {
         RESUBMIT_LIMIT
             .saturating_sub(resubmits)
             .checked_div(lookups_per_router)
     } else {
         None
     };
-    Cost { resubmits, room }
+    Cost {
+        resubmits,
+        room: networks_left,
+    }
 }
 
 #[cfg(test)]

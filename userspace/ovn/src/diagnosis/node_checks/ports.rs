@@ -1,5 +1,8 @@
 //! Detects mismatches between ovnkube-node's flows and the ports on a bridge, and reports them as
 //! `stale-flows` or `port-missing`.
+//!
+//! "Manager" in `MANAGER_COOKIE` and `ManagerSigns` means ovnkube-node. Its fan-out flow copies
+//! frames for the bridge's MAC to every router's patch port.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +11,7 @@ use std::{
 
 use super::{
     Fault, Subject,
-    fault::{Nature, format_networks, networks_of},
+    fault::{Certainty, format_networks, network_names},
 };
 use crate::{
     base::text::names,
@@ -37,6 +40,7 @@ const EGRESS_PRIORITIES: [u16; 2] = [100, 10];
 #[must_use]
 pub fn follower_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
     let mut chunks = group.followers.chunks(FOLLOWERS_PER_ROUND);
+    // Cycle through the batches. There are none if the bridge has no followers.
     round
         .checked_rem(chunks.len())
         .and_then(|index| chunks.nth(index))
@@ -74,42 +78,44 @@ pub fn common_matches(group: &BridgeGroup) -> Vec<Match> {
 pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault> {
     let group = &subject.group;
     let bridge = &group.bridge;
-    let source = Some(group.source.ofport.into());
+    let source_port = Some(group.source.ofport.into());
     let flows = installed.iter().map(|installed| &installed.flow);
     // Ignore our ARP, NDP and redirect flows. Keep the `--flows complete` catch-alls, since they
     // replace flows written by ovnkube-node.
     let flows = flows.filter(|flow| !flow.cookie.is_own() || flow.matches.protocol.is_none());
+
+    // Every router should have the same kinds of egress flow as the source.
     let egress = flows.clone().filter(|flow| {
         flow.matches.dl_src == Some(group.bridge_mac) && EGRESS_PRIORITIES.contains(&flow.priority)
     });
     let kind = |flow: &Flow| (flow.priority, flow.matches.protocol);
-    let present: BTreeSet<_> = egress
+    let installed_egress: BTreeSet<_> = egress
         .clone()
         .filter_map(|flow| Some((flow.matches.in_port?, kind(flow))))
         .collect();
-    let expected: BTreeSet<_> = egress
-        .filter(|flow| flow.cookie == MANAGER_COOKIE && flow.matches.in_port == source)
+    let expected_egress_kinds: BTreeSet<_> = egress
+        .filter(|flow| flow.cookie == MANAGER_COOKIE && flow.matches.in_port == source_port)
         .map(kind)
         .collect();
 
     let source_flows: Vec<_> = flows
-        .filter(|flow| flow.matches.in_port == source)
+        .filter(|flow| flow.matches.in_port == source_port)
         .collect();
-    let mut faults: Vec<_> = blocked_ports(subject).into_iter().collect();
-    faults.extend(stale_uplink(subject, &source_flows));
+    let mut faults: Vec<_> = blocked_port_fault(subject).into_iter().collect();
+    faults.extend(stale_uplink_fault(subject, &source_flows));
 
-    let manager = ManagerSigns::of(installed);
+    let ovnkube_flows = ManagerSigns::from_flows(installed);
     // ovnkube-node writes the fan-out and egress flows together, so any router in the fan-out
     // should have egress flows too.
     let lacks_egress = |port: OfPort| {
-        manager.includes(port)
-            && expected
+        ovnkube_flows.fan_out_includes(port)
+            && expected_egress_kinds
                 .iter()
-                .any(|kind| !present.contains(&(Port::from(port), *kind)))
+                .any(|kind| !installed_egress.contains(&(Port::from(port), *kind)))
     };
     let omitted_routers: Vec<_> = group
         .routers()
-        .filter(|router| manager.leaves_out(router.ofport) || lacks_egress(router.ofport))
+        .filter(|router| ovnkube_flows.fan_out_omits(router.ofport) || lacks_egress(router.ofport))
         .collect();
 
     // Rebuilding the databases renumbers every patch port, and ovnkube-node exits when the default
@@ -120,10 +126,11 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
         && group
             .followers
             .iter()
-            .all(|router| manager.leaves_out(router.ofport))
-        && (manager.leaves_out(group.source.ofport) || manager.routers_outside(group).is_empty());
+            .all(|router| ovnkube_flows.fan_out_omits(router.ofport))
+        && (ovnkube_flows.fan_out_omits(group.source.ofport)
+            || ovnkube_flows.routers_outside(group).is_empty());
     if is_starting {
-        let networks = networks_of(omitted_routers);
+        let networks = network_names(omitted_routers);
         faults.push(Fault {
             what: format!(
                 "ovnkube-node is probably starting: its flows on {bridge} lack the patch ports \
@@ -134,12 +141,12 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
                 .to_owned(),
             advice: Fault::STARTUP_ADVICE.to_owned(),
             networks,
-            nature: Nature::Startup,
-            ..Fault::on(bridge, Cause::StaleFlows, "patch ports")
+            certainty: Certainty::ExpectedAtStartup,
+            ..Fault::for_bridge(bridge, Cause::StaleFlows, "patch ports")
         });
     } else if !omitted_routers.is_empty() {
         let ports = names(omitted_routers.iter().map(|router| router.ofport));
-        let networks = networks_of(omitted_routers);
+        let networks = network_names(omitted_routers);
         faults.push(Fault {
             what: format!(
                 "ovnkube-node's flows on {bridge} lack the patch port ({ports}) of {}",
@@ -149,7 +156,7 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
                 .to_owned(),
             advice: RESTART_ADVICE.to_owned(),
             networks,
-            ..Fault::on(bridge, Cause::StaleFlows, "patch ports")
+            ..Fault::for_bridge(bridge, Cause::StaleFlows, "patch ports")
         });
     } else if source_flows.is_empty() && group.is_default_bridge() && !group.followers.is_empty() {
         faults.push(Fault {
@@ -157,13 +164,14 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
             effect: "pods cannot reach the external network through their gateway routers"
                 .to_owned(),
             advice: RESTART_ADVICE.to_owned(),
-            ..Fault::on(bridge, Cause::StaleFlows, "patch ports")
+            ..Fault::for_bridge(bridge, Cause::StaleFlows, "patch ports")
         });
     }
     faults
 }
 
-fn blocked_ports(subject: &Subject) -> Option<Fault> {
+/// Reports an uplink or patch port that has the no-receive or no-forward flag.
+fn blocked_port_fault(subject: &Subject) -> Option<Fault> {
     let group = &subject.group;
     let is_blocked = |port: OfPort| subject.blocked.contains_key(&port);
     let routers: Vec<_> = group
@@ -178,7 +186,7 @@ fn blocked_ports(subject: &Subject) -> Option<Fault> {
         )
     } else {
         let port = routers.first()?.ofport;
-        let networks = networks_of(routers);
+        let networks = network_names(routers);
         (
             port,
             format!("the patch port of {}", format_networks(&networks)),
@@ -186,17 +194,18 @@ fn blocked_ports(subject: &Subject) -> Option<Fault> {
         )
     };
     let bridge = &group.bridge;
-    let action = subject.blocked.get(&port)?;
+    let disabled_action = subject.blocked.get(&port)?;
     Some(Fault {
-        what: format!("on {bridge}, {name} has the flag no-{action}"),
+        what: format!("on {bridge}, {name} has the flag no-{disabled_action}"),
         effect: "the bridge drops all packets in one direction of that port".to_owned(),
-        advice: format!("run `ovs-ofctl mod-port {bridge} {port} {action}`"),
+        advice: format!("run `ovs-ofctl mod-port {bridge} {port} {disabled_action}`"),
         networks,
-        ..Fault::on(bridge, Cause::FramesDropped, "port flags")
+        ..Fault::for_bridge(bridge, Cause::FramesDropped, "port flags")
     })
 }
 
-fn stale_uplink(subject: &Subject, source_flows: &[&Flow]) -> Option<Fault> {
+/// Reports flows that still output to the uplink's previous port number.
+fn stale_uplink_fault(subject: &Subject, source_flows: &[&Flow]) -> Option<Fault> {
     let group = &subject.group;
     let flows = source_flows
         .iter()
@@ -217,7 +226,7 @@ fn stale_uplink(subject: &Subject, source_flows: &[&Flow]) -> Option<Fault> {
     outputs.retain(|port| {
         subject
             .names
-            .printed(&group.bridge, &port.to_string())
+            .name_on_bridge(&group.bridge, &port.to_string())
             .is_none()
             || group.routers().any(|router| router.ofport == *port)
     });
@@ -235,7 +244,7 @@ fn stale_uplink(subject: &Subject, source_flows: &[&Flow]) -> Option<Fault> {
         ),
         effect: "packets that these flows send to the external network are lost".to_owned(),
         advice: RESTART_ADVICE.to_owned(),
-        ..Fault::on(bridge, Cause::StaleFlows, uplink)
+        ..Fault::for_bridge(bridge, Cause::StaleFlows, uplink)
     })
 }
 
@@ -265,7 +274,9 @@ impl KnownPorts {
             .iter()
             .map(|skipped| &skipped.object)
             .collect();
+        // A missing port makes the topology skip its bridge or router, so only check those.
         self.ports.retain(|object, _| skipped.contains(object));
+        // A skipped bridge still names its uplink, even if we never saw that port working.
         for bridge in rows
             .bridges
             .values()
@@ -278,9 +289,10 @@ impl KnownPorts {
         let faults = if self.ports.is_empty() {
             Vec::new()
         } else {
-            self.faults(rows)
+            self.missing_port_faults(rows)
         };
 
+        // Remember the working ports for the next check.
         for group in &topology.groups {
             self.record(&group.bridge, &group.bridge, group.uplink_name(), None);
             if group.is_egress_gateway {
@@ -299,6 +311,8 @@ impl KnownPorts {
         faults
     }
 
+    /// Remembers the port `name` on `bridge`. For an uplink, `object` is the bridge and `network`
+    /// is `None`. For a patch port, they are the router and its network.
     fn record(
         &mut self,
         object: &Arc<str>,
@@ -318,7 +332,7 @@ impl KnownPorts {
         );
     }
 
-    fn faults(&self, rows: &Rows) -> Vec<Fault> {
+    fn missing_port_faults(&self, rows: &Rows) -> Vec<Fault> {
         let mut existing = BTreeSet::new();
         for port in rows.ports.values() {
             let interfaces = port
@@ -331,7 +345,7 @@ impl KnownPorts {
         }
 
         let mut faults = Vec::new();
-        let mut patches = BTreeMap::<_, Vec<_>>::new();
+        let mut networks_by_bridge = BTreeMap::<_, Vec<_>>::new();
         let missing = self
             .ports
             .values()
@@ -343,7 +357,10 @@ impl KnownPorts {
                 network,
             } = port;
             match network {
-                Some(network) => patches.entry(bridge).or_default().push(network.clone()),
+                Some(network) => networks_by_bridge
+                    .entry(bridge)
+                    .or_default()
+                    .push(network.clone()),
                 None => faults.push(Fault {
                     what: format!("the uplink {name} is not a working port of {bridge}"),
                     effect: "all networks on this bridge are cut off from the external network"
@@ -352,11 +369,11 @@ impl KnownPorts {
                         "see `ovs-vsctl show`, put {name} back into the bridge, and restart \
                          ovnkube-node"
                     ),
-                    ..Fault::on(bridge, Cause::PortMissing, name)
+                    ..Fault::for_bridge(bridge, Cause::PortMissing, name)
                 }),
             }
         }
-        faults.extend(patches.into_iter().map(|(bridge, networks)| {
+        faults.extend(networks_by_bridge.into_iter().map(|(bridge, networks)| {
             Fault {
                 what: format!(
                     "{bridge} has lost the patch port of {}",
@@ -367,7 +384,7 @@ impl KnownPorts {
                     see `neighsteer topology`, and its log"
                     .to_owned(),
                 networks,
-                ..Fault::on(bridge, Cause::PortMissing, "patch ports")
+                ..Fault::for_bridge(bridge, Cause::PortMissing, "patch ports")
             }
         }));
         faults

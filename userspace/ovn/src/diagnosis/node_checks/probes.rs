@@ -13,7 +13,7 @@ use crate::{
     ids::OfPort,
     model::{
         constants::{LOCALNET_PORT_KEY, NETWORK_KEY},
-        frames::{Message, Neighbour},
+        frames::{Message, NeighbourMessage},
         gateway::network_name,
         rows::Rows,
         topology::BridgeGroup,
@@ -57,7 +57,7 @@ impl Subject {
     pub fn new(group: &BridgeGroup, rows: &Rows) -> Self {
         Self {
             group: group.clone(),
-            names: PortNames::of(rows, &group.bridge),
+            names: PortNames::from_rows(rows, &group.bridge),
             blocked: BTreeMap::new(),
             setup: Setup::default(),
             observed: Observed::default(),
@@ -101,6 +101,7 @@ impl Subject {
             .filter(|vlan| *vlan != group.gateway_vlan)
             .collect();
         let mut result = Vec::new();
+        // The frames are tagged with the group's VLAN, so vary that on a copy of the group.
         let mut vlan_group = group.clone();
         for vlan in [group.gateway_vlan].into_iter().chain(localnet_vlans) {
             vlan_group.gateway_vlan = vlan;
@@ -113,7 +114,7 @@ impl Subject {
                             vlan,
                         },
                         group.uplink.ofport,
-                        Fields::of(&frame),
+                        Fields::from_frame(&frame),
                     ));
                 }
             }
@@ -128,17 +129,17 @@ impl Subject {
                 false,
             ),
         ] {
-            let Some(Ok(frame)) = group
-                .node_addresses
-                .iter()
-                .find(|ip| ip.is_ipv4() == is_ipv4)
-                .map(|&ip| Neighbour {
-                    message,
-                    to: neighbour_of(ip),
-                    ..Neighbour::answer(group, ip, group.bridge_mac)
-                })
-                .map(Neighbour::to_frame)
-            else {
+            let mut node_addresses = group.node_addresses.iter();
+            let Some(&ip) = node_addresses.find(|ip| ip.is_ipv4() == is_ipv4) else {
+                continue;
+            };
+            // `answer` only supplies the sender's addresses and the VLAN.
+            let request = NeighbourMessage {
+                message,
+                to: neighbour_of(ip),
+                ..NeighbourMessage::answer(group, ip, group.bridge_mac)
+            };
+            let Ok(frame) = request.to_frame() else {
                 continue;
             };
             for &port in &senders {
@@ -149,7 +150,7 @@ impl Subject {
                         vlan: group.gateway_vlan,
                     },
                     port,
-                    Fields::of(&frame),
+                    Fields::from_frame(&frame),
                 ));
             }
         }
@@ -157,13 +158,14 @@ impl Subject {
     }
 }
 
+/// Returns the name and VLAN of each secondary localnet network, keyed by patch port.
 fn localnets(group: &BridgeGroup, rows: &Rows) -> BTreeMap<Arc<str>, (String, Option<u16>)> {
     let mut found = BTreeMap::new();
     let secondary: BTreeSet<_> = group.secondary.iter().map(|port| &port.name).collect();
     if secondary.is_empty() {
         return found;
     }
-    let patches: BTreeMap<_, _> = rows
+    let patch_by_switch_port: BTreeMap<_, _> = rows
         .ports
         .values()
         .filter(|port| secondary.contains(&port.name))
@@ -181,7 +183,7 @@ fn localnets(group: &BridgeGroup, rows: &Rows) -> BTreeMap<Arc<str>, (String, Op
             .iter()
             .filter_map(|uuid| rows.switch_ports.get(uuid))
         {
-            if let Some(patch) = patches.get(&port.name) {
+            if let Some(patch) = patch_by_switch_port.get(&port.name) {
                 found.insert(Arc::clone(patch), (network_name(Some(network)), port.tag));
             }
         }

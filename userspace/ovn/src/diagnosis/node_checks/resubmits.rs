@@ -40,7 +40,7 @@ pub(super) const fn is_near(used: usize) -> bool {
     need::is_near(used, RESUBMIT_LIMIT)
 }
 
-pub(super) fn on_vlan(vlan: Option<u16>) -> String {
+pub(super) fn vlan_suffix(vlan: Option<u16>) -> String {
     vlan.map(|vlan| format!(" on VLAN {vlan}"))
         .unwrap_or_default()
 }
@@ -51,7 +51,7 @@ impl fmt::Display for Resubmits {
             f,
             "the most expensive reply or announcement, {}{}, ",
             self.frame,
-            on_vlan(self.vlan)
+            vlan_suffix(self.vlan)
         )?;
         match self.left {
             0 => write!(f, "exceeds the limit of {RESUBMIT_LIMIT} resubmits")?,

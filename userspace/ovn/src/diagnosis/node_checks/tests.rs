@@ -61,11 +61,14 @@ fn daemon_fault_suppresses_symptoms_before_being_reported() {
     let mut history = FaultHistory::default();
     let incidents = Incidents::default();
     for (second, state, expected) in [
+        // `answer-lost` is suppressed at once, but the daemon recovers within the grace period.
         (0, DaemonState::Gone, "no-answer"),
         (15, DaemonState::Disconnected, "no-answer"),
         (16, DaemonState::Works, "no-answer"),
+        // This outage lasts long enough to be reported.
         (20, DaemonState::Gone, "no-answer"),
         (38, DaemonState::Stalled, "daemon-down no-answer"),
+        // The symptom stays suppressed for 16 s after the repair.
         (40, DaemonState::Works, "no-answer"),
         (56, DaemonState::Unknown, "answer-lost no-answer"),
     ] {
@@ -104,8 +107,9 @@ fn briefly_missing_flows_do_not_open_incident() {
     let incidents = Incidents::default();
     for second in (0..120).step_by(6) {
         let fault = Fault {
+            // Each network is affected in only two consecutive checks.
             networks: vec![second.to_string(), (second + 6).to_string()],
-            ..Fault::on(&"br-ex".into(), Cause::StaleFlows, "patch ports")
+            ..Fault::for_bridge(&"br-ex".into(), Cause::StaleFlows, "patch ports")
         };
         assert_eq!(
             reported_causes(&mut history, &incidents, second, Some(fault)),
@@ -116,23 +120,27 @@ fn briefly_missing_flows_do_not_open_incident() {
 
 #[test]
 fn backlog_is_reported_on_stall_or_after_five_minutes() {
+    // Returns the second at which the fault is first reported. `waiting` gives the networks that
+    // lack flows at a given second.
     let reported_at = |waiting: fn(u64) -> Vec<u64>| {
         let mut history = FaultHistory::default();
         let incidents = Incidents::default();
         (0..400).step_by(6).find(|&second| {
             let fault = Fault {
                 networks: waiting(second).iter().map(u64::to_string).collect(),
-                ..Fault::on(&"br-ex".into(), Cause::StaleFlows, "patch ports")
+                ..Fault::for_bridge(&"br-ex".into(), Cause::StaleFlows, "patch ports")
             };
             reported_causes(&mut history, &incidents, second, Some(fault)).contains("stale-flows")
         })
     };
+    // The backlog keeps moving, and no network waits longer than 100 s.
     assert_eq!(reported_at(|second| (second..second + 100).collect()), None);
     // The backlog stops shrinking at 60 s.
     assert_eq!(
         reported_at(|second| (second.min(60)..100).collect()),
         Some(60 + AFTER_GRACE_SECS)
     );
+    // The backlog keeps shrinking, but some networks wait for more than five minutes.
     assert_eq!(
         reported_at(|second| (second..500).collect()),
         Some(LONG_GRACE_SECS)
@@ -171,7 +179,9 @@ fn recorded_nodes_pass_port_checks() {
 
 #[test]
 fn stale_port_numbers_are_reported() {
-    let found = |uplink: u16, follower: u16| {
+    // Checks flows with ovnkube-node's cookie that use these port numbers for the uplink and the
+    // second follower. The extra output to port 77, which does not exist, must be ignored.
+    let fault_text = |uplink: u16, follower: u16| {
         let flows = format!(
             "cookie=0xdeff105, priority=100, ip, in_port=2, actions=output:{uplink}
              cookie=0xdeff105, priority=10, dl_dst={BRIDGE_MAC}, actions=output:2,output:3,output:{follower},output:77"
@@ -185,10 +195,10 @@ fn stale_port_numbers_are_reported() {
     let first_follower = 3;
     let second_follower = 4;
     let unused_port = 9;
-    assert_eq!(found(uplink, second_follower), "");
-    assert!(found(unused_port, second_follower).contains("stale port number 9"));
-    assert!(found(first_follower, second_follower).contains("stale port number 3"));
-    assert!(found(uplink, unused_port).contains("lack the patch port (4)"));
+    assert_eq!(fault_text(uplink, second_follower), "");
+    assert!(fault_text(unused_port, second_follower).contains("stale port number 9"));
+    assert!(fault_text(first_follower, second_follower).contains("stale port number 3"));
+    assert!(fault_text(uplink, unused_port).contains("lack the patch port (4)"));
     assert!(
         port_faults(&subject(), &[])[0]
             .what
@@ -212,6 +222,7 @@ fn reports_network_headroom_and_warns_at_80_percent() {
             cut_off: false,
         })
         .collect();
+    // Returns the resubmits left, the networks left, and whether usage is near the limit.
     let headroom = |lookups: usize| {
         let mut traces = Traces::default();
         let translation = Translation {
@@ -221,8 +232,12 @@ fn reports_network_headroom_and_warns_at_80_percent() {
         };
         let (probe, ..) = subject.probes(&[], &[].into())[0];
         traces.insert(&subject, probe, &translation, &deliveries);
-        let found = traces.resubmits(&subject).unwrap();
-        (found.left, found.networks_left, found.is_near_limit())
+        let resubmits = traces.resubmits(&subject).unwrap();
+        (
+            resubmits.left,
+            resubmits.networks_left,
+            resubmits.is_near_limit(),
+        )
     };
     // 80% of 4,096 is 3,276.8. The rest is enough for 16 more networks at 50 lookups each.
     assert_eq!(headroom(3_276), (4_096 - 3_276, Some(16), false));
@@ -234,6 +249,7 @@ fn reports_network_headroom_and_warns_at_80_percent() {
 fn new_and_cleared_faults_are_rechecked_immediately() {
     let mut history = FaultHistory::default();
     for (second, state, expected) in [
+        // `Evidence` means at once, `Fault` as the budget allows, and `Timer` on schedule.
         (0, DaemonState::Works, Urgency::Timer),
         (6, DaemonState::Gone, Urgency::Evidence),
         (24, DaemonState::Gone, Urgency::Fault),
@@ -254,16 +270,16 @@ fn only_relevant_flow_changes_invalidate_traces() {
     let arp = "priority=9, arp, actions=drop";
     let service = "priority=110, ip, nw_dst=10.0.0.1, actions=output:2";
     let mut traces = Traces::default();
-    for (flows, expected) in [
+    for (flows, is_outdated) in [
         (&[normal][..], true),
         (&[normal, service], false),
         (&[normal, arp], true),
         (&[arp, normal], false),
     ] {
-        traces.note_bridge(&parse_dump(&flows.join("\n")).unwrap(), &[]);
+        traces.invalidate_if_changed(&parse_dump(&flows.join("\n")).unwrap(), &[]);
         assert_eq!(
             std::mem::take(&mut traces.are_outdated),
-            expected,
+            is_outdated,
             "{flows:?}"
         );
     }
@@ -273,6 +289,7 @@ fn only_relevant_flow_changes_invalidate_traces() {
 fn startup_drop_flow_has_five_minute_grace_period() {
     let subject = subject();
     for (cookie, advice, second) in [
+        // The cookie of the drop flow that ovnkube-node installs during startup.
         ("0x305", "wait", LONG_GRACE_SECS),
         ("0xbad", "they match the flow", AFTER_GRACE_SECS),
     ] {
@@ -305,7 +322,7 @@ fn startup_drop_flow_has_five_minute_grace_period() {
 fn failed_check_does_not_clear_confirmed_fault() {
     let mut history = FaultHistory::default();
     let incidents = Incidents::default();
-    let fault = Fault::on(&"br-ex".into(), Cause::StaleFlows, "eth0");
+    let fault = Fault::for_bridge(&"br-ex".into(), Cause::StaleFlows, "eth0");
     for second in [0, AFTER_GRACE_SECS] {
         reported_causes(&mut history, &incidents, second, Some(fault.clone()));
     }
@@ -338,10 +355,11 @@ fn incident_stays_open_while_input_is_unreadable() {
         (630, Some("refused"), 0, failed),
     ] {
         unchecked.note(&bridge, Input::Bindings, error, at(second).at);
+        // The bridge still exists, so this only expires old entries.
         unchecked.retain(|_| true, at(second).at);
         incidents.update_partly([], |incident| unchecked.keeps_open(incident), at(second));
         let text: String = unchecked
-            .sentences(&incidents)
+            .messages(&incidents)
             .map(|(.., text)| text)
             .collect();
         assert_eq!(
@@ -364,11 +382,11 @@ fn incident_stays_open_when_stall_resets_evidence() {
         (60 + 14, 60, 1),
         (60 + 16, 60, 0),
     ] {
-        let stalled = at(last_stall_second).at;
+        let last_stall = at(last_stall_second).at;
         let now = at(second);
         incidents.update_partly(
             [],
-            |incident| Unchecked::follows_stall(incident, stalled, now.at),
+            |incident| Unchecked::follows_stall(incident, last_stall, now.at),
             now,
         );
         assert_eq!(incidents.open().count(), open_count, "{second}");
@@ -378,8 +396,11 @@ fn incident_stays_open_when_stall_resets_evidence() {
 #[test]
 fn database_rebuild_is_distinguished_from_single_stale_port() {
     for (outputs, is_starting) in [
+        // All patch ports have been renumbered.
         ("output:12,output:13,output:14", true),
+        // Only the default network has flows so far.
         ("output:2", true),
+        // One follower's port number is stale.
         ("output:2,output:3,output:14", false),
     ] {
         let flow = format!(

@@ -1,5 +1,5 @@
 //! Analyses probe traces to detect `frames-dropped`, `no-flood` and `lookup-limit` faults, and to
-//! calculate a bridge's resubmit headroom.
+//! calculate a bridge's resubmit headroom. Each flow table lookup counts as one resubmit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,9 +11,9 @@ use neighsteer_contract::need;
 
 use super::{
     Fault, Probe, Resubmits, Subject,
-    fault::{ADVERTISEMENTS, ARP_REPLIES, Nature, format_networks, networks_of},
+    fault::{ADVERTISEMENTS, ARP_REPLIES, Certainty, format_networks, network_names},
     follower_replies::{FollowerReplies, FollowerReply},
-    resubmits::{is_near, on_vlan},
+    resubmits::{is_near, vlan_suffix},
 };
 use crate::{
     diagnosis::{
@@ -31,8 +31,8 @@ use crate::{
 /// The summary of one trace.
 #[derive(Clone, Debug, Default)]
 struct TraceSummary {
-    /// The sequence number of this trace.
-    turn: u64,
+    /// Orders the traces by age. Higher is newer.
+    sequence_number: u64,
     lookups: usize,
     is_over_limit: bool,
     /// Whether the frame matched a steering flow.
@@ -58,6 +58,7 @@ struct TraceSummary {
 }
 
 impl TraceSummary {
+    /// Whether delivery to localnet ports accounts for more than half of the lookups.
     const fn is_localnet_flood(&self) -> bool {
         self.localnet_lookups * 2 > self.lookups
     }
@@ -74,9 +75,9 @@ impl TraceSummary {
             _ if !self.is_localnet_flood() => {
                 "turn steering on, or if it is on, see `neighsteer audit`".to_owned()
             }
-            (0, _) => format!("steering does not cure localnet floods: {SPREAD}"),
+            (0, _) => format!("steering does not fix localnet floods: {SPREAD}"),
             (_, lookups) => format!(
-                "steering does not cure localnet floods, and saves only the UDNs' {lookups} \
+                "steering does not fix localnet floods, and saves only the UDNs' {lookups} \
                  resubmits: {SPREAD}"
             ),
         }
@@ -86,8 +87,8 @@ impl TraceSummary {
 /// The latest trace results for a bridge, one per probe.
 #[derive(Clone, Debug, Default)]
 pub struct Traces {
-    traced: BTreeMap<Probe, TraceSummary>,
-    turns: u64,
+    summaries: BTreeMap<Probe, TraceSummary>,
+    next_sequence_number: u64,
     pub(super) followers: FollowerReplies,
     /// A hash of the flows and flags at the last check.
     bridge_hash: Option<u64>,
@@ -100,7 +101,7 @@ pub struct Traces {
 impl Traces {
     /// Marks the traces as outdated if the no-flood flags or any flows relevant to ARP and NDP have
     /// changed since the last call.
-    pub fn note_bridge(&mut self, flows: &[InstalledFlow], ports: &[PortDescription]) {
+    pub fn invalidate_if_changed(&mut self, flows: &[InstalledFlow], ports: &[PortDescription]) {
         let mut hashes = BTreeSet::new();
         for InstalledFlow { flow, .. } in flows {
             // Skip IP flows, which change with every service. If one affects NDP, the periodic
@@ -123,13 +124,15 @@ impl Traces {
 
     /// Discards traces for probes that are not in `probes`.
     pub fn retain(&mut self, probes: &BTreeSet<Probe>) {
-        self.traced.retain(|probe, _| probes.contains(probe));
+        self.summaries.retain(|probe, _| probes.contains(probe));
     }
 
     /// Returns the sequence number of the probe's latest trace, or `None` if it hasn't been traced.
     #[must_use]
-    pub fn turn(&self, probe: Probe) -> Option<u64> {
-        self.traced.get(&probe).map(|traced| traced.turn)
+    pub fn sequence_number(&self, probe: Probe) -> Option<u64> {
+        self.summaries
+            .get(&probe)
+            .map(|summary| summary.sequence_number)
     }
 
     /// Replaces the stored trace for `probe`. If the result has changed, the other traces are
@@ -142,6 +145,7 @@ impl Traces {
         deliveries: &[Delivery],
     ) {
         let group = &subject.group;
+        // The steps on the external bridge itself, not those behind its patch ports.
         let steps: Vec<_> = translation
             .visits
             .iter()
@@ -164,17 +168,21 @@ impl Traces {
             .filter(|delivery| !delivery.cut_off && (delivery.learns || !must_learn))
             .map(|delivery| &delivery.port)
             .collect();
-        let output = steps.iter().find(|step| has_output(step));
+        let output_step = steps.iter().find(|step| has_output(step));
         let missed: Vec<_> = group
             .routers()
             .filter(|router| match probe.router {
+                // A request is lost unless it is output or handed to the agent to forward.
                 Some(port) => {
-                    router.ofport == port && output.is_none() && !translation.ends_at_resolver()
+                    router.ofport == port
+                        && output_step.is_none()
+                        && !translation.ends_at_resolver()
                 }
                 None => probe.vlan == group.gateway_vlan && !reached.contains(&router.patch_port),
             })
             .collect();
 
+        // The fan-out's cost comes from copies sent to followers that did not request the frame.
         let followers: Vec<_> = unrequested(translation, deliveries)
             .filter(|delivery| !delivery.is_source)
             .collect();
@@ -182,10 +190,10 @@ impl Traces {
         let localnets = deliveries
             .iter()
             .filter(|delivery| subject.localnets.contains_key(&delivery.port));
-        let last = steps.iter().rfind(|step| step.priority.is_some());
+        let last_match = steps.iter().rfind(|step| step.priority.is_some());
 
-        let traced = TraceSummary {
-            turn: self.turns,
+        let summary = TraceSummary {
+            sequence_number: self.next_sequence_number,
             lookups: translation.lookups,
             is_over_limit: translation.over_limit,
             is_steered: steps
@@ -210,21 +218,21 @@ impl Traces {
                 .filter(|(port, (_, vlan))| *vlan == probe.vlan && !reached.contains(port))
                 .map(|(_, (network, _))| network.clone())
                 .collect(),
-            is_startup: last.is_some_and(|step| step.cookie == STARTUP_COOKIE),
-            flow: output.or(last).and_then(|step| flow_text(step)),
+            is_startup: last_match.is_some_and(|step| step.cookie == STARTUP_COOKIE),
+            flow: output_step.or(last_match).and_then(|step| flow_text(step)),
         };
 
-        if let Some(last) = self.traced.get(&probe) {
-            self.are_outdated |= last.lookups != traced.lookups || last.missed != traced.missed;
+        if let Some(last) = self.summaries.get(&probe) {
+            self.are_outdated |= last.lookups != summary.lookups || last.missed != summary.missed;
         }
-        self.traced.insert(probe, traced);
-        self.turns += 1;
+        self.summaries.insert(probe, summary);
+        self.next_sequence_number += 1;
     }
 
     /// Returns the follower replies to trace in this check. Empty unless the bridge is steered.
     pub fn follower_replies(&mut self, subject: &Subject) -> Vec<FollowerReply> {
         if self.is_steered() {
-            self.followers.start(subject)
+            self.followers.start_check(subject)
         } else {
             self.followers = FollowerReplies::default();
             Vec::new()
@@ -239,20 +247,21 @@ impl Traces {
         kind: TrafficKind,
         translation: &Translation,
     ) -> bool {
-        self.followers.insert(reply, kind, translation) || self.followers.has_losses()
+        let is_lost = self.followers.insert(reply, kind, translation);
+        is_lost || self.followers.has_losses()
     }
 
     /// Returns a note if a one-off check on a steered bridge didn't cover every follower.
     #[must_use]
     pub fn untraced_followers(&self, group: &BridgeGroup) -> Option<String> {
         let traced = self.followers.count_traced();
-        let all = group.followers.len();
-        if !self.is_steered() || traced >= all {
+        let total = group.followers.len();
+        if !self.is_steered() || traced >= total {
             return None;
         }
         Some(format!(
-            "replies were traced inside the integration bridge for only {traced} of {all} \
-             followers; a running agent traces all in turn"
+            "replies were traced inside the integration bridge for only {traced} of {total} \
+             followers; a running agent traces all of them over time"
         ))
     }
 
@@ -262,10 +271,12 @@ impl Traces {
         &self,
         group: &'a BridgeGroup,
         probe: Probe,
-        traced: &TraceSummary,
+        summary: &TraceSummary,
     ) -> Vec<&'a GatewayRouter> {
-        let is_steered = traced.is_steered
-            || probe.kind.is_multicast() && self.traced.values().any(|other| other.is_steered);
+        // Multicast frames count as steered if any other frame is.
+        let is_steered = summary.is_steered
+            || probe.kind.is_multicast() && self.summaries.values().any(|other| other.is_steered);
+        // `routers` yields the source first.
         let receiver_count = if is_steered && probe.router.is_none() {
             1
         } else {
@@ -274,7 +285,7 @@ impl Traces {
         group
             .routers()
             .take(receiver_count)
-            .filter(|router| traced.missed.contains(&router.ofport))
+            .filter(|router| summary.missed.contains(&router.ofport))
             .collect()
     }
 
@@ -282,10 +293,10 @@ impl Traces {
     /// no-flood flags.
     #[must_use]
     pub fn lost(&self, group: &BridgeGroup) -> BTreeSet<Probe> {
-        self.traced
+        self.summaries
             .iter()
-            .filter(|(probe, traced)| {
-                !traced.is_over_limit && !self.affected_routers(group, **probe, traced).is_empty()
+            .filter(|(probe, summary)| {
+                !summary.is_over_limit && !self.affected_routers(group, **probe, summary).is_empty()
             })
             .map(|(probe, _)| *probe)
             .collect()
@@ -298,7 +309,7 @@ impl Traces {
     }
 
     fn uplink_traces(&self) -> impl DoubleEndedIterator<Item = (&Probe, &TraceSummary)> {
-        self.traced
+        self.summaries
             .iter()
             .filter(|(probe, _)| probe.router.is_none())
     }
@@ -306,10 +317,10 @@ impl Traces {
     /// Finds the first frame whose fan-out misses routers because of the resubmit limit, and
     /// returns their external ports.
     #[must_use]
-    pub fn beyond_limit(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
+    pub fn ports_beyond_limit(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
         self.uplink_traces()
-            .filter(|(_, traced)| traced.is_over_limit && !traced.is_localnet_flood())
-            .map(|(probe, traced)| self.affected_routers(group, *probe, traced))
+            .filter(|(_, summary)| summary.is_over_limit && !summary.is_localnet_flood())
+            .map(|(probe, summary)| self.affected_routers(group, *probe, summary))
             .find(|routers| !routers.is_empty())
             .into_iter()
             .flatten()
@@ -321,21 +332,22 @@ impl Traces {
     /// traced yet.
     #[must_use]
     pub fn resubmits(&self, subject: &Subject) -> Option<Resubmits> {
-        let used = |traced: &TraceSummary| {
-            if traced.is_over_limit {
+        let resubmits_used = |summary: &TraceSummary| {
+            if summary.is_over_limit {
                 RESUBMIT_LIMIT
             } else {
-                traced.lookups.min(RESUBMIT_LIMIT - 1)
+                summary.lookups.min(RESUBMIT_LIMIT - 1)
             }
         };
-        let (probe, traced) = self
+        // Iterate in reverse so that the first probe wins a tie.
+        let (probe, summary) = self
             .uplink_traces()
             .rev()
-            .max_by_key(|(_, traced)| used(traced))?;
-        let used = used(traced);
+            .max_by_key(|(_, summary)| resubmits_used(summary))?;
+        let used = resubmits_used(summary);
         // Consider every frame, since one that is cheaper now may cost more per additional router.
-        let headrooms = self.uplink_traces().filter_map(|(_, traced)| {
-            traced.headroom(traced.follower_count, traced.follower_lookups)
+        let headrooms = self.uplink_traces().filter_map(|(_, summary)| {
+            summary.headroom(summary.follower_count, summary.follower_lookups)
         });
         let left = RESUBMIT_LIMIT - used;
         Some(Resubmits {
@@ -344,25 +356,25 @@ impl Traces {
             used,
             left,
             networks_left: headrooms.min(),
-            localnets: if traced.is_localnet_flood() {
+            localnets: if summary.is_localnet_flood() {
                 localnets_on(subject, probe.vlan)
             } else {
                 Vec::new()
             },
-            advice: is_near(used).then(|| traced.advice()),
+            advice: is_near(used).then(|| summary.advice()),
         })
     }
 
     /// Returns `true` if any frame from the uplink matched a steering flow.
     pub(super) fn is_steered(&self) -> bool {
-        self.uplink_traces().any(|(_, traced)| traced.is_steered)
+        self.uplink_traces().any(|(_, summary)| summary.is_steered)
     }
 
     /// Estimates the capacity of a bridge without followers, assuming each would cost as much as
     /// the source.
     pub(super) fn headroom_from_source_cost(&self) -> Option<usize> {
         self.uplink_traces()
-            .filter_map(|(_, traced)| traced.headroom(1, traced.source_lookups))
+            .filter_map(|(_, summary)| summary.headroom(1, summary.source_lookups))
             .min()
     }
 
@@ -376,6 +388,9 @@ impl Traces {
     ) {
         let group = &subject.group;
         let port_fault_count = faults.len();
+
+        // Add a placeholder per kind of reply, so that losses found only by the follower traces are
+        // reported too.
         let behind_patch = TraceSummary {
             is_lost_behind_patch: true,
             ..TraceSummary::default()
@@ -388,19 +403,18 @@ impl Traces {
             };
             (probe, &behind_patch, Vec::new())
         });
-        let all = self
-            .traced
-            .iter()
-            .map(|(&probe, traced)| (probe, traced, self.affected_routers(group, probe, traced)));
+        let probe_traces = self.summaries.iter().map(|(&probe, summary)| {
+            (probe, summary, self.affected_routers(group, probe, summary))
+        });
 
-        for (probe, traced, mut affected) in all.chain(follower_traces) {
-            let fault = if traced.is_over_limit {
-                localnet_flood(subject, probe, traced, affected)
+        for (probe, summary, mut affected) in probe_traces.chain(follower_traces) {
+            let fault = if summary.is_over_limit {
+                localnet_flood_fault(subject, probe, summary, affected)
             } else {
                 // Steered replies only reach the source, so merge in the separate follower traces.
                 let mut is_partial = false;
-                if traced.is_lost_behind_patch && probe.router.is_none() {
-                    let others: Vec<_> = group
+                if summary.is_lost_behind_patch && probe.router.is_none() {
+                    let failing_followers: Vec<_> = group
                         .followers
                         .iter()
                         .filter(|router| {
@@ -408,12 +422,13 @@ impl Traces {
                                 && affected.iter().all(|other| other.name != router.name)
                         })
                         .collect();
-                    affected.extend(others);
+                    affected.extend(failing_followers);
                     is_partial = affected.len() < group.routers().count()
                         && (self.is_steered() || self.followers.has_losses())
                         && !self.followers.has_traced_all(group, probe.kind);
                 }
 
+                // Skip routers whose loss is explained by a no-flood flag or a port fault.
                 let flags = flags
                     .filter(|flags| probe.router.is_none() && flags.traffic.contains(&probe.kind));
                 affected.retain(|router| {
@@ -423,7 +438,7 @@ impl Traces {
                             .take(port_fault_count)
                             .any(|fault| fault.affects(router))
                 });
-                frames_dropped_fault(group, probe, traced, affected, is_partial)
+                frames_dropped_fault(group, probe, summary, affected, is_partial)
             };
 
             let is_new = |new: &Fault| {
@@ -431,10 +446,13 @@ impl Traces {
                     .iter()
                     .all(|old| (old.cause, &old.subject) != (new.cause, &new.subject))
             };
-            let fault = fault.filter(is_new);
-            faults.extend(fault);
+            if let Some(fault) = fault.filter(is_new) {
+                faults.push(fault);
+            }
         }
-        faults.extend(flags.map(|flags| Fault::from_no_flood(group, flags)));
+        if let Some(flags) = flags {
+            faults.push(Fault::from_no_flood(group, flags));
+        }
     }
 }
 
@@ -443,7 +461,7 @@ impl Traces {
 fn frames_dropped_fault(
     group: &BridgeGroup,
     probe: Probe,
-    traced: &TraceSummary,
+    summary: &TraceSummary,
     routers: Vec<&GatewayRouter>,
     is_partial: bool,
 ) -> Option<Fault> {
@@ -458,9 +476,9 @@ fn frames_dropped_fault(
         (None, _) => return None,
     };
     let bridge = &group.bridge;
-    let networks = networks_of(routers);
+    let networks = network_names(routers);
     let effect = format!("their gateway routers cannot resolve new {family} neighbours themselves");
-    if traced.is_startup {
+    if summary.is_startup {
         return Some(Fault {
             what: format!(
                 "ovnkube-node is starting, and until its first sync {bridge} drops the {frames} \
@@ -470,8 +488,8 @@ fn frames_dropped_fault(
             effect,
             advice: Fault::STARTUP_ADVICE.to_owned(),
             networks,
-            nature: Nature::Startup,
-            ..Fault::on(bridge, Cause::FramesDropped, frames)
+            certainty: Certainty::ExpectedAtStartup,
+            ..Fault::for_bridge(bridge, Cause::FramesDropped, frames)
         });
     }
     Some(Fault {
@@ -491,8 +509,8 @@ fn frames_dropped_fault(
             ),
         },
         effect,
-        advice: match &traced.flow {
-            _ if traced.is_lost_behind_patch => {
+        advice: match &summary.flow {
+            _ if summary.is_lost_behind_patch => {
                 "the frames are lost behind the patch port: look for a foreign flow on br-int \
                  and for a disabled router port, or else read the log of ovn-controller, and \
                  restart it"
@@ -505,22 +523,22 @@ fn frames_dropped_fault(
             None => "no flow matches them: restart ovnkube-node".to_owned(),
         },
         networks,
-        ..Fault::on(bridge, Cause::FramesDropped, frames)
+        ..Fault::for_bridge(bridge, Cause::FramesDropped, frames)
     })
 }
 
-fn localnet_flood(
+fn localnet_flood_fault(
     subject: &Subject,
     probe: Probe,
-    traced: &TraceSummary,
+    summary: &TraceSummary,
     routers: Vec<&GatewayRouter>,
 ) -> Option<Fault> {
-    if probe.router.is_some() || !traced.is_localnet_flood() {
+    if probe.router.is_some() || !summary.is_localnet_flood() {
         return None;
     }
     let bridge = &subject.group.bridge;
-    let vlan = on_vlan(probe.vlan);
-    let networks = [traced.missed_localnets.clone(), networks_of(routers)].concat();
+    let vlan = vlan_suffix(probe.vlan);
+    let networks = [summary.missed_localnets.clone(), network_names(routers)].concat();
     if networks.is_empty() {
         return None;
     }
@@ -534,10 +552,10 @@ fn localnet_flood(
             "ports of {} miss broadcasts, such as the announcement of a failover",
             format_networks(&networks)
         ),
-        advice: traced.advice(),
+        advice: summary.advice(),
         networks,
-        nature: Nature::Certain,
-        ..Fault::on(bridge, Cause::LookupLimit, format!("localnet{vlan}"))
+        certainty: Certainty::Certain,
+        ..Fault::for_bridge(bridge, Cause::LookupLimit, format!("localnet{vlan}"))
     })
 }
 

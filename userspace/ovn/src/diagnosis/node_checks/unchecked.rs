@@ -137,7 +137,7 @@ impl Unchecked {
     /// stalled. Routers neither send nor learn during a stall, so the evidence has to be collected
     /// again.
     #[must_use]
-    pub fn follows_stall(incident: &Incident, stalled: Millis, now: Millis) -> bool {
+    pub fn follows_stall(incident: &Incident, stalled_at: Millis, now: Millis) -> bool {
         let causes = [
             Cause::OldMac,
             Cause::NoAnswer,
@@ -147,24 +147,27 @@ impl Unchecked {
             Cause::NotLearnt,
             Cause::BfdDown,
         ];
-        causes.contains(&incident.cause()) && now.since(stalled) < STALL_RECOVERY_MS
+        causes.contains(&incident.cause()) && now.since(stalled_at) < STALL_RECOVERY_MS
     }
 
     /// Returns a message for each failing input that has outlasted the restart grace period or is
     /// needed by an open incident.
-    pub fn sentences<'a>(
+    pub fn messages<'a>(
         &'a self,
         incidents: &'a Incidents,
     ) -> impl Iterator<Item = (&'a Arc<str>, Input, String)> {
         let failing = self.outages.iter().filter(|(key, outage)| {
             let (_, input) = key;
             // Uplinks that never have an eBPF program attached are reported by `BlindSpot` instead.
-            let has_lasted =
+            let has_outlasted_grace =
                 outage.last_failure.since(outage.since) >= GRACE_MS && *input != Input::Counters;
+            // For the same reason, missing counters only matter to incidents last seen
+            // before the outage.
             let is_needed = |open: &Incident| {
                 depends_on(open, key) && (*input != Input::Counters || open.seen < outage.since)
             };
-            outage.recovered_at.is_none() && (has_lasted || incidents.open().any(is_needed))
+            outage.recovered_at.is_none()
+                && (has_outlasted_grace || incidents.open().any(is_needed))
         });
         failing.map(|((bridge, input), outage)| {
             (

@@ -1,4 +1,7 @@
 //! Turns a bridge's traces into a verdict on whether it needs steering.
+//!
+//! The verdict depends on the most expensive frame: how many resubmits it uses, and its `room`,
+//! which is the number of networks that can be added before it reaches the resubmit limit.
 
 use neighsteer_contract::{
     audit::{Limit, Verdict},
@@ -13,35 +16,37 @@ use crate::diagnosis::audit::{BridgeAudit, Finding, Lookups, RESUBMIT_LIMIT};
 pub fn load(subject: &Subject, traces: &Traces) -> Load {
     let worst = traces.resubmits(subject);
     let is_steered = traces.is_steered();
+    // Without followers there is no fan-out to measure, so extrapolate from the source.
     let estimated_room = if !is_steered && subject.group.followers.is_empty() {
         traces.headroom_from_source_cost()
     } else {
         None
     };
-    let frames = worst.as_ref().map(|worst| Cost {
+    let worst_frame_cost = worst.as_ref().map(|worst| Cost {
         resubmits: worst.used,
         room: worst.networks_left.or(estimated_room),
     });
-    let localnet = worst.filter(|worst| !worst.localnets.is_empty());
+    let localnet_flood = worst.filter(|worst| !worst.localnets.is_empty());
     Load {
         routers: subject.group.routers().count(),
         is_steered: Some(is_steered),
         setup: subject.setup,
         observed: subject.observed,
         is_partial: false,
-        frames,
+        frames: worst_frame_cost,
         // Localnet ports also receive the request, and would dominate its resubmit count.
-        node_request: if localnet.is_none() {
+        node_request: if localnet_flood.is_none() {
             traces.node_request
         } else {
             None
         },
         is_estimate: false,
-        localnet_advice: localnet.and_then(|worst| worst.advice),
+        localnet_advice: localnet_flood.and_then(|worst| worst.advice),
     }
 }
 
-/// Computes the verdict for a bridge. `bypasses` holds the traced requests for service addresses.
+/// Computes the verdict for a bridge. `bypasses` holds the traced requests for service addresses,
+/// which bypass the steering flows.
 #[must_use]
 pub fn verdict(
     audit: &BridgeAudit,
@@ -49,32 +54,39 @@ pub fn verdict(
     bypasses: &[Lookups],
 ) -> Verdict<String> {
     let mut load = traced.map_or_else(Load::default, |(subject, traces)| load(subject, traces));
-    let worst = load.frames.unwrap_or_default();
-    let used = audit.lookups.iter().chain(bypasses).map(|cost| {
+
+    // Take the worst case across the probes, the audit's own traces and the bypasses.
+    let worst_probe = load.frames.unwrap_or_default();
+    let resubmit_counts = audit.lookups.iter().chain(bypasses).map(|cost| {
         if cost.over_limit {
             RESUBMIT_LIMIT
         } else {
             cost.lookups.min(RESUBMIT_LIMIT - 1)
         }
     });
-    let bypass_rooms = bypasses.iter().filter_map(|cost| {
+    // Divide the remaining resubmits by the cost per router.
+    let bypass_headrooms = bypasses.iter().filter_map(|cost| {
         (RESUBMIT_LIMIT.saturating_sub(cost.lookups) * cost.routers).checked_div(cost.lookups)
     });
     let cost = Cost {
-        resubmits: used.fold(worst.resubmits, usize::max),
-        room: bypass_rooms.chain(worst.room).min(),
+        resubmits: resubmit_counts.fold(worst_probe.resubmits, usize::max),
+        room: bypass_headrooms.chain(worst_probe.room).min(),
     };
     load.frames = if cost.resubmits > 0 { Some(cost) } else { None };
     load.is_steered = Some(audit.steered);
-    if cost.resubmits > worst.resubmits {
+    if cost.resubmits > worst_probe.resubmits {
+        // The localnet flood is no longer the most expensive frame.
         load.localnet_advice = None;
     }
 
+    // Without a headroom figure, the bridge is either steered or could not be measured.
     let limit = match (cost.limit(), cost.room) {
         (Limit::Below, None) if audit.steered && cost.resubmits > 0 => Limit::Steered,
         (Limit::Below, None) => Limit::Unknown,
         (limit, _) => limit,
     };
+
+    // `need` says whether the bridge needs steering, and why.
     let mut need = load.need();
     let has_fan_out = audit
         .findings

@@ -13,7 +13,8 @@ pub struct Check {
     pub outcome: Outcome,
     /// The outcome in the format used by the first release: `false` for `Wrong`, `None` for
     /// `Unknown` and `true` otherwise.
-    is_right: Option<bool>,
+    #[serde(rename = "is_right")]
+    legacy_passed: Option<bool>,
     /// A human-readable description of the result.
     pub found: String,
     /// What to do, if the check did not pass.
@@ -67,38 +68,38 @@ impl fmt::Display for Part {
 impl Part {
     /// Creates a passing check.
     #[must_use]
-    pub fn ok(self, found: String) -> Check {
-        self.check(Outcome::Ok, found, None)
+    pub fn ok(self, description: String) -> Check {
+        self.check(Outcome::Ok, description, None)
     }
 
     /// Creates an informational note.
     #[must_use]
-    pub fn note(self, found: String) -> Check {
-        self.check(Outcome::Note, found, None)
+    pub fn note(self, description: String) -> Check {
+        self.check(Outcome::Note, description, None)
     }
 
     /// Creates an inconclusive check.
     #[must_use]
-    pub fn unknown(self, found: String, advice: impl Into<String>) -> Check {
-        self.check(Outcome::Unknown, found, Some(advice.into()))
+    pub fn unknown(self, description: String, advice: impl Into<String>) -> Check {
+        self.check(Outcome::Unknown, description, Some(advice.into()))
     }
 
     /// Creates a failed check.
     #[must_use]
-    pub fn wrong(self, found: String, advice: impl Into<String>) -> Check {
-        self.check(Outcome::Wrong, found, Some(advice.into()))
+    pub fn failed(self, description: String, advice: impl Into<String>) -> Check {
+        self.check(Outcome::Wrong, description, Some(advice.into()))
     }
 
-    fn check(self, outcome: Outcome, found: String, advice: Option<String>) -> Check {
+    fn check(self, outcome: Outcome, description: String, advice: Option<String>) -> Check {
         Check {
             part: self,
             outcome,
-            is_right: match outcome {
+            legacy_passed: match outcome {
                 Outcome::Note | Outcome::Ok => Some(true),
                 Outcome::Unknown => None,
                 Outcome::Wrong => Some(false),
             },
-            found,
+            found: description,
             advice,
         }
     }
@@ -111,7 +112,7 @@ pub fn verdict(checks: &[Check]) -> Outcome {
     outcomes.fold(Outcome::Ok, Outcome::max)
 }
 
-pub(super) fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
+pub(super) fn comma_separated(items: impl IntoIterator<Item = impl ToString>) -> String {
     let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
     items.join(", ")
 }

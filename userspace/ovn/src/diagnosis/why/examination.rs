@@ -1,18 +1,21 @@
 //! Runs the per-neighbour checks for `why`. This module implements the ones that follow the probe:
 //! the MAC binding, the egress flows and the reply path.
+//!
+//! The *router* is the gateway router being checked. The *source* is the one that receives steered
+//! replies, and whose bindings are mirrored to the others.
 
 use std::sync::Arc;
 
 use super::{
     Agent, Check, Egress, Evidence, OnWire, Outcome, Part, RowChange, StaticBinding, Steering,
-    changes_note, joined,
+    changes_note, comma_separated,
 };
 use crate::{
     diagnosis::audit::{FollowerNoFlood, TrafficKind},
     ids::Mac,
 };
 
-// Indices into `Evidence::before` and `Evidence::after`.
+// Indices into `Evidence::before` and `Evidence::after`, the learnt MACs around the probe.
 const ROUTER: usize = 0;
 const SOURCE: usize = 1;
 
@@ -29,9 +32,9 @@ impl Evidence<'_> {
             self.check_flows(),
             self.check_reply_path(),
         ] {
-            let is_wrong = check.outcome == Outcome::Wrong;
+            let has_failed = check.outcome == Outcome::Wrong;
             checks.push(check);
-            if is_wrong {
+            if has_failed {
                 break;
             }
         }
@@ -39,7 +42,9 @@ impl Evidence<'_> {
         // No-flood flags can cause a stale row, which stops the checks early, so make sure they are
         // mentioned.
         if let Some(flags) = &self.no_flood
-            && checks.iter().all(|check| check.found != flags.trouble())
+            && checks
+                .iter()
+                .all(|check| check.found != flags.description())
         {
             checks.push(Part::Answer.note(flags.to_string()));
         }
@@ -58,13 +63,17 @@ impl Evidence<'_> {
     pub(super) fn bound_mac(&self) -> Option<(Mac, Option<StaticBinding>)> {
         match (self.static_binding, self.before[ROUTER]) {
             (Some(row), learnt) if row.overrides || learnt.is_none() => Some((row.mac, Some(row))),
-            (_, learnt) => Some((learnt.or(self.shared)?, None)),
+            (_, learnt) => {
+                // A router without a row of its own may look up the source's.
+                let mac = learnt.or(self.shared)?;
+                Some((mac, None))
+            }
         }
     }
 
     /// Returns `true` if any probe reply had `mac` as its Ethernet source. A router with a virtual
     /// MAC accepts packets on both addresses.
-    fn replies_from(&self, mac: Mac) -> bool {
+    fn has_reply_from(&self, mac: Mac) -> bool {
         let OnWire::Probed(frames) = &self.wire else {
             return false;
         };
@@ -74,10 +83,11 @@ impl Evidence<'_> {
             .any(|reply| reply.source == mac)
     }
 
+    /// Checks that the router sends to the MAC that the neighbour really has.
     fn check_binding(&self) -> Check {
         let ip = self.neighbor;
         let router = &self.router;
-        let Some((mac, row)) = self.bound_mac() else {
+        let Some((mac, static_row)) = self.bound_mac() else {
             let source = self.before[SOURCE]
                 .map(|mac| format!("; the source has {mac}"))
                 .unwrap_or_default();
@@ -85,7 +95,7 @@ impl Evidence<'_> {
                 "{router} had no MAC for {ip}, and resolves it when a pod sends{source}"
             ));
         };
-        let (table, after) = match (row, self.shared) {
+        let (table, mac_after_probe) = match (static_row, self.shared) {
             (Some(_), _) => ("Static_MAC_Binding", None),
             (None, Some(_)) => (
                 "shared lookup of the source's MAC_Binding",
@@ -93,23 +103,25 @@ impl Evidence<'_> {
             ),
             (None, None) => ("MAC_Binding", self.after[ROUTER]),
         };
-        let Some(on_wire) = self.mac().filter(|on_wire| *on_wire != mac) else {
+        let Some(actual_mac) = self.mac().filter(|actual_mac| *actual_mac != mac) else {
             return Part::Binding.ok(format!("{router} has {mac} for {ip} ({table})"));
         };
-        if self.redirected.get(&mac) == Some(&on_wire) {
+        if self.redirected.get(&mac) == Some(&actual_mac) {
             return Part::Binding.ok(format!(
-                "{router} still has {mac} for {ip} ({table}), and a redirect takes its packets \
-                 to {on_wire}"
+                "{router} still has {mac} for {ip} ({table}), and a redirect sends its packets \
+                 to {actual_mac}"
             ));
         }
-        if self.replies_from(mac) {
+        if self.has_reply_from(mac) {
             return Part::Binding.note(format!(
-                "{router} has {mac} for {ip} ({table}): the replies come from that MAC, but name \
-                 {on_wire}"
+                "{router} has {mac} for {ip} ({table}): the replies come from that MAC, but advertise \
+                 {actual_mac}"
             ));
         }
 
-        let advice = match (row, self.agent) {
+        // The binding is stale. The remedy depends on who owns the row and on the state of the
+        // agent.
+        let advice = match (static_row, self.agent) {
             (Some(row), _) if !row.is_ours => {
                 "correct or delete the row: neighsteer did not write it".to_owned()
             }
@@ -133,16 +145,17 @@ impl Evidence<'_> {
                 "start the agent with --steer, or delete its rows with `neighsteer cleanup`"
                     .to_owned()
             }
-            (None, _) => self.stale_row_advice(after == Some(on_wire)),
+            (None, _) => self.stale_row_advice(mac_after_probe == Some(actual_mac)),
         };
-        Part::Binding.wrong(
-            format!("{router} sends to {mac} ({table}), but {ip} is at {on_wire}"),
+        Part::Binding.failed(
+            format!("{router} sends to {mac} ({table}), but {ip} is at {actual_mac}"),
             advice,
         )
     }
 
     fn stale_row_advice(&self, is_corrected: bool) -> String {
         let ip = self.neighbor;
+        // Without steering, the bridge copies each announcement to every router.
         let has_fan_out =
             self.reply.steering == Steering::None && self.reply.router && self.no_flood.is_none();
         let remedy = match self.agent {
@@ -183,6 +196,7 @@ impl Evidence<'_> {
         }
     }
 
+    /// Checks that the router's packets and requests leave the bridge towards the neighbour.
     fn check_flows(&self) -> Check {
         let ip = self.neighbor;
         let router = &self.router;
@@ -194,19 +208,19 @@ impl Evidence<'_> {
             request_ports,
             ..
         } = &self.egress;
-        let misses_neighbor = |ports: &[Arc<str>]| {
+        let misses_neighbour = |ports: &[Arc<str>]| {
             self.port
                 .as_ref()
                 .map_or(ports.is_empty(), |port| !ports.contains(port))
         };
 
-        let found = match (&self.port, self.egress.untranslated) {
+        let problem = match (&self.port, self.egress.untranslated) {
             _ if ports.is_empty() => format!("packets of {router} for {ip} do not leave {bridge}"),
-            (Some(port), _) if misses_neighbor(ports) => {
-                return Part::Flows.wrong(
+            (Some(port), _) if misses_neighbour(ports) => {
+                return Part::Flows.failed(
                     format!(
                         "packets of {router} leave {bridge} by {}, but {ip} is behind {port}",
-                        joined(ports)
+                        comma_separated(ports)
                     ),
                     "no flow takes this network's packets to a localnet pod or another port of \
                      the same bridge: move one of the two to another node",
@@ -216,7 +230,7 @@ impl Evidence<'_> {
                 "packets of {router} leave {bridge} with the masquerade address {source}: no \
                  flow translates it"
             ),
-            _ if self.bound_mac().is_none() && misses_neighbor(request_ports) => {
+            _ if self.bound_mac().is_none() && misses_neighbour(request_ports) => {
                 let kind = if ip.is_ipv4() {
                     "ARP requests"
                 } else {
@@ -227,37 +241,40 @@ impl Evidence<'_> {
             _ => {
                 return Part::Flows.ok(format!(
                     "packets of {router} leave {bridge} by {}",
-                    joined(ports)
+                    comma_separated(ports)
                 ));
             }
         };
-        Part::Flows.wrong(found, advice)
+        Part::Flows.failed(problem, advice)
     }
 
+    /// Checks that the neighbour's replies reach the router, directly or through the source.
     fn check_reply_path(&self) -> Check {
         let router = &self.router;
         let source = &self.group.source.name;
         let reply = self.reply;
-        let is_steered = reply.source && !reply.is_over_limit;
-        let is_bound = self.bound_mac().is_some() || self.after[ROUTER].is_some();
+        let reaches_router = reply.router;
+        let reaches_source = reply.source && !reply.is_over_limit;
+        let has_binding = self.bound_mac().is_some() || self.after[ROUTER].is_some();
         let blocks_reply = |flags: &&FollowerNoFlood| {
-            is_steered
-                && !reply.router
+            reaches_source
+                && !reaches_router
                 && self.neighbor.is_ipv6()
                 && flags.traffic.contains(&TrafficKind::UnicastNa)
         };
         if let Some(flags) = self.no_flood.as_ref().filter(blocks_reply) {
-            return Part::Answer.wrong(flags.trouble(), flags.advice());
+            return Part::Answer.failed(flags.description(), flags.advice());
         }
 
+        // Describe a working path. Doubtful and broken paths return early.
         let found = match reply.steering {
-            _ if reply.router => format!("its replies reach {router}"),
-            Steering::Ours if is_steered => {
+            _ if reaches_router => format!("its replies reach {router}"),
+            Steering::Ours if reaches_source => {
                 format!("its replies reach {source}, and {router} after it sends a request")
             }
             Steering::Theirs
-                if is_steered
-                    && !is_bound
+                if reaches_source
+                    && !has_binding
                     && self.after[SOURCE].is_some()
                     && self.awaits_learning() =>
             {
@@ -269,14 +286,14 @@ impl Evidence<'_> {
                     "check that ovnkube-node runs on this node, and read its log",
                 );
             }
-            Steering::Theirs if is_steered => {
+            Steering::Theirs if reaches_source => {
                 format!("its replies reach {source}, whose bindings another program mirrors")
             }
-            Steering::Incomplete if is_steered && is_bound => {
+            Steering::Incomplete if reaches_source && has_binding => {
                 format!("its replies reach {source}, and {router} has a binding")
             }
             Steering::Incomplete
-                if is_steered && self.agent == Agent::Steering && !self.is_standing_down =>
+                if reaches_source && self.agent == Agent::Steering && !self.is_standing_down =>
             {
                 let found = format!(
                     "its replies reach {source}, and the agent has not yet added the flows of \
@@ -287,12 +304,12 @@ impl Evidence<'_> {
             }
             Steering::None if reply.is_switched && !reply.is_pinned && !reply.is_over_limit => {
                 let found = "its replies go to the port that last used the shared MAC".to_owned();
-                return if is_bound {
+                return if has_binding {
                     Part::Answer.note(found)
                 } else {
                     Part::Answer.unknown(
                         found,
-                        self.steer_advice("no flow hands replies to the routers"),
+                        self.steer_advice("no flow delivers replies to the routers"),
                     )
                 };
             }
@@ -303,8 +320,8 @@ impl Evidence<'_> {
                     "they are lost behind the patch port: look for a foreign flow on br-int and \
                      for a disabled router port"
                         .to_owned()
-                } else if is_steered {
-                    self.steer_advice("the flow for replies leaves this router out")
+                } else if reaches_source {
+                    self.steer_advice("the flow for replies omits this router")
                 } else if let Some(flow) = &self.reply_flow {
                     format!("find out who installed the flow they match: {flow}")
                 } else {
@@ -316,11 +333,11 @@ impl Evidence<'_> {
                     ""
                 };
                 return Part::Answer
-                    .wrong(format!("its replies do not reach {router}{limit}"), advice);
+                    .failed(format!("its replies do not reach {router}{limit}"), advice);
             }
         };
 
-        if !is_bound && self.awaits_learning() {
+        if !has_binding && self.awaits_learning() {
             Part::Answer.unknown(
                 format!("{found}, but the reply to the probe has created no MAC_Binding row"),
                 "check that ovn-controller runs and is connected, and `neighsteer incidents` for \
@@ -333,6 +350,7 @@ impl Evidence<'_> {
         }
     }
 
+    /// Appends to `cause` what the user must do to get the bridge steered.
     pub(super) fn steer_advice(&self, cause: &str) -> String {
         let remedy = match self.agent {
             Agent::Absent => "start the agent with --steer, which steers this bridge",
@@ -358,7 +376,7 @@ impl Evidence<'_> {
         }
         let cause = match self.agent {
             Agent::Steering => {
-                "the agent gives it up without the southbound database or its lock: see \
+                "the agent releases it after losing the southbound database or its lock: see \
                  `neighsteer status`"
             }
             Agent::Absent => "no agent answers, and these flows may belong to one that has exited",

@@ -1,4 +1,7 @@
 //! Checks whether the bridge's FDB had the neighbour on the correct port before the probe was sent.
+//!
+//! The FDB is the bridge's MAC learning table. It only matters for *switched* packets, which are
+//! those that hit the `NORMAL` action.
 
 use std::sync::Arc;
 
@@ -9,15 +12,15 @@ impl Evidence<'_> {
     pub(super) fn check_forwarding(&self) -> Check {
         let ip = self.neighbor;
         let bridge = &self.group.bridge;
-        if let Some((trouble, advice)) = self.group.mac_trouble() {
-            return Part::Forwarding.wrong(format!("{bridge}: {trouble}"), advice);
+        if let Some((problem, advice)) = self.group.describe_mac_mismatch() {
+            return Part::Forwarding.failed(format!("{bridge}: {problem}"), advice);
         }
         let Some(mac) = self.mac().or(self.bound_mac().map(|(mac, _)| mac)) else {
             return Part::Forwarding.note(format!(
                 "the MAC of {ip} is unknown, so it cannot be looked up on {bridge}"
             ));
         };
-        if let Some(check) = self.stale_entry(mac) {
+        if let Some(check) = self.check_stale_entry(mac) {
             return check;
         }
 
@@ -31,11 +34,11 @@ impl Evidence<'_> {
             Some(port) if external_ports.any(|name| name == port) => {
                 Part::Forwarding.ok(format!("{bridge} has learnt {mac} on {port}"))
             }
-            Some(port) => Part::Forwarding.wrong(
+            Some(port) => Part::Forwarding.failed(
                 format!("{bridge} has learnt {mac} on {port}, which does not lead outside"),
                 "find the pod or interface on this node that uses this MAC",
             ),
-            None => self.missing_entry(mac),
+            None => self.check_missing_entry(mac),
         }
     }
 
@@ -55,7 +58,8 @@ impl Evidence<'_> {
         }
     }
 
-    fn stale_entry(&self, mac: Mac) -> Option<Check> {
+    /// Reports an FDB entry that pointed to the wrong port before the probe.
+    fn check_stale_entry(&self, mac: Mac) -> Option<Check> {
         let ip = self.neighbor;
         let bridge = &self.group.bridge;
         let (before, current) = self.port_change()?;
@@ -86,17 +90,19 @@ impl Evidence<'_> {
                  action"
             )
         };
-        Some(Part::Forwarding.wrong(found, advice))
+        Some(Part::Forwarding.failed(found, advice))
     }
 
-    fn missing_entry(&self, mac: Mac) -> Check {
+    /// Decides whether the lack of an FDB entry for `mac` causes harmful flooding.
+    fn check_missing_entry(&self, mac: Mac) -> Check {
         let bridge = &self.group.bridge;
         let reply = self.reply;
-        let is_delivered = reply.router || reply.source;
+        let reply_reaches_a_router = reply.router || reply.source;
         let is_never_learnt = !reply.is_switched && !mac.is_multicast();
         // Up to v1.3, ovnkube-node floods every NA, so even a healthy bridge never learns a virtual
         // router's MAC that way.
-        let is_expected = self.is_managers_flow && !reply.is_over_limit;
+        let is_ovnkube_flow = self.is_managers_flow;
+        let is_expected = is_ovnkube_flow && !reply.is_over_limit;
         let flow = self
             .reply_flow
             .as_ref()
@@ -106,7 +112,7 @@ impl Evidence<'_> {
             "the flow matching its replies lacks NORMAL{flow}, so the bridge does not learn it"
         );
         match (self.egress.is_switched, is_never_learnt) {
-            (true, true) if is_delivered && !is_expected => Part::Forwarding.wrong(
+            (true, true) if reply_reaches_a_router && !is_expected => Part::Forwarding.failed(
                 format!("{bridge} floods every packet for {mac}: {cause}"),
                 self.steer_advice("the flow for replies must end with NORMAL"),
             ),

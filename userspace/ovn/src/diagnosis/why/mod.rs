@@ -15,7 +15,7 @@ mod route;
 #[cfg(test)]
 mod tests;
 
-use self::check::joined;
+use self::check::comma_separated;
 pub use self::{
     check::{Check, Outcome, Part, verdict},
     neighbor::{Agent, Egress, Evidence, OnWire, ReplyPath, StaticBinding, Steering},

@@ -7,12 +7,12 @@ use std::{
     sync::Arc,
 };
 
-use super::{Check, Part, RowChange, joined};
+use super::{Check, Part, RowChange, comma_separated};
 use crate::{
     diagnosis::audit::FollowerNoFlood,
     ids::Mac,
     model::{
-        gateway::{Form, Gateway, Learning, Received, Rejection},
+        gateway::{FrameKind, Gateway, Learning, ReceivedFrame, Rejection},
         topology::BridgeGroup,
     },
 };
@@ -90,7 +90,7 @@ pub enum Agent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OnWire {
     /// A probe was sent, and these frames claimed the neighbour's address.
-    Probed(Vec<Received>),
+    Probed(Vec<ReceivedFrame>),
     /// The uplink has no carrier.
     LinkDown,
     /// No probe reached the wire.
@@ -172,7 +172,7 @@ impl OnWire {
                 .iter()
                 .filter(|frame| gateway.is_resolved_by(frame))
                 // Prefer a reply over any other kind of frame.
-                .min_by_key(|frame| frame.form != Form::Reply)
+                .min_by_key(|frame| frame.form != FrameKind::Reply)
                 .map(|frame| frame.mac),
             Self::LinkDown => None,
             Self::NotProbed { mac, .. } => *mac,
@@ -190,7 +190,7 @@ impl OnWire {
                     None => format!("the uplink {} has no carrier", group.uplink.name),
                 };
                 return Part::Wire
-                    .wrong(found, "check the interface, its cable and its switch port");
+                    .failed(found, "check the interface, its cable and its switch port");
             }
             Self::NotProbed {
                 reason,
@@ -206,15 +206,19 @@ impl OnWire {
         // Ignore requests, since a bond may use different MACs for requests and replies.
         let mut claims = frames
             .iter()
-            .filter(|frame| !matches!(frame.form, Form::Request(_) | Form::Solicitation));
+            .filter(|frame| !matches!(frame.form, FrameKind::Request(_) | FrameKind::Solicitation));
         let macs: BTreeSet<_> = claims
             .clone()
             .filter(|frame| gateway.learns_from(frame).is_ok())
             .map(|frame| frame.mac)
             .collect();
         if macs.len() > 1 {
-            return Part::Wire.wrong(
-                format!("{} hosts answer for {ip}: {}", macs.len(), joined(&macs)),
+            return Part::Wire.failed(
+                format!(
+                    "{} hosts answer for {ip}: {}",
+                    macs.len(),
+                    comma_separated(&macs)
+                ),
                 format!(
                     "look up these MACs in the switch, and remove the address from all hosts but \
                      one; if one of them is a router, turn its proxy {} off",
@@ -223,7 +227,7 @@ impl OnWire {
             );
         }
         if macs.contains(&group.bridge_mac) {
-            return Part::Wire.wrong(
+            return Part::Wire.failed(
                 format!(
                     "{ip} answers from {}: another host has this node's MAC",
                     group.bridge_mac
@@ -236,7 +240,8 @@ impl OnWire {
             return Part::Wire.ok(format!("{ip} answers from {mac}"));
         }
 
-        let vlan = |id| match id {
+        // There was no usable reply. Use the first frame, if any, to explain why.
+        let describe_vlan = |id| match id {
             0 => "untagged".to_owned(),
             id => format!("on VLAN {id}"),
         };
@@ -244,11 +249,11 @@ impl OnWire {
             .next()
             .map(|frame| (frame, gateway.learns_from(frame)));
         let (found, advice) = match first_claim {
-            Some((Received { mac, .. }, Err(Rejection::OtherVlan(id)))) => (
+            Some((ReceivedFrame { mac, .. }, Err(Rejection::OtherVlan(id)))) => (
                 format!(
                     "{ip} answers from {mac} {}, but the gateway routers accept frames only {}",
-                    vlan(id),
-                    vlan(gateway.vlan())
+                    describe_vlan(id),
+                    describe_vlan(gateway.vlan())
                 ),
                 "make the switch port's VLAN and the gateway VLAN of ovnkube-node agree",
             ),
@@ -259,7 +264,7 @@ impl OnWire {
                 ),
                 "remove the host's static neighbour entry for this node",
             ),
-            Some((Received { mac, .. }, Ok(Learning::Updates))) => (
+            Some((ReceivedFrame { mac, .. }, Ok(Learning::Updates))) => (
                 format!("{ip} sends no reply: {mac} only announces the address"),
                 if ip.is_ipv4() {
                     "check that the host has the address, and replies to ARP requests on this \
@@ -269,7 +274,7 @@ impl OnWire {
                      neither as dadfailed nor as tentative"
                 },
             ),
-            Some((Received { mac, .. }, Err(Rejection::NoNeighbor(_)))) => {
+            Some((ReceivedFrame { mac, .. }, Err(Rejection::NoNeighbor(_)))) => {
                 return Part::Wire.unknown(
                     format!("{ip} answers from {mac}, but does not belong to a single neighbour"),
                     "check the host's own address: a subnet's first address may be the anycast \
@@ -282,7 +287,7 @@ impl OnWire {
                  network",
             ),
         };
-        Part::Wire.wrong(found, advice)
+        Part::Wire.failed(found, advice)
     }
 }
 
@@ -296,14 +301,23 @@ impl Evidence<'_> {
         };
         let [router_has_mac, source_has_mac] = self.after.map(|learnt| learnt == Some(mac));
         let [router_mac_before, _] = self.before;
-        let is_corrected = self.agent == Agent::Steering && router_mac_before.is_some();
-        match self.reply.steering {
-            _ if router_has_mac || self.static_binding.is_some() => false,
-            _ if self.reply.router => true,
-            _ if !self.reply.source => false,
+        let will_agent_correct_row = self.agent == Agent::Steering && router_mac_before.is_some();
+        if router_has_mac || self.static_binding.is_some() {
+            return false;
+        }
+
+        let ReplyPath {
+            router: reaches_router,
+            source: reaches_source,
+            steering,
+            ..
+        } = self.reply;
+        match steering {
+            _ if reaches_router => true,
+            _ if !reaches_source => false,
             Steering::None => false,
             Steering::Theirs => true,
-            Steering::Ours | Steering::Incomplete => !source_has_mac || is_corrected,
+            Steering::Ours | Steering::Incomplete => !source_has_mac || will_agent_correct_row,
         }
     }
 }

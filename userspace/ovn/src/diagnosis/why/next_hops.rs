@@ -15,14 +15,18 @@ use crate::{
 /// Returns a failed check if BFD has disabled every next hop for a route or policy. `fallback`
 /// describes the path that packets take instead.
 pub(super) fn check_outage(unused: &[UnusedNextHop], fallback: &str) -> Option<Check> {
-    let lost = unused
+    let down_hops = unused
         .iter()
         .filter(|hop| hop.is_bfd_down && !hop.is_replaced);
-    let UnusedNextHop { router, rule, .. } = lost.clone().next()?;
-    let hops = names(lost.filter(|hop| hop.rule == *rule).map(|hop| hop.next_hop));
-    Some(Part::Route.wrong(
+    let UnusedNextHop { router, rule, .. } = down_hops.clone().next()?;
+    let hops = names(
+        down_hops
+            .filter(|hop| hop.rule == *rule)
+            .map(|hop| hop.next_hop),
+    );
+    Some(Part::Route.failed(
         format!(
-            "OVN has taken out {rule} of {router}, because BFD to {hops} is down. Instead, \
+            "OVN has withdrawn {rule} of {router}, because BFD to {hops} is down. Instead, \
              {fallback}"
         ),
         "check the BFD daemon of each next hop, and that UDP port 3784 passes; \
@@ -32,7 +36,7 @@ pub(super) fn check_outage(unused: &[UnusedNextHop], fallback: &str) -> Option<C
 
 /// Builds a suffix for the route check's message. It lists next hops whose BFD session is down, and
 /// the first one that is unreachable from any router port.
-pub(super) fn describe(unused: &[UnusedNextHop]) -> String {
+pub(super) fn describe_unused(unused: &[UnusedNextHop]) -> String {
     let down = unused.iter().filter(|hop| hop.is_bfd_down);
     let down = names(down.map(|hop| hop.next_hop));
     let mut clauses = Vec::new();

@@ -64,11 +64,14 @@ impl CheckedPath<'_> {
         checks
     }
 
+    /// Returns a failed check or a note for `incident`, or `None` if it is irrelevant to this path.
     fn check(&self, incident: &Incident) -> Option<Check> {
         let cause = incident.cause();
         let issue = &incident.issue;
         let no_figures = Figures::default();
         let figures = incident.figures.as_ref().unwrap_or(&no_figures);
+
+        // Find the hop that the incident mentions, by address or by MAC.
         let is_about = |address| {
             issue.subject.address() == Some(address) || figures.addresses.contains(&address)
         };
@@ -80,72 +83,72 @@ impl CheckedPath<'_> {
             .hops
             .iter()
             .find(|hop| is_about(hop.address) || hop.mac.is_some_and(is_about_mac));
-        let is_by_host = self.route.is_by_host;
-        let leaves_node = is_by_host || !self.hops.is_empty();
+
+        let is_routed_by_host = self.route.is_by_host;
+        let leaves_node = is_routed_by_host || !self.hops.is_empty();
         let has_reply = self.hops.iter().any(|hop| hop.has_replied);
+        // A reply overrides an incident whose evidence is no longer current.
         let is_disproved_by = |hop: &Hop| figures.is_past && hop.has_replied;
-        let mut unresolved = self
+        let mut unresolved_hops = self
             .hops
             .iter()
-            .filter(|hop| !is_by_host && !hop.has_binding);
-        let has_network = figures
+            .filter(|hop| !is_routed_by_host && !hop.has_binding);
+        let names_our_family = (issue.subject == "IPv4") == self.address.is_ipv4();
+        let lists_our_network = figures
             .networks
             .contains(&network_name(self.router.network.as_deref()));
 
-        // `affects_path` fails the check. `is_related` produces a note even if the incident doesn't
-        // mention any of the hops.
-        let (affects_path, is_related) = match cause {
+        // An incident that breaks the path fails the check.
+        let affects_path = match cause {
             // The incident stays open for a while after the carrier returns, so a reply overrides
             // it.
-            Cause::NoCarrier => (leaves_node && !has_reply, true),
+            Cause::NoCarrier => leaves_node && !has_reply,
             Cause::NodeAddressTaken => {
-                let is_used = issue.subject.mac().is_some() || self.source().is_some_and(is_about);
-                (
-                    leaves_node && is_used && !(figures.is_past && has_reply),
-                    true,
-                )
+                // A duplicate MAC affects every packet, a duplicate IP only those sent from it.
+                let is_used =
+                    issue.subject.mac().is_some() || self.source_address().is_some_and(is_about);
+                let is_disproved = figures.is_past && has_reply;
+                leaves_node && is_used && !is_disproved
             }
-            Cause::AddressDisputed => (hop.is_some_and(|hop| !is_disproved_by(hop)), false),
-            Cause::NoAnswer => (hop.is_some_and(|hop| !hop.has_replied), false),
-            Cause::Scan => (
-                hop.is_some_and(|hop| !hop.has_replied),
-                *issue.subject == *self.router.external_port,
-            ),
+            Cause::AddressDisputed => hop.is_some_and(|hop| !is_disproved_by(hop)),
+            Cause::NoAnswer | Cause::Scan => hop.is_some_and(|hop| !hop.has_replied),
             Cause::AnswerLost => {
-                let is_lost = unresolved.any(|hop| is_about(hop.address));
-                (
-                    is_lost && (has_network || figures.networks.is_empty()),
-                    false,
-                )
+                let is_lost = unresolved_hops.any(|hop| is_about(hop.address));
+                is_lost && (lists_our_network || figures.networks.is_empty())
             }
             // A probe reply doesn't prove that IP packets get through. Only discount the incident
             // if the MAC has changed.
             Cause::SilentHost => {
                 let is_silent = |mac| figures.macs.is_empty() || figures.macs.contains(&mac);
                 let hop = hop.filter(|hop| !is_disproved_by(hop));
-                (hop.is_some_and(|hop| hop.mac.is_none_or(is_silent)), false)
+                hop.is_some_and(|hop| hop.mac.is_none_or(is_silent))
             }
-            Cause::MacMoves => (hop.is_some(), false),
-            Cause::Flood => (unresolved.next().is_some(), true),
-            Cause::RateLimit => (
-                unresolved.any(|hop| limits_family_of(&issue.subject, hop.address)),
-                limits_family_of(&issue.subject, self.address),
-            ),
+            Cause::MacMoves => hop.is_some(),
+            Cause::Flood => unresolved_hops.next().is_some(),
+            Cause::RateLimit => {
+                unresolved_hops.any(|hop| limits_family_of(&issue.subject, hop.address))
+            }
             // Localnet floods only drop broadcasts, not replies.
-            Cause::LookupLimit => (
-                has_network
+            Cause::LookupLimit => {
+                lists_our_network
                     && issue.subject.is(Scope::Uplink)
-                    && unresolved.any(|hop| !hop.has_replied),
-                has_network,
-            ),
-            Cause::KernelTableFull => {
-                let is_same_family = (issue.subject == "IPv4") == self.address.is_ipv4();
-                (is_by_host && is_same_family, is_same_family)
+                    && unresolved_hops.any(|hop| !hop.has_replied)
             }
-            // The binding and FDB checks cover these using more recent evidence.
-            Cause::ForwardingTableFull => (false, true),
-            Cause::OldMac => (false, issue.subject.is(Scope::ThisNode)),
-            _ => (false, false),
+            Cause::KernelTableFull => is_routed_by_host && names_our_family,
+            _ => false,
+        };
+
+        // A related incident produces a note even if it doesn't mention any of the hops.
+        let is_related = match cause {
+            Cause::NoCarrier | Cause::NodeAddressTaken | Cause::Flood => true,
+            Cause::Scan => *issue.subject == *self.router.external_port,
+            Cause::RateLimit => limits_family_of(&issue.subject, self.address),
+            Cause::LookupLimit => lists_our_network,
+            Cause::KernelTableFull => names_our_family,
+            // These are only notes, since the binding and FDB checks have more recent evidence.
+            Cause::ForwardingTableFull => true,
+            Cause::OldMac => issue.subject.is(Scope::ThisNode),
+            _ => false,
         };
 
         let what = &issue.what;
@@ -159,7 +162,7 @@ impl CheckedPath<'_> {
             Some(hop) if issue.cause == Cause::SilentHost && hop.has_replied => {
                 Some(silent_host_failure(hop.address))
             }
-            _ => Some(Part::Incident.wrong(
+            _ => Some(Part::Incident.failed(
                 format!("{cause} is open: {what}; {}", issue.effect),
                 advice(incident, hop.map_or(self.address, |hop| hop.address)),
             )),
@@ -167,7 +170,7 @@ impl CheckedPath<'_> {
     }
 
     /// The source address of the pod's packets on the wire.
-    fn source(&self) -> Option<IpAddr> {
+    fn source_address(&self) -> Option<IpAddr> {
         self.route
             .source
             .filter(|source| self.gateway.role(*source) != Role::Masquerade)
@@ -197,11 +200,11 @@ fn advice(incident: &Incident, address: IpAddr) -> String {
 /// Builds the failed check for a host that answers ARP or NDP but not IP traffic.
 fn silent_host_failure(address: IpAddr) -> Check {
     let protocol = if address.is_ipv4() { "ARP" } else { "NDP" };
-    Part::Incident.wrong(
+    Part::Incident.failed(
         format!("{protocol} is answered, packets are not: silent-host is open for {address}"),
         format!(
             "check that {address} is up and forwards: a switch may answer {protocol} for it from \
-             a table; `neighsteer incidents` has the lost packets"
+             a table; `neighsteer incidents` shows the lost packets"
         ),
     )
 }

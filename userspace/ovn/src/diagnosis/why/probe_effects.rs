@@ -25,13 +25,16 @@ impl RouterMacs {
     /// Returns the MACs in use, most common first. Ties are broken in favour of `bound`, the MAC
     /// used by the router being checked.
     #[must_use]
-    pub fn by_use(&self, bound: Option<Mac>) -> Vec<Mac> {
-        let mut routers: BTreeMap<_, _> = bound.map(|mac| (mac, 0_usize)).into_iter().collect();
-        for mac in self.0.values() {
-            *routers.entry(*mac).or_default() += 1;
+    pub fn most_common_first(&self, bound: Option<Mac>) -> Vec<Mac> {
+        let mut router_counts = BTreeMap::new();
+        if let Some(mac) = bound {
+            router_counts.insert(mac, 0_usize);
         }
-        let mut macs: Vec<_> = routers.into_iter().collect();
-        macs.sort_by_key(|(mac, routers)| Reverse((*routers, Some(*mac) == bound)));
+        for mac in self.0.values() {
+            *router_counts.entry(*mac).or_default() += 1;
+        }
+        let mut macs: Vec<_> = router_counts.into_iter().collect();
+        macs.sort_by_key(|(mac, count)| Reverse((*count, Some(*mac) == bound)));
         macs.into_iter().map(|(mac, _)| mac).collect()
     }
 
@@ -50,10 +53,10 @@ impl RouterMacs {
     }
 }
 
-/// Builds a note listing the first few changed rows, followed by `others`. Returns `None` if
+/// Builds a note listing the first few changed rows, followed by `other_effect`. Returns `None` if
 /// nothing changed.
 #[must_use]
-pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check> {
+pub fn changes_note(rows: &[RowChange], other_effect: Option<String>) -> Option<Check> {
     let mut routers: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for RowChange { router, old, new } in rows {
         let with_same_change = routers.entry((*old, *new)).or_default();
@@ -70,7 +73,7 @@ pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check>
                 Some(old) => format!("changed the binding of {routers} from {old} to {new}"),
             }
         })
-        .chain(others)
+        .chain(other_effect)
         .collect();
     if changes.is_empty() {
         return None;
@@ -86,7 +89,7 @@ pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check>
 #[must_use]
 pub fn restored_note(ip: IpAddr, mac: Mac) -> Check {
     Part::Probe.note(format!(
-        "routers or the host may have learnt another MAC from the probe for a moment, so its \
+        "routers or the host may have briefly learnt another MAC from the probe, so its \
          last request went to {mac} alone, their previous MAC for {ip}, which still answers"
     ))
 }
@@ -105,7 +108,7 @@ pub fn unicast_only(ip: IpAddr, mac: Mac) -> Check {
             "check MLD snooping and its querier in the switch, and the host's firewall",
         )
     };
-    Part::Wire.wrong(
+    Part::Wire.failed(
         format!(
             "{ip} answers unicast only, from {mac}, and ignores {requests}: routers that have this \
              MAC reach it, but no router can resolve it again"
@@ -128,10 +131,10 @@ mod tests {
 
     #[test]
     fn macs_sort_by_frequency_then_by_bound_mac() {
-        assert_eq!(rows(&[A, B, B]).by_use(Some(A)), [B, A]);
-        assert_eq!(rows(&[A, B]).by_use(Some(B)), [B, A]);
-        assert_eq!(rows(&[]).by_use(Some(A)), [A]);
-        assert_eq!(rows(&[A]).by_use(None), [A]);
+        assert_eq!(rows(&[A, B, B]).most_common_first(Some(A)), [B, A]);
+        assert_eq!(rows(&[A, B]).most_common_first(Some(B)), [B, A]);
+        assert_eq!(rows(&[]).most_common_first(Some(A)), [A]);
+        assert_eq!(rows(&[A]).most_common_first(None), [A]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use super::{Check, Part, joined, next_hops};
+use super::{Check, Part, comma_separated, next_hops};
 use crate::model::{
     constants::GATEWAY_ROUTER_PREFIX,
     gateway::{Gateway, Northbound, Path, Role, network_name},
@@ -35,12 +35,12 @@ pub fn check_route(
     pod: &[IpAddr],
     address: IpAddr,
 ) -> Route {
-    let name = &router.name;
+    let router_name = &router.name;
     let bridge = &group.bridge;
     let role = gateway.role(address);
     let mut neighbors = Vec::new();
     let mut is_by_host = false;
-    let mut snat = None;
+    let mut snat_address = None;
     let not_checked = |what: String, advice: &str| {
         let found = format!("{address} is {what}: no neighbour on {bridge} is resolved for it");
         Part::Route.unknown(found, advice)
@@ -48,25 +48,28 @@ pub fn check_route(
     let trace_advice = "trace the packet with ovnkube-trace or ovn-trace";
     let host_advice = "check the host's firewall and the service that listens there";
 
-    let other_pod = if role == Role::Remote {
+    // Networks are isolated, so find out whether the address belongs to another one.
+    let pod_in_other_network = if role == Role::Remote {
         northbound
             .pods()
             .find(|pod| pod.network != router.network && pod.addresses.contains(&address))
     } else {
         None
     };
-    let other_network = northbound
+    let foreign_service_network = northbound
         .service(address, &router.network)
         .filter(|(network, _)| **network != router.network)
         .map(|(network, _)| network_name(network.as_deref()));
 
-    let mut unused = Vec::new();
-    let mut check = match (role, northbound.follow(router, pod, address, &mut unused)) {
+    // Follow OVN's routes and policies, collecting the next hops that it skips.
+    let mut unused_hops = Vec::new();
+    let path = northbound.follow(router, pod, address, &mut unused_hops);
+    let mut check = match (role, path) {
         (Role::Node, _) if router.network.is_none() => {
             Part::Route.ok(format!("{address} is this node's own address"))
         }
         (Role::Node, _) => not_checked("this node's own address".to_owned(), host_advice),
-        (_, Path::Service(service)) if let Some(network) = other_network => Part::Route.unknown(
+        (_, Path::Service(service)) if let Some(network) = foreign_service_network => Part::Route.unknown(
             format!(
                 "{address} is an address of the Service {service}, which belongs to \
                 the network {network}"
@@ -92,12 +95,12 @@ pub fn check_route(
             format!("in {subnet}, a pod subnet or internal subnet of this network"),
             trace_advice,
         ),
-        (_, Path::NoRoute(router)) => Part::Route.wrong(
+        (_, Path::NoRoute(router)) => Part::Route.failed(
             format!("{router} has no route to {address}"),
             "check the node's routes and next hops of this address family: ovnkube-node \
              copies them",
         ),
-        (_, Path::Dropped { router, rule }) => Part::Route.wrong(
+        (_, Path::Dropped { router, rule }) => Part::Route.failed(
             format!("{router} drops packets for {address} by {rule}"),
             "find out who wrote it: see its external_ids in \
              `ovn-nbctl list Logical_Router_Policy` or `Logical_Router_Static_Route`",
@@ -113,7 +116,7 @@ pub fn check_route(
             format!("a policy reroutes the packet to {hop}, off this node, as for an EgressIP"),
             "run this command on the node that has the EgressIP",
         ),
-        _ if let Some(pod) = other_pod => not_checked(
+        _ if let Some(pod) = pod_in_other_network => not_checked(
             format!(
                 "a pod's address in the network {}",
                 network_name(pod.network.as_deref())
@@ -127,7 +130,7 @@ pub fn check_route(
             }
             Part::Route.unknown(
                 format!(
-                    "pod traffic leaves through the management port, not {name} (gateway mode local): the \
+                    "pod traffic leaves through the management port, not {router_name} (gateway mode local): the \
                      host's routes, firewall and neighbour table are not checked"
                 ),
                 format!(
@@ -138,27 +141,30 @@ pub fn check_route(
         }
         (_, Path::External { next_hops, source }) => {
             neighbors = next_hops;
-            snat = source;
+            snat_address = source;
             Part::Route.ok(if neighbors == [address] {
-                format!("{address} is a neighbour of {name} on {bridge}")
+                format!("{address} is a neighbour of {router_name} on {bridge}")
             } else {
                 format!(
-                    "{name} reaches {address} through {} on {bridge}",
-                    joined(&neighbors)
+                    "{router_name} reaches {address} through {} on {bridge}",
+                    comma_separated(&neighbors)
                 )
             })
         }
     };
 
+    // Report the skipped next hops, unless the packet stays on this node.
     if role.is_own() {
-        unused.clear();
+        unused_hops.clear();
     }
-    unused.sort_by_key(|hop| hop.next_hop);
-    if let Some(outage) = next_hops::check_outage(&unused, &check.found) {
+    unused_hops.sort_by_key(|hop| hop.next_hop);
+    if let Some(outage) = next_hops::check_outage(&unused_hops, &check.found) {
         check = outage;
         neighbors.clear();
     } else {
-        check.found.push_str(&next_hops::describe(&unused));
+        check
+            .found
+            .push_str(&next_hops::describe_unused(&unused_hops));
     }
     if pod.is_empty() && !neighbors.is_empty() && has_per_pod_routes(northbound, router) {
         check
@@ -169,7 +175,7 @@ pub fn check_route(
         check,
         neighbors,
         is_by_host,
-        source: snat,
+        source: snat_address,
     }
 }
 

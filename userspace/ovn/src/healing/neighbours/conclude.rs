@@ -1,5 +1,8 @@
 //! Acts on the replies to a neighbour probe: corrects the routers' rows, records the result and
 //! reports any repair.
+//!
+//! The *owner* is the MAC that the replies show to be correct. `old_mac` is the MAC whose traffic
+//! went unanswered.
 
 use std::net::IpAddr;
 
@@ -13,9 +16,10 @@ use crate::{
     model::gateway::known_macs::are_forwarders,
 };
 
-/// Maximum number of routers corrected per [`CORRECTION_MS`], chosen to stay within OVN's meter.
+/// Maximum number of routers corrected per [`CORRECTION_INTERVAL_MS`], chosen to stay within OVN's
+/// meter.
 const MAX_CORRECTIONS: usize = 5;
-const CORRECTION_MS: u64 = 250;
+const CORRECTION_INTERVAL_MS: u64 = 250;
 
 impl Neighbours {
     /// Sends the owner's MAC to the routers that need it. Returns `true` once all rows are correct.
@@ -29,6 +33,7 @@ impl Neighbours {
         let Some(entry) = self.table.get_mut(&ip) else {
             return true;
         };
+        // A MAC that belongs to a different next hop is a router, and may be answering as a proxy.
         let is_router = |mac| {
             self.next_hops
                 .get(&mac)
@@ -38,6 +43,7 @@ impl Neighbours {
             return true;
         };
 
+        // Report the probe's outcome once, and every change of owner.
         let previous_owner = entry.owner.replace(owner);
         if previous_owner.is_none() {
             output
@@ -51,10 +57,11 @@ impl Neighbours {
             output.frames.push(Frame::ReplyToHost(ip, owner));
         }
 
-        let corrections =
-            entry
-                .replies
-                .corrections(owner, || node.row_macs(ip), !node.is_mirrored());
+        // Without the mirror, it falls to us to undo row changes that our own probe caused.
+        let restores_rows = !node.is_mirrored();
+        let corrections = entry
+            .replies
+            .corrections(owner, || node.row_macs(ip), restores_rows);
         if corrections.is_empty() {
             entry.replies.healed_at.get_or_insert(now);
             return true;
@@ -63,13 +70,14 @@ impl Neighbours {
         if now < self.next_correction_at {
             return false;
         }
-        self.next_correction_at = now.after(CORRECTION_MS);
+        self.next_correction_at = now.after(CORRECTION_INTERVAL_MS);
+        // The mirror rewrites the rows itself, so it only needs the outcome.
         if node.is_mirrored() {
             output.outcomes.push(Outcome::Resolved(ip, owner));
             return false;
         }
 
-        // Round-robin: continue after the router that was corrected last.
+        // Round-robin: continue after the router that was corrected last. `false` sorts first.
         let mut corrections: Vec<_> = corrections.into_iter().collect();
         corrections
             .sort_by_key(|(port, _)| entry.last_corrected_port.is_some_and(|last| *port <= last));
@@ -91,14 +99,14 @@ impl Neighbours {
         let Some(entry) = self
             .table
             .remove(&ip)
-            .filter(|entry| entry.replies.rows_before.is_some())
+            .filter(|entry| entry.replies.has_probe_started())
         else {
             return;
         };
 
         let old_mac = entry.replies.old_mac;
         let last_result = |mac| self.history.get(&(ip, mac)).map(|last| last.kind);
-        let is_answered = node
+        let has_traffic_resumed = node
             .traffic(entry.path)
             .answered_at
             .is_some_and(|at| at >= entry.silent_since);
@@ -113,9 +121,10 @@ impl Neighbours {
         };
         let recovered = ResultKind::Recovered { replaced: None };
 
+        // Work out which `(MAC, result)` pairs to store in the history.
         let results = match entry.owner {
             // Traffic resumed before any probe was answered.
-            None if is_answered && entry.failed_since.is_none() => {
+            None if has_traffic_resumed && entry.failed_since.is_none() => {
                 vec![(old_mac, ResultKind::Healthy(entry.path))]
             }
             // The probe went to a replaced MAC, but its successor still owns the address.
@@ -144,16 +153,17 @@ impl Neighbours {
                 .collect(),
             // The MAC in use is still correct.
             Some(owner) if owner == old_mac => {
-                let was_answered = node.traffic(entry.path).answered_at.is_some_and(|at| {
+                let has_new_answers = node.traffic(entry.path).answered_at.is_some_and(|at| {
                     self.history
                         .get(&(ip, old_mac))
                         .is_none_or(|last| at > last.at)
                 });
                 let kind = match last_result(old_mac) {
-                    Some(kind @ ResultKind::Recovered { .. }) if !was_answered => kind,
+                    Some(kind @ ResultKind::Recovered { .. }) if !has_new_answers => kind,
                     _ if entry.failed_since.is_some() => recovered,
                     _ => ResultKind::Healthy(entry.path),
                 };
+                // The result also covers routers that share load with this one.
                 node.macs_in_use(ip)
                     .into_iter()
                     .filter(|mac| are_forwarders(*mac, old_mac))
@@ -167,27 +177,32 @@ impl Neighbours {
                     Some(ResultKind::Failed { successor, .. }) => successor,
                     _ => None,
                 };
-                let is_reported = entry.failed_since.is_some() && last_successor == Some(owner);
+                let is_already_reported =
+                    entry.failed_since.is_some() && last_successor == Some(owner);
+                // If the host announced its move before our probes timed out, it repaired itself.
                 let is_our_repair = entry.has_timed_out || entry.replies.announcer.is_none();
-                if let Some(healed) = entry.replies.healed_at
+                if let Some(healed_at) = entry.replies.healed_at
                     && is_our_repair
-                    && !is_reported
+                    && !is_already_reported
                 {
                     output.outcomes.push(Outcome::Repaired(Repair {
                         address: ip,
                         is_egress_ip: false,
                         old_mac: Some(old_mac),
                         new_mac: owner,
-                        duration_ms: healed.since(entry.silent_since),
+                        duration_ms: healed_at.since(entry.silent_since),
                     }));
                 }
 
+                // The new owner may be a proxy for a restarting host, so retry the old MAC later.
                 let may_return = entry.has_timed_out
                     && owner != entry.replies.probed_mac
                     && entry.replies.announcer.is_none();
                 let replaced = if may_return { Some(old_mac) } else { None };
+                // The owner only counts as the successor once all rows were corrected.
+                let successor = entry.replies.healed_at.map(|_| owner);
                 vec![
-                    (old_mac, failed(entry.replies.healed_at.and(Some(owner)))),
+                    (old_mac, failed(successor)),
                     (owner, ResultKind::Recovered { replaced }),
                 ]
             }

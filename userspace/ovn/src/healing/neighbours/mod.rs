@@ -1,6 +1,8 @@
 //! Neighbour unreachability detection (RFC 4861, 7.3) for the gateway routers, in one IP family.
 //!
-//! A neighbour without an entry is STALE: the routers use its MAC, and nothing is sent.
+//! A neighbour without an entry is STALE: the routers use its MAC, and nothing is sent. An *answer*
+//! is IP return traffic, while a *reply* is an ARP reply or NA. The *owner* is the MAC that the
+//! replies show to be correct.
 //!
 //! | state | event | next state |
 //! | --- | --- | --- |
@@ -28,7 +30,7 @@ use super::{
     Node, Outcome, Output, Path, ReplyKind,
     history::{HISTORY_MS, LastResult, REACHABLE_TIME_MS, ResultKind},
     inputs::end_of_delay,
-    prober::{Class, FRAME_GAP_MS, MAX_UNICAST_SOLICIT, Probe, Prober, Target, Turn},
+    prober::{Class, FRAME_GAP_MS, MAX_UNICAST_SOLICIT, Probe, Prober, Rank, Target},
     replies::Replies,
 };
 use crate::{
@@ -39,17 +41,17 @@ use crate::{
 
 /// Retransmission timeout for a MAC that has never sent return traffic. Such a path probably works,
 /// so allow extra time for slow hosts.
-const ONE_WAY_RETRANS_MS: u64 = 400;
+const ONE_WAY_RETRANSMIT_MS: u64 = 400;
 /// Number of requests sent to all hosts, and their retransmission timeout.
 const MAX_MULTICAST_SOLICIT: u8 = 2;
-const MULTICAST_RETRANS_MS: u64 = 1_000;
+const MULTICAST_RETRANSMIT_MS: u64 = 1_000;
 /// How long to wait for more replies after the first one.
 const LATE_REPLY_MS: u64 = 2_000;
 /// How long to keep correcting rows after the first reply before giving up.
 const MAX_CORRECTION_MS: u64 = 10_000;
 /// How often rows are checked after a reply. This is also the grace period for the old MAC if
 /// another MAC replies first.
-const COMPARE_MS: u64 = 50;
+const ROW_CHECK_INTERVAL_MS: u64 = 50;
 /// Number of answers needed to classify traffic as two-way and as steady, respectively.
 const TWO_WAY_ANSWERS: u32 = 3;
 const STEADY_ANSWERS: u32 = 8;
@@ -60,11 +62,11 @@ const MAX_ENTRIES: usize = 8_192;
 /// by then.
 const ROUTINE_IDLE_MS: u64 = 2_500;
 /// How long next-hop MACs are cached.
-const NEXT_HOPS_MS: u64 = 500;
+const NEXT_HOP_CACHE_MS: u64 = 500;
 
 /// Whether a probe must respect the neighbour's last result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Urgency {
+pub(super) enum ProbePolicy {
     /// Probe only if the last result allows it.
     Normal,
     /// Probe regardless of the last result, at most once a minute.
@@ -73,10 +75,15 @@ pub(super) enum Urgency {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    Delay { until: Millis },
+    Delay {
+        until: Millis,
+    },
     Probe,
     Incomplete,
-    Reachable { since: Millis, compare_at: Millis },
+    Reachable {
+        since: Millis,
+        check_rows_at: Millis,
+    },
 }
 
 #[derive(Debug)]
@@ -117,14 +124,15 @@ pub(super) struct Neighbours {
 impl Neighbours {
     /// Returns the neighbours whose binding supplied the path's destination MAC. The result is
     /// empty for traffic from the host itself.
-    pub(super) fn resolve_path(
+    pub(super) fn neighbours_on_path(
         &mut self,
         (ip, mac): Path,
         node: &impl Node,
         now: Millis,
     ) -> Vec<IpAddr> {
+        // Rebuild the next-hop cache, and prune the history on the same schedule.
         if now >= self.next_hops_expiry {
-            self.next_hops_expiry = now.after(NEXT_HOPS_MS);
+            self.next_hops_expiry = now.after(NEXT_HOP_CACHE_MS);
             self.history
                 .retain(|_, last| now.since(last.at) < HISTORY_MS);
             self.next_hops.clear();
@@ -154,7 +162,7 @@ impl Neighbours {
         &mut self,
         ip: IpAddr,
         path: Path,
-        urgency: Urgency,
+        policy: ProbePolicy,
         node: &impl Node,
         now: Millis,
     ) {
@@ -174,21 +182,22 @@ impl Neighbours {
             .is_some_and(|at| last.is_none_or(|last| at > last.at));
         let is_due =
             last.is_none_or(|last| last.allows_probe((ip, mac), path, &traffic, node, now));
-        let is_forced = urgency == Urgency::Forced && !is_due && now >= self.next_forced_probe_at;
+        let is_forced =
+            policy == ProbePolicy::Forced && !is_due && now >= self.next_forced_probe_at;
         if is_forced {
             self.next_forced_probe_at = now.after(REACHABLE_TIME_MS);
         }
 
-        let may_be_back = |replaced| {
+        let is_retry_due = |replaced| {
             self.history
                 .get(&(ip, replaced))
-                .is_some_and(|last| last.may_be_back(now))
+                .is_some_and(|last| last.is_retry_due(now))
         };
         let probed_mac = match last.map(|last| last.kind) {
             // A proxy may have answered for a host that was only restarting.
             Some(ResultKind::Recovered {
                 replaced: Some(replaced),
-            }) if !has_new_answers && !is_forced && may_be_back(replaced) => replaced,
+            }) if !has_new_answers && !is_forced && is_retry_due(replaced) => replaced,
             _ if is_due || is_forced => mac,
             _ => return,
         };
@@ -214,27 +223,27 @@ impl Neighbours {
             return;
         }
 
-        let turn = if is_next_hop || answers >= STEADY_ANSWERS {
-            Turn::Steady(Reverse(now))
+        let rank = if is_next_hop || answers >= STEADY_ANSWERS {
+            Rank::SteadyTraffic(Reverse(now))
         } else if answers > 0 {
-            Turn::Answered(Reverse(now))
+            Rank::FewAnswers(Reverse(now))
         } else if last.is_none() {
-            Turn::First(Reverse(now))
+            Rank::FirstAttempt(Reverse(now))
         } else {
-            Turn::Repeated(now)
+            Rank::Retry(now)
         };
         let probe = Probe {
             class,
-            turn,
+            rank,
             frames: if failed_since.is_some() {
                 1
             } else {
                 MAX_UNICAST_SOLICIT
             },
-            retrans_ms: if has_new_answers {
+            retransmit_ms: if has_new_answers {
                 FRAME_GAP_MS
             } else {
-                ONE_WAY_RETRANS_MS
+                ONE_WAY_RETRANSMIT_MS
             },
         };
 
@@ -279,6 +288,7 @@ impl Neighbours {
             return false;
         };
         if entry.is_verifying_owner || entry.is_suspect(ip, node, now) {
+            // Snapshot the routers' rows before the first frame, since replies may change them.
             entry
                 .replies
                 .rows_before
@@ -290,8 +300,9 @@ impl Neighbours {
     }
 
     /// Allows an entry to accept the reply to a shared probe that another requester started.
-    pub(super) fn share_probe(&mut self, (ip, mac): Target) {
+    pub(super) fn join_shared_probe(&mut self, (ip, mac): Target) {
         if let Some(entry) = self.entry_probing((ip, mac)) {
+            // Any snapshot of the rows, even an empty one, marks the probe as started.
             entry.replies.rows_before.get_or_insert_default();
         }
     }
@@ -307,7 +318,7 @@ impl Neighbours {
         let Some(entry) = self
             .table
             .get_mut(&ip)
-            .filter(|entry| entry.replies.rows_before.is_some())
+            .filter(|entry| entry.replies.has_probe_started())
         else {
             return;
         };
@@ -331,18 +342,20 @@ impl Neighbours {
                 && !entry.replies.is_confirmed(owner)
                 && !entry.replies.is_confirmed(mac)
             {
+                // Two MACs compete for the address, so check that the owner still answers.
                 entry.is_verifying_owner = true;
                 let probe = Probe {
+                    // The lower class is the more urgent one.
                     class: entry.probe.class.min(Class::Interrupted),
-                    turn: Turn::Started(entry.silent_since),
+                    rank: Rank::Started(entry.silent_since),
                     frames: MAX_UNICAST_SOLICIT,
-                    retrans_ms: FRAME_GAP_MS,
+                    retransmit_ms: FRAME_GAP_MS,
                 };
                 prober.start((ip, owner), probe);
             }
         } else {
             // This reply answers someone else's request, so the routers would have received it even
-            // without the agent.
+            // without the agent. Empty the snapshot, so that no row is restored from it.
             entry.replies.rows_before = Some(BTreeMap::new());
             return;
         }
@@ -351,7 +364,7 @@ impl Neighbours {
             prober.stop((ip, Mac::BROADCAST));
             entry.state = State::Reachable {
                 since: now,
-                compare_at: now.after(COMPARE_MS),
+                check_rows_at: now.after(ROW_CHECK_INTERVAL_MS),
             };
         }
     }
@@ -370,11 +383,13 @@ impl Neighbours {
             return false;
         };
         if mem::take(&mut entry.is_verifying_owner) {
+            // The owner has stopped answering, so the MAC that replied last takes over.
             entry.replies.keep_last_reply();
             self.correct_rows(ip, node, output, now);
             return false;
         }
 
+        // After unanswered unicast probes, fall back to requests to all hosts.
         entry.has_timed_out = true;
         if mac == entry.replies.old_mac
             || (mac == entry.replies.probed_mac && entry.was_two_way(node))
@@ -386,9 +401,9 @@ impl Neighbours {
                 .get_or_insert_with(|| node.row_macs(ip));
             let requests = Probe {
                 class: entry.probe.class,
-                turn: Turn::Started(entry.silent_since),
+                rank: Rank::Started(entry.silent_since),
                 frames: MAX_MULTICAST_SOLICIT,
-                retrans_ms: MULTICAST_RETRANS_MS,
+                retransmit_ms: MULTICAST_RETRANSMIT_MS,
             };
             prober.start((ip, Mac::BROADCAST), requests);
         } else {
@@ -405,6 +420,7 @@ impl Neighbours {
         output: &mut Output,
         now: Millis,
     ) {
+        // Handle the most urgent class first.
         let due: BTreeSet<_> = self
             .table
             .iter()
@@ -418,7 +434,7 @@ impl Neighbours {
             let is_finished = if let State::Reachable { since, .. } = entry.state {
                 entry.state = State::Reachable {
                     since,
-                    compare_at: now.after(COMPARE_MS),
+                    check_rows_at: now.after(ROW_CHECK_INTERVAL_MS),
                 };
                 let are_rows_correct =
                     !entry.is_verifying_owner && self.correct_rows(ip, node, output, now);
@@ -452,12 +468,12 @@ impl Neighbours {
         else {
             return false;
         };
-        let is_known = mac == entry.replies.probed_mac
+        let covers_probe = mac == entry.replies.probed_mac
             && (entry.owner == Some(mac) || entry.replies.healed_at.is_none());
-        if is_known && let Some(owner) = entry.owner {
+        if covers_probe && let Some(owner) = entry.owner {
             output.outcomes.push(probe_outcome((ip, mac), owner));
         }
-        is_known
+        covers_probe
     }
 
     /// Cancels all probes. The history is kept so that replaced MACs are still retried later.
@@ -490,7 +506,7 @@ impl Neighbours {
     pub(super) fn awaited_replies(&self) -> impl Iterator<Item = Target> {
         self.table
             .iter()
-            .filter(|(_, entry)| entry.replies.rows_before.is_some())
+            .filter(|(_, entry)| entry.replies.has_probe_started())
             .map(|(ip, entry)| (*ip, entry.replies.probed_mac))
     }
 
@@ -521,7 +537,7 @@ impl Entry {
     const fn deadline(&self) -> Option<Millis> {
         match self.state {
             State::Delay { until } => Some(until),
-            State::Reachable { compare_at, .. } => Some(compare_at),
+            State::Reachable { check_rows_at, .. } => Some(check_rows_at),
             State::Probe | State::Incomplete => None,
         }
     }
@@ -532,12 +548,13 @@ impl Entry {
         node.traffic((destination, self.replies.probed_mac)).answers > 0
     }
 
+    /// Returns whether the path is still silent and in use, so that probing should continue.
     fn is_suspect(&self, ip: IpAddr, node: &impl Node, now: Millis) -> bool {
         let traffic = node.traffic(self.path);
-        let has_not_started =
-            self.probe.class == Class::Routine && self.replies.rows_before.is_none();
-        let has_moved_on = has_not_started && now.since(traffic.sent_at) > ROUTINE_IDLE_MS;
-        !has_moved_on
+        let is_queued_routine_probe =
+            self.probe.class == Class::Routine && !self.replies.has_probe_started();
+        let is_abandoned = is_queued_routine_probe && now.since(traffic.sent_at) > ROUTINE_IDLE_MS;
+        !is_abandoned
             && traffic.is_still_silent(self.silent_since, now)
             && node.macs_in_use(ip).contains(&self.replies.old_mac)
     }

@@ -6,17 +6,17 @@ use super::*;
 const EGRESS_IP: IpAddr = ip(60);
 
 /// Creates a world where the gateway has just learnt a wrong MAC for the EgressIP.
-fn misdirected() -> World {
+fn world_with_stale_gateway() -> World {
     let mut world = World::with_neighbour(GATEWAY, Host::two_way(mac(1)));
     world.streams[0].source = Some(EGRESS_IP);
     world.node.egress_ips.insert(EGRESS_IP);
-    world.advance(5_000);
+    world.advance_ms(5_000);
     assert_eq!(world.frames(), []);
     world.misdirected.insert(EGRESS_IP);
     world
 }
 
-fn announcements(world: &World) -> usize {
+fn announcement_count(world: &World) -> usize {
     world
         .frames()
         .into_iter()
@@ -26,11 +26,11 @@ fn announcements(world: &World) -> usize {
 
 #[test]
 fn unclaimed_egress_ip_is_announced_once_per_fault() {
-    let mut world = misdirected();
+    let mut world = world_with_stale_gateway();
     for count in 1..=3 {
-        world.advance(4_500);
-        assert_eq!(announcements(&world), count);
-        world.advance(60_000);
+        world.advance_ms(4_500);
+        assert_eq!(announcement_count(&world), count);
+        world.advance_ms(60_000);
         assert_eq!(world.repairs().len(), count);
         assert_eq!(world.healer.silent_egress_ips(&world.node, world.now), []);
         world.misdirected.insert(EGRESS_IP);
@@ -40,74 +40,76 @@ fn unclaimed_egress_ip_is_announced_once_per_fault() {
 #[test]
 fn new_owner_keeps_address_despite_late_reply() {
     for delay_ms in [0, 1_000, 2_300] {
-        let mut world = misdirected();
+        let mut world = world_with_stale_gateway();
         world
             .hosts
-            .insert(EGRESS_IP, vec![Host::one_way(NEW).with_delay(delay_ms)]);
-        world.advance(300_000);
-        assert_eq!(announcements(&world), 0);
+            .insert(EGRESS_IP, vec![Host::one_way(NEW_MAC).with_delay(delay_ms)]);
+        world.advance_ms(300_000);
+        assert_eq!(announcement_count(&world), 0);
         let silent = world.healer.silent_egress_ips(&world.node, world.now);
-        assert_eq!(silent[0].other_mac, Some(NEW));
+        assert_eq!(silent[0].other_mac, Some(NEW_MAC));
     }
 }
 
 #[test]
 fn reconnected_node_does_not_steal_address() {
     for outage_ms in (1_000..8_000).step_by(250) {
-        let mut world = misdirected();
+        let mut world = world_with_stale_gateway();
         world
             .hosts
-            .insert(EGRESS_IP, vec![Host::one_way(NEW).with_delay(2_000)]);
+            .insert(EGRESS_IP, vec![Host::one_way(NEW_MAC).with_delay(2_000)]);
         world.is_uplink_down = true;
-        world.advance(outage_ms);
+        world.advance_ms(outage_ms);
         world.is_uplink_down = false;
-        world.advance(10_000);
-        assert_eq!(announcements(&world), 0, "{outage_ms}");
+        world.advance_ms(10_000);
+        assert_eq!(announcement_count(&world), 0, "{outage_ms}");
     }
 }
 
 #[test]
 fn foreign_announcement_delays_ours_by_ten_seconds() {
-    let mut world = misdirected();
+    let mut world = world_with_stale_gateway();
     world.node.claims.insert(
         EGRESS_IP,
         OtherClaim {
-            mac: NEW,
+            mac: NEW_MAC,
             at: world.now,
             is_local: false,
         },
     );
-    world.advance(10_000);
-    assert_eq!(announcements(&world), 0);
-    world.advance(5_000);
-    assert_eq!(world.repairs()[0].old_mac, Some(NEW));
+    world.advance_ms(10_000);
+    assert_eq!(announcement_count(&world), 0);
+    world.advance_ms(5_000);
+    assert_eq!(world.repairs()[0].old_mac, Some(NEW_MAC));
 }
 
 #[test]
 fn unassigned_address_is_not_announced() {
+    // The address is unassigned either at once or just before it would be announced.
     for assigned_ms in [0, 3_600] {
-        let mut world = misdirected();
-        world.advance(assigned_ms);
+        let mut world = world_with_stale_gateway();
+        world.advance_ms(assigned_ms);
         world.node.egress_ips.clear();
-        world.advance(100_000);
-        assert_eq!(announcements(&world), 0);
+        world.advance_ms(100_000);
+        assert_eq!(announcement_count(&world), 0);
     }
 }
 
 #[test]
 fn ineffective_announcements_back_off() {
-    let mut world = misdirected();
+    let mut world = world_with_stale_gateway();
     world.hosts.insert(GATEWAY, vec![Host::one_way(mac(1))]);
-    world.advance(600_000);
-    assert_eq!(announcements(&world), 4 * 2);
+    world.advance_ms(600_000);
+    // Four attempts fit into ten minutes, with two announcements each.
+    assert_eq!(announcement_count(&world), 4 * 2);
     assert_eq!(world.repairs(), []);
 }
 
 #[test]
 fn observer_reports_silent_address_without_sending() {
-    let mut world = misdirected();
+    let mut world = world_with_stale_gateway();
     world.healer.set_enabled(false);
-    world.advance(10_000);
+    world.advance_ms(10_000);
     assert_eq!(world.frames(), []);
     assert_eq!(
         world.healer.silent_egress_ips(&world.node, world.now)[0].address,
@@ -118,22 +120,27 @@ fn observer_reports_silent_address_without_sending() {
 #[test]
 fn sporadic_answers_cause_one_attempt_per_minute_and_no_repair() {
     for silent_ms in [1_500, 2_500, 6_000] {
-        let mut world = misdirected();
+        let mut world = world_with_stale_gateway();
         world.misdirected.clear();
         world.answer_rarely(GATEWAY, Host::one_way(mac(1)), silent_ms);
-        assert!(world.wire.len() <= 6, "{:?}", world.wire);
+        // One attempt is a probe of the gateway, three requests and two announcements.
+        assert!(world.sent_frames.len() <= 6, "{:?}", world.sent_frames);
         assert_eq!(world.repairs(), []);
     }
 }
 
 #[test]
 fn owner_keeps_address_after_missing_one_attempt() {
-    let mut world = misdirected();
-    for (hosts, ms) in [(1, 55_000), (0, 20_000), (1, 200_000)] {
-        world
-            .hosts
-            .insert(EGRESS_IP, vec![Host::one_way(NEW); hosts]);
-        world.advance(ms);
+    let mut world = world_with_stale_gateway();
+    // The other owner is away during the second attempt, which starts after a minute.
+    let owner = Host::one_way(NEW_MAC);
+    for (hosts, ms) in [
+        (vec![owner], 55_000),
+        (vec![], 20_000),
+        (vec![owner], 200_000),
+    ] {
+        world.hosts.insert(EGRESS_IP, hosts);
+        world.advance_ms(ms);
     }
-    assert_eq!(announcements(&world), 0);
+    assert_eq!(announcement_count(&world), 0);
 }

@@ -23,9 +23,9 @@ use crate::{
 const GATEWAY: IpAddr = ip(1);
 const HOST: IpAddr = ip(9);
 const OFF_LINK: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-const OLD: Mac = mac(9);
-const NEW: Mac = mac(10);
-const PROXY: Mac = mac(11);
+const OLD_MAC: Mac = mac(9);
+const NEW_MAC: Mac = mac(10);
+const PROXY_MAC: Mac = mac(11);
 const STEP_MS: u64 = 10;
 /// Interval between packets in a stream.
 const PACKET_MS: u64 = 500;
@@ -50,6 +50,7 @@ struct Host {
 }
 
 impl Host {
+    /// A host that answers both ARP requests and IP packets.
     const fn two_way(mac: Mac) -> Self {
         Self {
             mac,
@@ -59,6 +60,7 @@ impl Host {
         }
     }
 
+    /// A host that answers ARP requests, but never sends IP packets back.
     const fn one_way(mac: Mac) -> Self {
         Self {
             answers_packets: false,
@@ -76,6 +78,7 @@ impl Host {
 struct Stream {
     destination: IpAddr,
     neighbour: IpAddr,
+    /// The EgressIP that the packets are sent from, if any.
     source: Option<IpAddr>,
 }
 
@@ -85,7 +88,7 @@ struct FakeNode {
     rows: BTreeMap<IpAddr, BTreeMap<OfPort, Mac>>,
     egress_ips: BTreeSet<IpAddr>,
     claims: BTreeMap<IpAddr, OtherClaim>,
-    awaited: BTreeSet<(IpAddr, Mac)>,
+    awaited_probes: BTreeSet<(IpAddr, Mac)>,
 }
 
 impl Node for FakeNode {
@@ -132,25 +135,27 @@ impl Node for FakeNode {
     }
 
     fn awaits_probe(&self, ip: IpAddr, mac: Mac) -> bool {
-        self.awaited.contains(&(ip, mac))
+        self.awaited_probes.contains(&(ip, mac))
     }
 }
 
+/// A healer, its node and the hosts on the wire, driven by a simulated clock.
 struct World {
     healer: Healer,
     node: FakeNode,
     now: Millis,
     hosts: BTreeMap<IpAddr, Vec<Host>>,
     streams: Vec<Stream>,
-    /// The sources for which the gateway has a wrong MAC.
+    /// The EgressIPs for which the gateway has a wrong MAC.
     misdirected: BTreeSet<IpAddr>,
     is_uplink_down: bool,
     /// While ovs-vswitchd stalls, the frames wait in `unsent`.
     is_stalled: bool,
     unsent: Vec<Frame>,
+    /// ARP replies in flight, with their arrival times.
     replies: Vec<(Millis, IpAddr, Mac)>,
     /// The frames that have left the node.
-    wire: Vec<(Millis, Frame)>,
+    sent_frames: Vec<(Millis, Frame)>,
     outcomes: Vec<Outcome>,
 }
 
@@ -168,7 +173,7 @@ impl World {
                 rows: BTreeMap::new(),
                 egress_ips: BTreeSet::new(),
                 claims: BTreeMap::new(),
-                awaited: BTreeSet::new(),
+                awaited_probes: BTreeSet::new(),
             },
             now: Millis(1_000_000),
             hosts: BTreeMap::new(),
@@ -178,7 +183,7 @@ impl World {
             is_stalled: false,
             unsent: Vec::new(),
             replies: Vec::new(),
-            wire: Vec::new(),
+            sent_frames: Vec::new(),
             outcomes: Vec::new(),
         }
     }
@@ -186,12 +191,12 @@ impl World {
     /// A world with a stream to one neighbour.
     fn with_neighbour(neighbour: IpAddr, host: Host) -> Self {
         let mut world = Self::new();
-        world.add(neighbour, host);
+        world.add_neighbour(neighbour, host);
         world
     }
 
     /// Adds a known neighbour and a stream to it. The gateway's stream is routed.
-    fn add(&mut self, neighbour: IpAddr, host: Host) {
+    fn add_neighbour(&mut self, neighbour: IpAddr, host: Host) {
         self.hosts.insert(neighbour, vec![host]);
         self.learn(neighbour, host.mac);
         let destination = if neighbour == GATEWAY {
@@ -206,6 +211,7 @@ impl World {
         });
     }
 
+    /// Sets every router's row for `ip`.
     fn learn(&mut self, ip: IpAddr, mac: Mac) {
         let rows = self.node.group.routers().map(|router| (router.ofport, mac));
         self.node.rows.insert(ip, rows.collect());
@@ -216,7 +222,7 @@ impl World {
     }
 
     fn frames(&self) -> Vec<Frame> {
-        self.wire.iter().map(|(_, frame)| *frame).collect()
+        self.sent_frames.iter().map(|(_, frame)| *frame).collect()
     }
 
     fn repairs(&self) -> Vec<Repair> {
@@ -241,19 +247,19 @@ impl World {
                         ..host
                     }],
                 );
-                self.advance(ms);
+                self.advance_ms(ms);
             }
         }
     }
 
     /// Advances the simulation by `ms` and asserts that the rate limit was respected.
-    fn advance(&mut self, ms: u64) {
+    fn advance_ms(&mut self, ms: u64) {
         for _ in 0..ms / STEP_MS {
             self.step();
         }
 
         // At most ten frames may be sent per second.
-        for frames in self.wire.windows(11) {
+        for frames in self.sent_frames.windows(11) {
             let (first_at, _) = frames[0];
             let (last_at, _) = frames[10];
             assert!(last_at.since(first_at) >= 1_000, "{frames:?}");
@@ -305,24 +311,32 @@ impl World {
                 .source
                 .is_none_or(|source| !self.misdirected.contains(&source));
         let path = (stream.destination, mac);
-        if self.note_packet(path, is_answered) {
+        if self.record_packet(path, is_answered) {
             self.healer.on_unanswered_path(path, &self.node, self.now);
         }
         if let Some(source) = stream.source
-            && self.note_packet((source, self.node.group.bridge_mac), is_answered)
+            && self.record_packet((source, self.node.group.bridge_mac), is_answered)
         {
             self.healer
                 .on_unanswered_source(source, path, &self.node, self.now);
         }
     }
 
+    fn record_unanswered_packet(&mut self, path: Path) -> bool {
+        let is_answered = false;
+        self.record_packet(path, is_answered)
+    }
+
     /// Returns whether the eBPF program reports the packet.
-    fn note_packet(&mut self, path: Path, is_answered: bool) -> bool {
+    fn record_packet(&mut self, path: Path, is_answered: bool) -> bool {
         let tick = ((self.now.0 * 1_000_000) >> TICK_SHIFT) as u32;
         let set = self.node.paths.entry(path).or_default();
-        let is_reported = set.note_sent(1, false, tick);
+        // Each path has a set to itself, so they can all use the same ID.
+        let path_id = 1;
+        let is_syn_or_ping = false;
+        let is_reported = set.note_sent(path_id, is_syn_or_ping, tick);
         if is_answered {
-            set.note_received(1, tick);
+            set.note_received(path_id, tick);
         }
         is_reported
     }
@@ -351,6 +365,6 @@ impl World {
                 }
             }
         }
-        self.wire.push((self.now, frame));
+        self.sent_frames.push((self.now, frame));
     }
 }

@@ -17,11 +17,11 @@ use std::{
 use crate::{base::time::Millis, ids::Mac};
 
 #[derive(Clone, Copy, Debug)]
-struct Admitted {
+struct AdmittedNeighbour {
     mac: Mac,
     /// When the neighbour stops counting against the limit; `None` while the source has a row that
     /// is mirrored.
-    until: Option<Millis>,
+    expires_at: Option<Millis>,
 }
 
 /// Limits the number of mirrored neighbours. Those within the limit are *admitted*; the others
@@ -30,7 +30,7 @@ struct Admitted {
 pub(super) struct Admission {
     /// The limit for admitted neighbours. Next hops are admitted beyond it.
     pub(super) max: usize,
-    admitted: BTreeMap<IpAddr, Admitted>,
+    admitted: BTreeMap<IpAddr, AdmittedNeighbour>,
     address_count_by_mac: BTreeMap<Mac, usize>,
     waiting: BTreeMap<IpAddr, Mac>,
     /// The next hops among `admitted`.
@@ -47,7 +47,7 @@ impl Admission {
     pub(super) fn ips(&self) -> impl Iterator<Item = IpAddr> {
         self.admitted
             .iter()
-            .filter(|(_, entry)| entry.until.is_none())
+            .filter(|(_, entry)| entry.expires_at.is_none())
             .map(|(ip, _)| ip)
             .chain(self.waiting.keys())
             .copied()
@@ -79,11 +79,12 @@ impl Admission {
     }
 
     /// Records that the source has lost its row for a neighbour. A waiting one is removed. An
-    /// admitted one counts against the limit until `until`, which a repeated call does not extend.
-    pub(super) fn on_source_row_gone(&mut self, ip: IpAddr, until: Millis) {
+    /// admitted one counts against the limit until `expires_at`, which a repeated call does not
+    /// extend.
+    pub(super) fn on_source_row_gone(&mut self, ip: IpAddr, expires_at: Millis) {
         self.waiting.remove(&ip);
         if let Some(entry) = self.admitted.get_mut(&ip) {
-            entry.until.get_or_insert(until);
+            entry.expires_at.get_or_insert(expires_at);
         }
     }
 
@@ -94,25 +95,27 @@ impl Admission {
         is_next_hop: impl Fn(IpAddr) -> bool,
         now: Millis,
     ) -> Vec<IpAddr> {
-        let mut kept = 0;
+        let mut kept_count = 0;
         for (ip, entry) in self.admitted.clone() {
-            if entry.until.is_some_and(|until| until <= now) {
+            if entry.expires_at.is_some_and(|expires_at| expires_at <= now) {
                 self.remove(ip);
             } else if is_next_hop(ip) {
                 // Next hops stay, and do not count towards the limit.
-            } else if kept < self.max {
-                kept += 1;
+            } else if kept_count < self.max {
+                kept_count += 1;
             } else {
                 self.remove(ip);
-                if entry.until.is_none() {
+                if entry.expires_at.is_none() {
                     self.waiting.insert(ip, entry.mac);
                 }
             }
         }
 
         let mut admitted = Vec::new();
+        // Next hops never wait, so the limit applies to all of these.
+        let is_exempt = false;
         for (ip, mac) in self.waiting.clone() {
-            if self.admit(ip, mac, false) {
+            if self.admit(ip, mac, is_exempt) {
                 admitted.push(ip);
             }
         }
@@ -123,7 +126,9 @@ impl Admission {
     /// reserved for MACs that have few addresses.
     fn has_room_for(&self, mac: Mac) -> bool {
         let address_count = self.address_count_by_mac.get(&mac).copied().unwrap_or(0);
-        let has_few_addresses = address_count < (self.max / 32).max(8);
+        // "Few" scales with the limit, but a small limit must still allow for ordinary hosts.
+        let few_addresses_limit = (self.max / 32).max(8);
+        let has_few_addresses = address_count < few_addresses_limit;
         let max = if has_few_addresses {
             self.max
         } else {
@@ -135,13 +140,19 @@ impl Admission {
     fn insert(&mut self, ip: IpAddr, mac: Mac) {
         self.waiting.remove(&ip);
         self.remove(ip);
-        self.admitted.insert(ip, Admitted { mac, until: None });
+        self.admitted.insert(
+            ip,
+            AdmittedNeighbour {
+                mac,
+                expires_at: None,
+            },
+        );
         *self.address_count_by_mac.entry(mac).or_default() += 1;
     }
 
     fn remove(&mut self, ip: IpAddr) {
         self.next_hops.remove(&ip);
-        let Some(Admitted { mac, .. }) = self.admitted.remove(&ip) else {
+        let Some(AdmittedNeighbour { mac, .. }) = self.admitted.remove(&ip) else {
             return;
         };
         if let Some(address_count) = self.address_count_by_mac.get_mut(&mac) {
@@ -211,9 +222,10 @@ mod tests {
     #[test]
     fn single_mac_flood_leaves_room_for_others() {
         let mut fixture = Fixture::new();
-        let flood = (1_000..16_000).filter(|number| fixture.admit(ip(*number), mac(0)));
-        assert_eq!(flood.count(), 75);
-        assert_eq!(fixture.admission.waiting_count(), 14_925);
+        let admitted = (1_000..16_000).filter(|number| fixture.admit(ip(*number), mac(0)));
+        // One MAC may fill three quarters of the limit.
+        assert_eq!(admitted.count(), 75);
+        assert_eq!(fixture.admission.waiting_count(), 15_000 - 75);
         assert!((1..=25).all(|number| fixture.admit(ip(number), mac(number))));
         assert!(!fixture.admit(ip(26), mac(26)));
     }

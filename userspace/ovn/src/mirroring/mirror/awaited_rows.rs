@@ -1,7 +1,8 @@
 //! Tracks the rows that OVN is about to create because a router sent an ARP request or NS.
 //!
 //! The resolver handles these requests and reports them here. This stops the mirror from inserting
-//! a duplicate row, and lets incidents report routers whose row never appears.
+//! a duplicate row, and lets incidents report routers whose row never appears. A *copy* is a row
+//! that the mirror writes for a follower, based on the source's row.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -12,7 +13,7 @@ use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 const LEARNING_MS: u64 = 2_000;
 /// How long copies for other routers are held back while OVN is learning. If OVN's meter dropped a
 /// router's request, it still receives a copy before the first TCP retry.
-const OTHERS_WAIT_MS: u64 = 500;
+const COPY_DELAY_MS: u64 = 500;
 /// How much longer those copies are held back after a requested row appears.
 const QUIET_MS: u64 = 50;
 /// Capacity of each router's token bucket, i.e. the largest burst of new addresses that is tracked.
@@ -39,13 +40,20 @@ struct Request {
     learning_deadline: Millis,
 }
 
+impl Request {
+    /// Returns whether OVN still buffers the packet that triggered this request.
+    const fn is_pending(&self, now: Millis) -> bool {
+        now.since(self.last_sent) < BUFFER_TIMEOUT_MS
+    }
+}
+
 /// Follower requests that have not produced a row yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Requests {
     waiting: BTreeMap<Key, Request>,
     budgets: BTreeMap<Slot, Budget>,
     /// When OVN last created a requested row for each neighbour.
-    answered_at: BTreeMap<IpAddr, Millis>,
+    row_created_at: BTreeMap<IpAddr, Millis>,
 }
 
 impl Requests {
@@ -53,18 +61,19 @@ impl Requests {
     /// Retries do not extend it. Returns `None` if the router has requested too many new addresses.
     pub(super) fn record_request(&mut self, key: Key, now: Millis) -> Option<Millis> {
         if let Some(request) = self.waiting.get_mut(&key)
-            && now.since(request.last_sent) < BUFFER_TIMEOUT_MS
+            && request.is_pending(now)
         {
             request.last_sent = now;
             return Some(request.learning_deadline);
         }
 
-        let full = Budget {
+        // This is a new request, so refill the router's bucket and charge it.
+        let full_budget = Budget {
             tokens: REQUEST_BURST * TOKENS_PER_REQUEST,
             refilled_at: now,
             untracked_requests: 0,
         };
-        let budget = self.budgets.entry(key.slot).or_insert(full);
+        let budget = self.budgets.entry(key.slot).or_insert(full_budget);
         let refill = now
             .since(budget.refilled_at)
             .saturating_mul(REQUESTS_PER_SECOND);
@@ -101,7 +110,7 @@ impl Requests {
     /// force a full recompute.
     pub(super) fn learning_deadline(&self, key: Key, now: Millis) -> Option<Millis> {
         let request = self.waiting.get(&key)?;
-        let is_waiting = now.since(request.last_sent) < BUFFER_TIMEOUT_MS;
+        let is_waiting = request.is_pending(now);
         if is_waiting {
             Some(request.learning_deadline)
         } else {
@@ -113,16 +122,17 @@ impl Requests {
     /// Requests from more routers may still be queued in ovs-vswitchd, and a copy for one of those
     /// would fail ovn-controller's transaction.
     pub(super) fn copies_delayed_until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
+        // Only the first `COPY_DELAY_MS` of each learning period delay the copies.
         let is_learning = self.waiting.range(keys_for(ip)).any(|(_, request)| {
-            request.learning_deadline.since(now) > LEARNING_MS - OTHERS_WAIT_MS
-                && now.since(request.last_sent) < BUFFER_TIMEOUT_MS
+            request.learning_deadline.since(now) > LEARNING_MS - COPY_DELAY_MS
+                && request.is_pending(now)
         });
-        let last = if is_learning {
+        let last_activity = if is_learning {
             now
         } else {
-            *self.answered_at.get(&ip)?
+            *self.row_created_at.get(&ip)?
         };
-        let until = last.after(QUIET_MS);
+        let until = last_activity.after(QUIET_MS);
         if now < until { Some(until) } else { None }
     }
 
@@ -130,15 +140,15 @@ impl Requests {
     pub(super) fn is_awaited(&self, ip: IpAddr, now: Millis) -> bool {
         self.waiting
             .range(keys_for(ip))
-            .any(|(_, request)| now.since(request.last_sent) < BUFFER_TIMEOUT_MS)
+            .any(|(_, request)| request.is_pending(now))
     }
 
     /// Records that a router has its row. Returns the time since its first request in ms, if it was
     /// waiting.
-    pub(super) fn record_answer(&mut self, key: Key, now: Millis) -> Option<u64> {
+    pub(super) fn record_row_created(&mut self, key: Key, now: Millis) -> Option<u64> {
         let request = self.waiting.remove(&key)?;
-        self.answered_at.insert(key.ip, now);
-        let is_waiting = now.since(request.last_sent) < BUFFER_TIMEOUT_MS;
+        self.row_created_at.insert(key.ip, now);
+        let is_waiting = request.is_pending(now);
         is_waiting.then(|| now.since(request.first_sent))
     }
 
@@ -146,7 +156,7 @@ impl Requests {
     pub(super) fn waiting(&self, now: Millis) -> impl Iterator<Item = (Key, u64)> {
         self.waiting
             .iter()
-            .filter(move |(_, request)| now.since(request.last_sent) < BUFFER_TIMEOUT_MS)
+            .filter(move |(_, request)| request.is_pending(now))
             .map(move |(key, request)| (*key, now.since(request.first_sent)))
     }
 
@@ -172,12 +182,12 @@ impl Requests {
 
     /// Drops requests whose packets OVN no longer buffers, and buckets that have refilled.
     pub(super) fn purge(&mut self, now: Millis) {
-        self.answered_at.retain(|_, at| now.since(*at) < QUIET_MS);
-        self.waiting
-            .retain(|_, request| now.since(request.last_sent) < BUFFER_TIMEOUT_MS);
-        self.budgets.retain(|_, budget| {
-            now.since(budget.refilled_at) < REQUEST_BURST * TOKENS_PER_REQUEST / REQUESTS_PER_SECOND
-        });
+        self.row_created_at
+            .retain(|_, at| now.since(*at) < QUIET_MS);
+        self.waiting.retain(|_, request| request.is_pending(now));
+        let full_refill_ms = REQUEST_BURST * TOKENS_PER_REQUEST / REQUESTS_PER_SECOND;
+        self.budgets
+            .retain(|_, budget| now.since(budget.refilled_at) < full_refill_ms);
     }
 }
 
@@ -203,7 +213,8 @@ mod tests {
                 tracked += 1;
             }
         }
-        // The scan lasted ten seconds at 10,000 requests per second.
+        // The scan lasted ten seconds at 10,000 requests per second. The burst and the refill are
+        // tracked, less one request because the last millisecond is not refilled.
         assert_eq!(tracked, 200 + 10 * 20 - 1);
         assert_eq!(requests.len(), tracked);
         assert_eq!(

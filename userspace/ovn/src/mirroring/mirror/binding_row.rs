@@ -99,7 +99,7 @@ pub(super) struct SourceBinding {
     pub(super) mac: Mac,
     pub(super) timestamp: i64,
     /// The address exactly as written in the source's row.
-    pub(super) text: Arc<str>,
+    pub(super) ip_text: Arc<str>,
 }
 
 /// The columns that the mirror stores for each row. The datapath identifies whether the row belongs
@@ -125,7 +125,7 @@ impl From<&BindingRow> for StoredRow {
     }
 }
 
-impl writer::Identified for StoredRow {
+impl writer::HasUuid for StoredRow {
     fn uuid(&self) -> Uuid {
         self.uuid
     }

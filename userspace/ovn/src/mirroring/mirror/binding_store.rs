@@ -1,5 +1,7 @@
 //! In-memory store for `MAC_Binding` rows. The same type is used by mirrors, observe-only agents
 //! and the commands.
+//!
+//! To keep rows small, each router port name is interned as a numeric [`Slot`].
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -36,9 +38,9 @@ impl Deletions {
     /// The addresses that were added since the last call with this cursor.
     pub(crate) fn since(&self, cursor: &mut usize) -> impl Iterator<Item = IpAddr> + use<'_> {
         // A cursor that is ahead belongs to a previous table, so every address is new to it.
-        let new = self.total.wrapping_sub(*cursor);
+        let unseen_count = self.total.wrapping_sub(*cursor);
         *cursor = self.total;
-        self.latest.iter().copied().take(new)
+        self.latest.iter().copied().take(unseen_count)
     }
 }
 
@@ -100,7 +102,7 @@ impl Table {
             row: row.uuid,
             mac,
             timestamp: row.timestamp,
-            text: self.raw_ip(row.uuid, ip),
+            ip_text: self.raw_ip(row.uuid, ip),
         })
     }
 
@@ -123,7 +125,7 @@ impl Table {
     /// timestamp.
     pub(super) fn is_redundant(&self, key: Key, write: &RowWrite) -> bool {
         match write {
-            RowWrite::Insert { .. } => self.has(key),
+            RowWrite::Insert { .. } => self.contains(key),
             RowWrite::Update {
                 uuid,
                 mac,
@@ -135,7 +137,7 @@ impl Table {
     }
 
     /// Returns whether a row exists at `key`.
-    pub(super) fn has(&self, key: Key) -> bool {
+    pub(super) fn contains(&self, key: Key) -> bool {
         self.rows.rows_at(key.slot, key.ip).next().is_some()
     }
 
@@ -164,7 +166,7 @@ impl Table {
     }
 
     /// The distinct MACs in the rows for a neighbour.
-    pub(crate) fn macs(&self, ip: IpAddr) -> std::collections::BTreeSet<Mac> {
+    pub(crate) fn macs(&self, ip: IpAddr) -> BTreeSet<Mac> {
         self.rows_for(ip).filter_map(|(_, mac)| mac).collect()
     }
 
@@ -225,21 +227,23 @@ impl Table {
     /// Inserts or replaces a row. Must not be used on a mirror's table, because it may free the
     /// slots of empty ports.
     pub(crate) fn upsert(&mut self, row: &BindingRow) {
-        // The pass over all rows is amortised over at least as many removed ports.
+        // Pruning scans every row, so wait until at least half of the ports are unused.
         if self.ports.len() > 2 * self.len() {
-            self.remove_unused_ports(|_| false);
+            // Only a mirror has member routers whose slots must be kept.
+            let is_member = |_| false;
+            self.remove_unused_ports(is_member);
         }
         let slot = self.intern_port(&row.port);
         self.put(slot, row);
     }
 
-    /// Removes and returns the rows on all ports matching `is_taken`. Skips the scan if no port
+    /// Removes and returns the rows on all ports matching `should_take`. Skips the scan if no port
     /// matches.
-    pub(super) fn take_rows(&mut self, is_taken: impl Fn(&str) -> bool) -> Vec<BindingRow> {
+    pub(super) fn take_rows(&mut self, should_take: impl Fn(&str) -> bool) -> Vec<BindingRow> {
         let ports: HashMap<Slot, &Arc<str>> = self
             .ports
             .iter()
-            .filter(|(port, _)| is_taken(port))
+            .filter(|(port, _)| should_take(port))
             .map(|(port, slot)| (*slot, port))
             .collect();
         if ports.is_empty() {
@@ -247,17 +251,20 @@ impl Table {
         }
         let mut taken = Vec::new();
         for ip in self.ips() {
-            taken.extend(self.rows.rows_for(ip).iter().filter_map(|(slot, row)| {
-                Some(BindingRow {
+            for (slot, row) in self.rows.rows_for(ip) {
+                let Some(port) = ports.get(slot) else {
+                    continue;
+                };
+                taken.push(BindingRow {
                     uuid: row.uuid,
-                    port: Arc::clone(ports.get(slot)?),
+                    port: Arc::clone(port),
                     datapath: row.datapath,
                     ip,
                     ip_text: self.raw_ip(row.uuid, ip),
                     mac: row.mac,
                     timestamp: row.timestamp,
-                })
-            }));
+                });
+            }
         }
         for row in &taken {
             self.remove(row.uuid);

@@ -59,7 +59,7 @@ impl RowWrite {
             Need::Insert => {
                 return Some(Self::Insert {
                     datapath: follower.datapath,
-                    ip: Arc::clone(&source_binding.text),
+                    ip: Arc::clone(&source_binding.ip_text),
                     mac: source_binding.mac,
                     timestamp,
                 });
@@ -138,6 +138,7 @@ mod tests {
         }
     }
 
+    /// Four inserts. `Batch::blame` returns the indices of those that an error message names.
     fn batch() -> Batch {
         Batch {
             id: BatchId(1),

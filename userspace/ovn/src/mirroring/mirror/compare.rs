@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{
     binding_row::{BindingRow, SourceBinding, StoredRow},
     binding_write::{RowOperation, RowWrite},
-    decide::{Ages, Need, decide, timestamp},
+    decide::{AgeThresholds, Need, decide, timestamp_for_copy},
     members::{GroupMembers, Member},
     mirror_settings::Settings,
     reasons::{Reason, Skip},
@@ -39,7 +39,7 @@ pub enum RowState {
 
 /// The result of comparing one follower's row for one neighbour with the source's.
 #[derive(Clone, Debug)]
-pub struct Compared<'a> {
+pub struct RowComparison<'a> {
     /// The neighbour.
     pub ip: IpAddr,
     /// The source's MAC for the neighbour, which the row should have.
@@ -66,35 +66,38 @@ pub fn compare_rows<'a>(
     members: &'a GroupMembers,
     settings: &Settings,
     now: Now,
-) -> Vec<Compared<'a>> {
+) -> Vec<RowComparison<'a>> {
     let source = members.source.as_ref();
     let is_source = |port: &str| source.is_some_and(|source| *source.port == *port);
-    let mut by_port: BTreeMap<(&str, IpAddr), Vec<&'a BindingRow>> = BTreeMap::new();
+    let mut follower_rows: BTreeMap<(&str, IpAddr), Vec<&'a BindingRow>> = BTreeMap::new();
     for row in rows.iter().copied().filter(|row| !is_source(&row.port)) {
-        by_port.entry((&row.port, row.ip)).or_default().push(row);
+        follower_rows
+            .entry((&row.port, row.ip))
+            .or_default()
+            .push(row);
     }
 
-    let mut compared = Vec::new();
+    let mut comparisons = Vec::new();
     for (ip, source_binding) in source_bindings(rows, members) {
-        let source_age = source.and_then(|source| source.age_ms(ip));
+        let source_threshold = source.and_then(|source| source.age_ms(ip));
         for follower in &members.followers {
             if is_source(&follower.port) {
                 continue;
             }
             // If the address appears in several formats, prefer a row with a wrong MAC, then the
             // oldest.
-            let row = by_port
+            let row = follower_rows
                 .get(&(&*follower.port, ip))
                 .into_iter()
                 .flatten()
                 .copied()
                 .min_by_key(|row| (row.mac == Some(source_binding.mac), row.timestamp, row.uuid));
 
-            let age = follower.age_ms(ip);
-            let ages = Ages {
-                source: source_age,
-                follower: age,
-                cooldown: settings.cooldown(age),
+            let follower_threshold = follower.age_ms(ip);
+            let ages = AgeThresholds {
+                source: source_threshold,
+                follower: follower_threshold,
+                cooldown: settings.cooldown(follower_threshold),
             };
             let stored = row.map(StoredRow::from);
             let mut need = decide(
@@ -104,22 +107,25 @@ pub fn compare_rows<'a>(
                 ages,
                 now,
             );
+            // OVN creates and refreshes the rows of neighbours that are not copied to all
+            // followers.
             if matches!(need, Need::Insert | Need::Refresh(_)) && !members.is_for_all(ip) {
-                need = Need::Nothing(Skip::NotAsked, None);
+                let refresh_due_at = None;
+                need = Need::Nothing(Skip::NotAsked, refresh_due_at);
             }
 
-            compared.push(Compared {
+            comparisons.push(RowComparison {
                 ip,
                 mac: source_binding.mac,
                 follower,
                 row,
-                state: state(need, row, source_binding.mac),
+                state: row_state(need, row, source_binding.mac),
                 need,
                 source_binding: source_binding.clone(),
             });
         }
     }
-    compared
+    comparisons
 }
 
 /// Computes the operations that bring all followers in line with the source, sorted by neighbour
@@ -133,34 +139,34 @@ pub fn recompute<'a>(
     now: Now,
 ) -> Vec<RowOperation> {
     let rows: Vec<&BindingRow> = rows.into_iter().collect();
-    let operation = |compared: Compared<'_>| {
-        let timestamp = timestamp(
-            &compared.source_binding,
-            compared.ip,
-            compared.follower,
+    let to_operation = |comparison: RowComparison<'_>| {
+        let timestamp = timestamp_for_copy(
+            &comparison.source_binding,
+            comparison.ip,
+            comparison.follower,
             members,
             now,
         );
         let write = RowWrite::for_need(
-            compared.need,
-            compared.follower,
-            &compared.source_binding,
+            comparison.need,
+            comparison.follower,
+            &comparison.source_binding,
             timestamp,
         )?;
-        let reason = match compared.need {
+        let reason = match comparison.need {
             Need::Insert => Reason::Fill,
             Need::Correct(_) => Reason::Correction,
             Need::Refresh(_) | Need::Nothing(..) => Reason::Refresh,
         };
         Some(RowOperation::new(
-            &compared.follower.port,
-            compared.ip,
+            &comparison.follower.port,
+            comparison.ip,
             write,
             reason,
         ))
     };
-    let compared = compare_rows(&rows, members, settings, now);
-    compared.into_iter().filter_map(operation).collect()
+    let comparisons = compare_rows(&rows, members, settings, now);
+    comparisons.into_iter().filter_map(to_operation).collect()
 }
 
 /// The bindings that followers should have, from the source's newest readable rows.
@@ -179,7 +185,7 @@ fn source_bindings(
             }
         }
     }
-    newest_rows.retain(|ip, (_, mac)| members.refuse(*ip, *mac).is_none());
+    newest_rows.retain(|ip, (_, mac)| members.exclusion_reason(*ip, *mac).is_none());
     newest_rows
         .into_iter()
         .map(|(ip, (row, mac))| {
@@ -187,14 +193,14 @@ fn source_bindings(
                 row: row.uuid,
                 mac,
                 timestamp: row.timestamp,
-                text: Arc::clone(&row.ip_text),
+                ip_text: Arc::clone(&row.ip_text),
             };
             (ip, source_binding)
         })
         .collect()
 }
 
-fn state(need: Need, row: Option<&BindingRow>, mac: Mac) -> RowState {
+fn row_state(need: Need, row: Option<&BindingRow>, mac: Mac) -> RowState {
     match need {
         Need::Insert => RowState::Missing,
         Need::Correct(_) => RowState::Wrong,

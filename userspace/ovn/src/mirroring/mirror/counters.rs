@@ -28,13 +28,13 @@ impl<'de, K: Ord + DeserializeOwned> Deserialize<'de> for Counts<K> {
 }
 
 impl<K: Ord> Counts<K> {
-    pub(super) fn count(&mut self, key: K, times: u64) {
+    pub(super) fn add(&mut self, key: K, times: u64) {
         *self.0.entry(key).or_default() += times;
     }
 
     /// The count for one value; 0 if it was never counted.
     #[must_use]
-    pub fn of(&self, key: &K) -> u64 {
+    pub fn get(&self, key: &K) -> u64 {
         self.0.get(key).copied().unwrap_or(0)
     }
 

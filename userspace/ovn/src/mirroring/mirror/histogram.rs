@@ -113,8 +113,12 @@ impl From<HistogramJson> for Histogram {
         for bucket in &json.buckets {
             histogram.add_to_bucket(bucket.at_most.unwrap_or(u64::MAX), bucket.count);
         }
-        // One release omits the buckets. Synthesise two that reproduce its count and percentiles.
-        if let ([], Some(p50), Some(p99)) = (&*json.buckets, json.p50, json.p99) {
+        // JSON from one earlier release has no buckets. Synthesise two that reproduce its count and
+        // percentiles.
+        if json.buckets.is_empty()
+            && let Some(p50) = json.p50
+            && let Some(p99) = json.p99
+        {
             histogram.add_to_bucket(p50, json.count.div_ceil(2));
             histogram.add_to_bucket(p99, json.count / 2);
         }

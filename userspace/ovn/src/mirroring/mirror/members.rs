@@ -27,7 +27,7 @@ impl Member {
     /// Creates a member from a router. Returns `None` until northd has created the datapath that
     /// its bindings must reference.
     #[must_use]
-    pub fn of(router: &GatewayRouter) -> Option<Self> {
+    pub fn from_router(router: &GatewayRouter) -> Option<Self> {
         Some(Self {
             port: Arc::clone(&router.external_port),
             datapath: router.datapath?,
@@ -37,7 +37,7 @@ impl Member {
 
     /// Returns the age threshold for `ip`, or `None` if its binding never expires.
     pub(super) fn age_ms(&self, ip: IpAddr) -> Option<u64> {
-        let age = self.age.of(ip)?;
+        let age = self.age.for_address(ip)?;
         Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
     }
 }
@@ -71,8 +71,8 @@ pub struct GroupMembers {
     /// Addresses that are never mirrored because they belong to this node or to a node with static
     /// bindings.
     pub node_ips: Arc<BTreeSet<IpAddr>>,
-    /// Addresses that are not copied, because routers resolve them on demand. Their rows are still
-    /// corrected.
+    /// Addresses of nodes without static bindings. They are not copied, because routers resolve
+    /// them on demand, but their rows are still corrected.
     pub nodes: Arc<BTreeSet<IpAddr>>,
     /// Which followers get rows.
     pub recipients: Recipients,
@@ -82,7 +82,7 @@ impl GroupMembers {
     /// The members for a bridge's routers that have a datapath. This node's own addresses, which
     /// all routers share, are added to `node_ips`.
     #[must_use]
-    pub fn of(group: &BridgeGroup, node_ips: Arc<BTreeSet<IpAddr>>) -> Self {
+    pub fn for_group(group: &BridgeGroup, node_ips: Arc<BTreeSet<IpAddr>>) -> Self {
         let local_ips: BTreeSet<IpAddr> = group
             .node_addresses
             .iter()
@@ -92,11 +92,15 @@ impl GroupMembers {
         let node_ips = if local_ips.is_empty() {
             node_ips
         } else {
-            Arc::new(&*node_ips | &local_ips)
+            Arc::new(node_ips.union(&local_ips).copied().collect())
         };
         Self {
-            source: Member::of(&group.source),
-            followers: group.followers.iter().filter_map(Member::of).collect(),
+            source: Member::from_router(&group.source),
+            followers: group
+                .followers
+                .iter()
+                .filter_map(Member::from_router)
+                .collect(),
             on_link: Arc::clone(&group.on_link),
             node_ips,
             ..Self::default()
@@ -113,17 +117,17 @@ impl GroupMembers {
     }
 
     /// Returns whether `ip` should be copied to every follower. Outside `all` mode this only
-    /// applies to next hops, and it never applies to addresses in `nodes`. Does not check `refuse`
-    /// or the neighbour limit.
+    /// applies to next hops, and it never applies to addresses in `nodes`. Does not check
+    /// `exclusion_reason` or the neighbour limit.
     #[must_use]
     pub fn is_for_all(&self, ip: IpAddr) -> bool {
-        let is_for_all = self.recipients != Recipients::Askers || self.on_link.is_next_hop(ip);
-        is_for_all && !self.nodes.contains(&ip)
+        let mode_copies_ip = self.recipients != Recipients::Askers || self.on_link.is_next_hop(ip);
+        mode_copies_ip && !self.nodes.contains(&ip)
     }
 
     /// Returns the reason this binding must never be mirrored, if any.
     #[must_use]
-    pub fn refuse(&self, ip: IpAddr, mac: Mac) -> Option<Skip> {
+    pub fn exclusion_reason(&self, ip: IpAddr, mac: Mac) -> Option<Skip> {
         if self.node_ips.contains(&ip) {
             Some(Skip::NodeIp)
         } else if mac == Mac::BROADCAST || mac.is_zero() {
@@ -147,7 +151,7 @@ mod tests {
         let topology = Node::new(&[Network::default_network()]).topology();
         let group = topology.group("breth0").unwrap();
         let other: IpAddr = "172.18.0.4".parse().unwrap();
-        let members = GroupMembers::of(group, Arc::new([other].into()));
+        let members = GroupMembers::for_group(group, Arc::new([other].into()));
         let expected = ["172.18.0.3", "172.18.0.4", "fd00::3"].map(|text| text.parse().unwrap());
         assert_eq!(*members.node_ips, BTreeSet::from(expected));
     }

@@ -27,7 +27,7 @@ pub struct Settings {
     pub coalesce_ms: u64,
     /// The interval between full comparisons of all rows.
     pub compare_ms: u64,
-    /// Has no effect.
+    /// Has no effect, and only remains for compatibility.
     pub spread_ms: u64,
     /// Maximum number of neighbours copied to a follower, excluding next hops. Defaults to 250,000
     /// divided by the number of followers, clamped to between 100 and 4,000.
@@ -62,8 +62,8 @@ const MAX_ROWS: usize = 250_000;
 impl Settings {
     /// Returns the neighbour limit for the given number of followers.
     pub(super) fn neighbour_limit(&self, followers: usize) -> usize {
-        let max = (MAX_ROWS / followers.max(1)).clamp(100, 4_000);
-        self.neighbours.unwrap_or(max)
+        let default_limit = (MAX_ROWS / followers.max(1)).clamp(100, 4_000);
+        self.neighbours.unwrap_or(default_limit)
     }
 
     /// Returns the minimum interval in ms between refreshes or reinsertions of a row with age

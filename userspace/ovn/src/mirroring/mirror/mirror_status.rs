@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    counters::Counters, members::Recipients, mode::ModeStatus, neighbour_macs::Moving,
+    counters::Counters, members::Recipients, mode::ModeStatus, neighbour_macs::FlappingNeighbour,
     queue::QueueDepth,
 };
 
@@ -28,7 +28,7 @@ pub struct Status {
     pub left_out: usize,
     /// The first ten neighbours whose MAC keeps changing. Their changes may reach the followers
     /// late.
-    pub moving: Vec<Moving>,
+    pub moving: Vec<FlappingNeighbour>,
     /// The number of `MAC_Binding` rows across this bridge's routers.
     pub rows: usize,
     /// Which followers get rows.

@@ -5,13 +5,13 @@
 //! and sends the resulting transactions:
 //!
 //! 1. Call [`Mirror::upsert`] for each monitored row ([`COLUMNS`]). Once the monitor covers the
-//!    bridge's router ports, call [`Mirror::set_group`] and then [`Mirror::synced`].
+//!    bridge's router ports, call [`Mirror::set_group`] and then [`Mirror::on_synced`].
 //! 2. Call [`Mirror::take_batch`] until it returns `None`. Repeat after every event and at
 //!    [`Mirror::next_deadline`].
 //! 3. Send each batch as one transaction (see [`writer`](crate::mirroring::writer)). Apply any row
-//!    changes that precede the reply, then call [`Mirror::committed`] or [`Mirror::failed`].
-//! 4. If the connection drops, call [`Mirror::disconnected`]. After reconnecting, supply the rows
-//!    that changed, using [`Mirror::remove`] for deletions, and call [`Mirror::synced`] again.
+//!    changes that precede the reply, then call [`Mirror::on_commit`] or [`Mirror::on_failure`].
+//! 4. If the connection drops, call [`Mirror::on_disconnect`]. After reconnecting, supply the rows
+//!    that changed, using [`Mirror::remove`] for deletions, and call [`Mirror::on_synced`] again.
 
 mod admission;
 mod awaited_rows;
@@ -44,7 +44,7 @@ pub(crate) use binding_store::Table;
 pub use binding_write::{Batch, RowOperation, RowWrite};
 #[doc(hidden)]
 pub use compare::compare_rows;
-pub use compare::{Compared, RowState, recompute};
+pub use compare::{RowComparison, RowState, recompute};
 pub use counters::{BadRows, Counters, Counts};
 #[cfg(not(without_released))]
 pub(crate) use decide::plausible_timestamp;
@@ -56,8 +56,8 @@ pub use members::{GroupMembers, Member, Recipients};
 pub use mirror_settings::Settings;
 pub use mirror_status::{ClockState, Status};
 pub use mode::{MirrorTo, Mode, ModeStatus};
+pub use neighbour_macs::{FlappingNeighbour, NextHopMoved};
 pub(crate) use neighbour_macs::{MacEvent, Stray};
-pub use neighbour_macs::{Moving, NextHopMoved};
 pub use queue::QueueDepth;
 pub use reasons::{Reason, Skip};
 pub(crate) use router_rows::RouterRows;

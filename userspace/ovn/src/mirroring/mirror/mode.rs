@@ -10,10 +10,10 @@ use super::members::Recipients;
 /// An OVN release as year, month and patch level.
 type Release = (u32, u32, u32);
 
-/// The newest tested OVN branch. `UNTESTED` is the first version after it, since OVN's main branch
-/// uses patch level 90 following a release.
+/// The newest tested OVN branch. `FIRST_UNTESTED` is the first version after it, since OVN's main
+/// branch uses patch level 90 following a release.
 const NEWEST_TESTED: &str = "26.09";
-const UNTESTED: Release = (26, 9, 90);
+const FIRST_UNTESTED: Release = (26, 9, 90);
 
 /// Which followers get a new neighbour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -51,7 +51,7 @@ pub struct Mode {
     pub ovn_version: Option<Arc<str>>,
     /// Whether the bridge sends packet-ins.
     pub has_packet_ins: bool,
-    /// Has no effect.
+    /// Has no effect, and only remains for compatibility.
     pub drops_requests: bool,
 }
 
@@ -76,7 +76,8 @@ pub struct ModeStatus {
 }
 
 impl Mode {
-    /// Returns the recipients for this mode. Both arguments are ignored.
+    /// Returns the recipients for this mode. Both arguments are ignored, and only remain for
+    /// compatibility.
     #[must_use]
     pub fn recipients(&self, _rows: usize, _before: Recipients) -> Recipients {
         self.setting.recipients(self.has_packet_ins)
@@ -87,6 +88,7 @@ impl Mode {
         self.ovn_version.as_deref()?.trim().split('-').next()
     }
 
+    /// The OVN release in numeric form, or `None` if it is unknown or cannot be parsed.
     pub(crate) fn release_number(&self) -> Option<Release> {
         let mut parts = self.release()?.split('.');
         let mut number = || parts.next()?.parse::<u32>().ok();
@@ -96,14 +98,15 @@ impl Mode {
     /// A warning if OVN is newer than all tested releases.
     #[doc(hidden)]
     #[must_use]
-    pub fn untested(&self) -> Option<String> {
+    pub fn untested_version_warning(&self) -> Option<String> {
         let release = self.release()?;
-        (self.release_number()? >= UNTESTED).then(|| {
+        (self.release_number()? >= FIRST_UNTESTED).then(|| {
             format!("OVN {release} is untested: the newest tested release is {NEWEST_TESTED}")
         })
     }
 
-    /// Explains the choice of `recipients` for `status`.
+    /// Explains the choice of `recipients` for `status`. The two counts are ignored, and only
+    /// remain for compatibility.
     #[must_use]
     pub fn status(
         &self,
@@ -157,9 +160,14 @@ mod tests {
     #[test]
     fn untested_ovn_version_produces_warning() {
         for version in ["26.09.90", "27.03.0-22.0.0-90.1", "30.09.2"] {
-            assert!(auto(version).untested().unwrap().contains("is untested"));
+            assert!(
+                auto(version)
+                    .untested_version_warning()
+                    .unwrap()
+                    .contains("is untested")
+            );
         }
-        assert_eq!(auto("26.09.1").untested(), None);
+        assert_eq!(auto("26.09.1").untested_version_warning(), None);
     }
 
     #[test]
@@ -176,7 +184,7 @@ mod tests {
                 setting,
                 ..auto("26.03.1")
             };
-            let status = mode.status(setting.recipients(true), 0, 0);
+            let status = mode.status(setting.recipients(mode.has_packet_ins), 0, 0);
             assert_eq!(status.why, format!("followers get copies of {copies}"));
         }
     }

@@ -23,7 +23,7 @@ pub(super) enum Cause {
     /// A row is missing or wrong.
     Repair,
     /// A timer has fired, or a row or an age threshold has changed. A refresh may be due.
-    Settle,
+    Recheck,
     /// The periodic full comparison is due.
     Compare,
 }
@@ -36,7 +36,7 @@ impl From<Reason> for Cause {
             Reason::NewBinding => Self::NewBinding,
             Reason::MacChange => Self::MacChange,
             Reason::Backfill => Self::Backfill,
-            Reason::Refresh => Self::Settle,
+            Reason::Refresh => Self::Recheck,
             Reason::Drift => Self::Compare,
             Reason::Fill | Reason::PutBack | Reason::Correction => Self::Repair,
         }
@@ -49,7 +49,7 @@ impl Cause {
             Self::Requested | Self::NewBinding | Self::MacChange => Lane::Urgent,
             Self::Backfill => Lane::Backfill,
             Self::Repair => Lane::Repair,
-            Self::Settle | Self::Compare => Lane::Refresh,
+            Self::Recheck | Self::Compare => Lane::Refresh,
         }
     }
 
@@ -65,8 +65,8 @@ impl Cause {
 pub(super) enum Lane {
     /// A packet may be waiting for the rows.
     Urgent,
-    /// A follower is new, the agent has just started, or a binding is new while `requests_go_first`
-    /// is set.
+    /// A follower is new, the agent has just started, or a binding is new while
+    /// `resolves_on_demand` is set.
     Backfill,
     /// A row is missing or wrong.
     Repair,
@@ -83,7 +83,7 @@ enum End {
 
 /// A neighbour's entry in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Waiting {
+pub(super) struct QueueEntry {
     pub(super) cause: Cause,
     /// Evaluation resumes at this follower and covers all later ones.
     pub(super) from: Slot,
@@ -115,8 +115,8 @@ pub struct QueueDepth {
 pub(super) struct Queue {
     /// Whether routers resolve neighbours on demand. If so, new bindings are not urgent, because no
     /// packet is waiting for the copies.
-    pub(super) requests_go_first: bool,
-    waiting: BTreeMap<IpAddr, Waiting>,
+    pub(super) resolves_on_demand: bool,
+    waiting: BTreeMap<IpAddr, QueueEntry>,
     lanes: BTreeMap<Lane, BTreeMap<i64, IpAddr>>,
     /// Insertion counter, used as each entry's position. It is negated for entries pushed to the
     /// front.
@@ -145,7 +145,7 @@ impl Queue {
         self.waiting.is_empty()
     }
 
-    pub(super) fn get(&self, ip: IpAddr) -> Option<Waiting> {
+    pub(super) fn get(&self, ip: IpAddr) -> Option<QueueEntry> {
         self.waiting.get(&ip).copied()
     }
 
@@ -156,14 +156,14 @@ impl Queue {
     }
 
     /// Like [`push`](Self::push), but at the front of the lane.
-    pub(super) fn push_first(&mut self, ip: IpAddr, cause: Cause, from: Slot) {
+    pub(super) fn push_front(&mut self, ip: IpAddr, cause: Cause, from: Slot) {
         self.insert(ip, cause, from, End::Front);
     }
 
     /// Queues a neighbour, adding it at the given end of its lane.
     fn insert(&mut self, ip: IpAddr, cause: Cause, mut from: Slot, end: End) {
         let lane = match cause {
-            Cause::NewBinding if self.requests_go_first => Lane::Backfill,
+            Cause::NewBinding if self.resolves_on_demand => Lane::Backfill,
             _ => cause.lane(),
         };
         if let Some(existing) = self.waiting.get_mut(&ip) {
@@ -180,13 +180,13 @@ impl Queue {
             End::Back => self.insertions,
         };
         self.lanes.entry(lane).or_default().insert(position, ip);
-        let waiting = Waiting {
+        let entry = QueueEntry {
             cause,
             from,
             lane,
             position,
         };
-        self.waiting.insert(ip, waiting);
+        self.waiting.insert(ip, entry);
     }
 
     /// The neighbour at the front of a lane.
@@ -201,13 +201,13 @@ impl Queue {
 
     /// Records that a neighbour's rows have been evaluated for all followers before `from`.
     pub(super) fn resume_from(&mut self, ip: IpAddr, from: Slot) {
-        if let Some(waiting) = self.waiting.get_mut(&ip) {
-            waiting.from = from;
+        if let Some(entry) = self.waiting.get_mut(&ip) {
+            entry.from = from;
         }
     }
 
     pub(super) fn remove(&mut self, ip: IpAddr) {
-        if let Some(Waiting { lane, position, .. }) = self.waiting.remove(&ip)
+        if let Some(QueueEntry { lane, position, .. }) = self.waiting.remove(&ip)
             && let Some(lane) = self.lanes.get_mut(&lane)
         {
             lane.remove(&position);
@@ -217,14 +217,14 @@ impl Queue {
 
 /// Schedules the lanes so that a busy lane cannot starve the others.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct LaneScheduler {
     /// The number of consecutive transactions for the urgent lane.
     urgent_streak: u8,
     /// The number of turns that the other lanes have had.
     other_turns: u8,
 }
 
-impl Turns {
+impl LaneScheduler {
     const MAX_URGENT_STREAK: u8 = 15;
 
     /// Returns whether to serve the urgent lane next. It has priority, but yields one transaction
@@ -276,12 +276,12 @@ mod tests {
         let mut queue = Queue::default();
         let first = Slot::FIRST;
         let second = first.next();
-        queue.push(ip(1), Cause::Settle, second);
+        queue.push(ip(1), Cause::Recheck, second);
         queue.push(ip(1), Cause::MacChange, second);
         queue.push(ip(1), Cause::Repair, first);
         assert_eq!(queue.len(Lane::Refresh) + queue.len(Lane::Repair), 0);
-        let waiting = queue.get(ip(1)).unwrap();
-        assert_eq!((waiting.cause, waiting.from), (Cause::MacChange, first));
+        let entry = queue.get(ip(1)).unwrap();
+        assert_eq!((entry.cause, entry.from), (Cause::MacChange, first));
         assert_eq!(drain(&mut queue, Lane::Urgent), [ip(1)]);
         assert!(queue.is_empty() && queue.lanes.values().all(BTreeMap::is_empty));
     }
@@ -292,7 +292,7 @@ mod tests {
         for number in [3, 1, 2, 3] {
             queue.push(ip(number), Cause::Repair, Slot::FIRST);
         }
-        queue.push_first(ip(4), Cause::Repair, Slot::FIRST);
+        queue.push_front(ip(4), Cause::Repair, Slot::FIRST);
         assert_eq!(queue.last(Lane::Repair), Some(ip(2)));
         assert_eq!(drain(&mut queue, Lane::Repair), [4, 3, 1, 2].map(ip));
     }

@@ -1,4 +1,6 @@
 //! Assigns slots to a group's ports and computes the difference when its membership changes.
+//!
+//! A slot is the small integer that stands for a port in the mirror's table.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,9 +24,9 @@ pub(super) struct Group {
 
 /// The difference between the old and new membership.
 #[derive(Debug, Default)]
-pub(super) struct Regrouping {
+pub(super) struct MembershipChange {
     /// Removed followers, including routers that were recreated under the same name.
-    pub(super) gone: Vec<Slot>,
+    pub(super) removed: Vec<Slot>,
     /// The new followers, including those whose router was recreated.
     pub(super) added: Vec<Slot>,
     /// Existing followers whose age threshold changed.
@@ -38,7 +40,7 @@ pub(super) struct Regrouping {
 
 impl Group {
     /// Returns whether `slot` belongs to the source or a follower.
-    pub(super) fn has(&self, slot: Slot) -> bool {
+    pub(super) fn contains(&self, slot: Slot) -> bool {
         self.source == Some(slot) || self.followers.contains_key(&slot)
     }
 
@@ -47,7 +49,8 @@ impl Group {
         &mut self,
         mut members: GroupMembers,
         table: &mut Table,
-    ) -> Option<Regrouping> {
+    ) -> Option<MembershipChange> {
+        // Drop followers that repeat the source's port or an earlier follower's.
         let mut seen: BTreeSet<Arc<str>> = members
             .source
             .iter()
@@ -63,13 +66,13 @@ impl Group {
         let changed_node_ips = members
             .node_ips
             .symmetric_difference(&self.members.node_ips);
-        let mut change = Regrouping {
+        let mut change = MembershipChange {
             affects_all_rows: members.source != self.members.source
                 || members.on_link != self.members.on_link
                 || members.recipients != self.members.recipients
                 || members.nodes != self.members.nodes,
             changed_node_ips: changed_node_ips.copied().collect(),
-            ..Regrouping::default()
+            ..MembershipChange::default()
         };
         let source = members.source.as_ref();
         self.source = source.map(|source| table.intern_port(&source.port));
@@ -83,16 +86,16 @@ impl Group {
                         change.age_changed.push(slot);
                     }
                 }
-                other => {
-                    if other.is_some() {
-                        change.gone.push(slot);
-                    }
+                // The datapath differs, so the router was recreated under the same name.
+                Some(_) => {
+                    change.removed.push(slot);
                     change.added.push(slot);
                 }
+                None => change.added.push(slot),
             }
             self.followers.insert(slot, member.clone());
         }
-        change.gone.extend(old_followers.into_keys());
+        change.removed.extend(old_followers.into_keys());
         self.members = members;
         Some(change)
     }

@@ -1,5 +1,7 @@
 //! Rate-limits repairs to rows that other clients delete or change, so that the mirror does not
 //! fight them in a tight loop.
+//!
+//! A *hold* is the delay that applies to the next repair of one row.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -27,14 +29,20 @@ struct Hold {
 /// Repair delays for rows that another client deleted or changed. Only a few rows are held at any
 /// time.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Holds {
+pub(super) struct RepairHolds {
     rows: BTreeMap<Key, Hold>,
 }
 
-impl Holds {
+impl RepairHolds {
     /// Returns when the row may be inserted or corrected, or `None` if it may be written now.
     /// `pause_ms` is the minimum interval between corrections.
-    pub(super) fn until(&self, key: Key, need: Need, pause_ms: u64, now: Millis) -> Option<Millis> {
+    pub(super) fn held_until(
+        &self,
+        key: Key,
+        need: Need,
+        pause_ms: u64,
+        now: Millis,
+    ) -> Option<Millis> {
         let hold = self.rows.get(&key)?;
         let until = match need {
             Need::Insert => hold.reinsert_at?,

@@ -19,6 +19,7 @@ pub(crate) struct RouterRows<'a> {
 
 #[derive(Debug)]
 struct Router<'a> {
+    /// The index in the list passed to `RouterRows::new`. The source has index 0.
     position: usize,
     port: &'a Arc<str>,
     datapath: Option<Uuid>,

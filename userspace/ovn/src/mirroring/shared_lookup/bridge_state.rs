@@ -1,4 +1,6 @@
 //! Tracks OVN's flows on the integration bridge and derives the shared lookup's flows from them.
+//!
+//! The shared lookup lets a follower router without a MAC binding use the source router's binding.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -72,6 +74,7 @@ pub struct Lookup {
     ipv6_register: u8,
     /// The table and match of each monitor that `next_monitor` has returned.
     monitors: BTreeSet<(u8, Fields)>,
+    /// The cookie of each port's flow in `port_table`, which identifies its `Port_Binding` row.
     port_cookies: BTreeMap<PortKeys, Cookie>,
     bindings: BTreeMap<PortKeys, Bindings>,
     /// The routers on each external bridge, by bridge name.
@@ -104,17 +107,17 @@ impl Lookup {
                 .and_modify(|keys| *keys = None)
                 .or_insert(Some(*keys));
         }
-        let keys = |cookie| by_cookie.get(cookie).copied().flatten();
+        let keys_for_cookie = |cookie| by_cookie.get(cookie).copied().flatten();
 
         self.routers.clear();
         for (bridge, group) in groups {
-            let Some(source) = keys(&group.source) else {
+            let Some(source) = keys_for_cookie(&group.source) else {
                 continue;
             };
             let followers: BTreeMap<_, _> = group
                 .followers
                 .iter()
-                .filter_map(|(port, cookie)| Some((keys(cookie)?, Arc::clone(port))))
+                .filter_map(|(port, cookie)| Some((keys_for_cookie(cookie)?, Arc::clone(port))))
                 .collect();
             if !followers.is_empty() {
                 self.routers
@@ -127,14 +130,15 @@ impl Lookup {
     pub fn next_monitor(&mut self) -> Option<(u8, Fields)> {
         let whole_table = |table| (table, Fields::new());
         let sources = self.routers.values().map(|routers| routers.source.fields());
-        [
+        let mut wanted_monitors = [
             whole_table(self.port_table),
             (self.binding_table, miss_fields()),
         ]
         .into_iter()
         .chain(sources.map(|fields| (self.binding_table, fields)))
-        .chain([FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE, LEASE_TABLE].map(whole_table))
-        .find(|monitor| self.monitors.insert(monitor.clone()))
+        .chain([FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE, LEASE_TABLE].map(whole_table));
+        // Take the first one that has not been returned yet, and remember it.
+        wanted_monitors.find(|monitor| self.monitors.insert(monitor.clone()))
     }
 
     /// Applies a flow monitor's event or a packet-in. Returns whether the flows have to be planned
@@ -152,8 +156,10 @@ impl Lookup {
             }
         };
         match (flow.cookie, PortKeys::from_fields(&flow.fields)) {
+            // One of our own flows.
             (COOKIE | LEASE_COOKIE, _) if is_present => Ok(self.installed.insert(flow)),
             (COOKIE | LEASE_COOKIE, _) => Err(LookupError::FlowsDeleted),
+            // OVN's output flow for a port, which links the port's cookie to its tunnel keys.
             _ if flow.table == self.port_table => Ok(match PortKeys::from_output_flow(&flow) {
                 Some(keys) if is_present => {
                     self.port_cookies.insert(keys, flow.cookie) != Some(flow.cookie)
@@ -161,6 +167,7 @@ impl Lookup {
                 Some(keys) => self.port_cookies.remove(&keys).is_some(),
                 None => false,
             }),
+            // One of a source's MAC bindings.
             (_, Some(source)) if flow.table == self.binding_table => {
                 Ok(self.apply_binding(source, &flow, is_present))
             }
@@ -188,7 +195,8 @@ impl Lookup {
         std::mem::take(&mut self.meter_counts.is_exceeded)
     }
 
-    /// Returns whether the exceptions have changed.
+    /// Records a change to one of the source's binding flows. Returns whether that affects the
+    /// exceptions, the addresses whose binding followers must not share.
     fn apply_binding(&mut self, source: PortKeys, flow: &PipelineFlow, is_present: bool) -> bool {
         let Some((ip, register)) = matched_next_hop(&flow.fields) else {
             return false;
@@ -203,6 +211,7 @@ impl Lookup {
             (priority, true) => source_only.insert((ip, priority)),
             (priority, false) => source_only.remove(&(ip, priority)),
         };
+        // IPv6 exception flows must match the same registers as this OVN version.
         if ip.is_ipv6() && self.ipv6_register != register {
             self.ipv6_register = register;
             return true;
@@ -219,16 +228,17 @@ impl Lookup {
         if self.routers.is_empty() {
             return Err(LookupError::NoRouterFlows);
         }
-        let mut flows = BTreeSet::from(lookup_flows::common(self.binding_table));
+        let mut flows = BTreeSet::from(lookup_flows::common_flows(self.binding_table));
         flows.extend(lookup_flows::lease_and_spacer(self.binding_table));
         for (bridge, group) in groups {
             let Some(Routers { source, followers }) = self.routers.get(bridge) else {
                 continue;
             };
             for (keys, port) in followers {
-                flows.insert(lookup_flows::follower(*keys, *source));
+                flows.insert(lookup_flows::follower_flow(*keys, *source));
+                // A muted follower cannot receive rows, so its use of the lookup is not reported.
                 if !group.muted.contains(port) {
-                    flows.insert(lookup_flows::report(*keys));
+                    flows.insert(lookup_flows::report_flow(*keys));
                 }
             }
 
@@ -238,7 +248,7 @@ impl Lookup {
             }
             for (ip, mac) in exceptions {
                 let lookup = lookup_fields(*source, ip, self.ipv6_register);
-                flows.insert(lookup_flows::exception(lookup, mac));
+                flows.insert(lookup_flows::exception_flow(lookup, mac));
             }
         }
         Ok(flows)
@@ -261,11 +271,11 @@ impl Lookup {
             .iter()
             .filter(|flow| !wanted_keys.contains(&flow_key(flow)));
 
-        let is_due = |flow: &PipelineFlow| reinstall_all || !self.installed.contains(flow);
-        let has_additions = flows.iter().any(is_due);
+        let needs_install = |flow: &PipelineFlow| reinstall_all || !self.installed.contains(flow);
+        let has_additions = flows.iter().any(needs_install);
         let add = flows
             .iter()
-            .filter(|flow| is_due(flow) || (has_additions && flow.cookie == LEASE_COOKIE));
+            .filter(|flow| needs_install(flow) || (has_additions && flow.cookie == LEASE_COOKIE));
         (delete.collect(), add.collect())
     }
 
@@ -276,26 +286,27 @@ impl Lookup {
 
     /// Returns the `(external port, neighbour)` pairs that have qualified for their own row since
     /// the last call.
-    pub fn used_pairs(&mut self, now: Millis) -> Vec<(Arc<str>, IpAddr)> {
+    pub fn take_used_pairs(&mut self, now: Millis) -> Vec<(Arc<str>, IpAddr)> {
         let port = |keys| {
             self.routers
                 .values()
                 .find_map(|routers| routers.followers.get(&keys))
         };
         self.used
-            .take_lasting(now)
+            .take_qualified(now)
             .into_iter()
             .filter_map(|(keys, ip)| Some((Arc::clone(port(keys)?), ip)))
             .collect()
     }
 
     /// Builds a trace that verifies the installed flows, using one follower and a neighbour known
-    /// to its source. `random` serves as an address without a row. A fixed address would not work,
-    /// because any host could create a row for it.
+    /// to its source. `random_address` serves as an address without a row. A fixed address would
+    /// not work, because any host could create a row for it.
     #[must_use]
-    pub fn check(&self, random: u32) -> Option<Check> {
+    pub fn check(&self, random_address: u32) -> Option<Check> {
         let Routers { source, followers } = self.routers.values().next()?;
         let PortKeys { datapath, port } = followers.keys().next()?;
+        // Pick a learnt neighbour that has no exception flow.
         let lookup = self
             .bindings
             .get(source)
@@ -308,13 +319,14 @@ impl Lookup {
         // second skips the follower's own rows, and must reach the source's flow.
         let mut actions = format!("resubmit(,{})", self.binding_table);
         for (field, value) in lookup.iter().flatten() {
+            // Registers 0 to 7 hold the next hop.
             if let Field::Reg(number @ ..8) = field {
                 actions += &format!(",set_field:{value}->reg{number}");
             }
         }
         Some(Check {
             flow: format!(
-                "in_port=LOCAL,metadata={datapath},reg15={port},reg0={random},reg4={random}"
+                "in_port=LOCAL,metadata={datapath},reg15={port},reg0={random_address},reg4={random_address}"
             ),
             actions: format!("{actions},resubmit(,{FOLLOWER_TABLE})"),
             binding_table: self.binding_table,
@@ -332,6 +344,7 @@ pub struct Check {
     /// The actions that the trace begins with.
     pub actions: String,
     binding_table: u8,
+    /// Whether the trace includes a neighbour that the source has a binding for.
     has_neighbour: bool,
 }
 
@@ -340,13 +353,15 @@ impl Check {
     ///
     /// # Errors
     /// Fails if a lookup did not take the expected path.
-    pub fn judge(&self, trace: &str) -> Result<(), LookupError> {
+    pub fn verify(&self, trace: &str) -> Result<(), LookupError> {
+        // Each step of a trace starts with its table number, as in "66. reg0=...".
         let table = format!("{}. ", self.binding_table);
-        let is_reached = trace
+        let reaches_our_flow = trace
             .lines()
             .find(|line| line.trim_start().starts_with(&table))
             .is_some_and(|line| line.contains(&COOKIE.to_string()));
-        if is_reached && (!self.has_neighbour || trace.contains("->eth_dst")) {
+        let sets_destination_mac = trace.contains("->eth_dst");
+        if reaches_our_flow && (!self.has_neighbour || sets_destination_mac) {
             Ok(())
         } else {
             Err(LookupError::CheckFailed(self.binding_table))

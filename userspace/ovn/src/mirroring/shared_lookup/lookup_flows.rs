@@ -1,4 +1,5 @@
-//! Builds the flows that implement the shared lookup on the integration bridge.
+//! Builds the flows that implement the shared lookup on the integration bridge. They let a
+//! follower router that has no MAC binding for a neighbour use the source router's binding.
 //!
 //! | table | match | actions |
 //! | --- | --- | --- |
@@ -10,8 +11,13 @@
 //! | 202 | a follower's external port, and `eth.dst` is set now | metered packet-in |
 //! | 204 | a packet-out from the agent | the lease, which owns all of the above, and its spacer |
 //!
-//! The lease works like the steering lease; see that module for an explanation of the spacer. Table
-//! 203 is reserved for version 0.4.0, which would reject a foreign flow there after a rollback.
+//! An *exception* is an address for which followers must not use the source's binding.
+//!
+//! The *lease* is a flow that the agent keeps alive. When it times out, Open vSwitch deletes the
+//! flows that it owns. It works like the steering lease, whose module explains the *spacer* flow.
+//!
+//! Table 203 is reserved for version 0.4.0, which would reject a foreign flow there after a
+//! rollback.
 
 use std::collections::BTreeSet;
 
@@ -44,6 +50,8 @@ const FIRST_METER: u32 = 0x6e65_6900;
 const METERS: u32 = 31;
 
 const BROADCAST: u64 = 0xffff_ffff_ffff;
+const DEFAULT_PRIORITY: u16 = 1;
+const NO_REPORT_PRIORITY: u16 = 2;
 const EXCEPTION_PRIORITY: u16 = 2;
 
 pub(super) const FOLLOWER_TABLE: u8 = 200;
@@ -69,26 +77,27 @@ pub(super) fn miss_fields() -> Fields {
 }
 
 /// The flows that all routers share.
-pub(super) fn common(binding_table: u8) -> [PipelineFlow; 4] {
+pub(super) fn common_flows(binding_table: u8) -> [PipelineFlow; 4] {
     [
         flow(
             binding_table,
-            1,
+            DEFAULT_PRIORITY,
             miss_fields(),
             vec![Resubmit(FOLLOWER_TABLE)],
         ),
         flow(
             SOURCE_TABLE,
-            1,
+            DEFAULT_PRIORITY,
             Fields::new(),
             vec![Resubmit(binding_table)],
         ),
-        flow(REPORT_TABLE, 2, miss_fields(), Vec::new()),
+        // The source has no binding either, so there is nothing to report.
+        flow(REPORT_TABLE, NO_REPORT_PRIORITY, miss_fields(), Vec::new()),
         // A forged binding must not make a follower flood its packets. The follower resolves
         // instead.
         flow(
             REPORT_TABLE,
-            2,
+            NO_REPORT_PRIORITY,
             [(Field::EthDst, BROADCAST)].into(),
             vec![Set(Field::EthDst, 0)],
         ),
@@ -97,15 +106,26 @@ pub(super) fn common(binding_table: u8) -> [PipelineFlow; 4] {
 
 /// The lease and its spacer, which sorts directly after the lease.
 pub(super) fn lease_and_spacer(binding_table: u8) -> [PipelineFlow; 2] {
+    // Register 0 selects the flow: 0 for the lease and 1 for the spacer. A renewal hits both, which
+    // resets their idle timers. The `Owns` actions follow `Exit`, so they never run. They only make
+    // Open vSwitch delete our flows in those tables together with the lease.
     let step = Field::Reg(0);
     let mut actions = vec![Set(step, 1), Resubmit(LEASE_TABLE), Exit];
     for table in [binding_table, FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE] {
         actions.push(Owns(table, COOKIE));
     }
-    [(0, actions), (1, Vec::new())].map(|(value, actions)| PipelineFlow {
+    let lease_flow = |step_value, actions| PipelineFlow {
         cookie: LEASE_COOKIE,
-        ..flow(LEASE_TABLE, 1, [(step, value)].into(), actions)
-    })
+        ..flow(
+            LEASE_TABLE,
+            DEFAULT_PRIORITY,
+            [(step, step_value)].into(),
+            actions,
+        )
+    };
+    let lease = lease_flow(0, actions);
+    let spacer = lease_flow(1, Vec::new());
+    [lease, spacer]
 }
 
 /// Returns the flow's idle timeout in seconds, or 0 if it never times out.
@@ -124,12 +144,17 @@ pub fn idle_timeout(flow: &PipelineFlow) -> u16 {
 /// mid-2026, Open vSwitch applies such an instruction to the tenant's packet even inside a `clone`.
 /// In addition, `ovs-ctl restart` does not save meters, so it would fail to restore the bridge's
 /// flows.
-pub(super) fn report(follower: PortKeys) -> PipelineFlow {
-    let meter = meter(follower);
-    flow(REPORT_TABLE, 1, follower.fields(), vec![PacketIn { meter }])
+pub(super) fn report_flow(follower: PortKeys) -> PipelineFlow {
+    let meter = meter_id(follower);
+    flow(
+        REPORT_TABLE,
+        DEFAULT_PRIORITY,
+        follower.fields(),
+        vec![PacketIn { meter }],
+    )
 }
 
-pub(super) const fn meter(follower: PortKeys) -> u32 {
+pub(super) const fn meter_id(follower: PortKeys) -> u32 {
     FIRST_METER + (follower.datapath % METERS as u64) as u32
 }
 
@@ -158,7 +183,8 @@ pub const fn is_exception(table: u8, priority: u16) -> bool {
     table == SOURCE_TABLE && priority == EXCEPTION_PRIORITY
 }
 
-pub(super) fn follower(follower: PortKeys, source: PortKeys) -> PipelineFlow {
+/// The flow that repeats a follower's lookup with the source's keys, then restores its own.
+pub(super) fn follower_flow(follower: PortKeys, source: PortKeys) -> PipelineFlow {
     let actions = vec![
         Set(Field::Metadata, source.datapath),
         Set(OUTPORT, source.port),
@@ -167,16 +193,17 @@ pub(super) fn follower(follower: PortKeys, source: PortKeys) -> PipelineFlow {
         Set(OUTPORT, follower.port),
         Resubmit(REPORT_TABLE),
     ];
-    flow(FOLLOWER_TABLE, 1, follower.fields(), actions)
+    flow(FOLLOWER_TABLE, DEFAULT_PRIORITY, follower.fields(), actions)
 }
 
-pub(super) fn exception(lookup: Fields, mac: Option<Mac>) -> PipelineFlow {
-    let set =
+/// The flow that answers `lookup` with `mac`, or makes it miss if `mac` is `None`.
+pub(super) fn exception_flow(lookup: Fields, mac: Option<Mac>) -> PipelineFlow {
+    let set_destination =
         |Mac([a, b, c, d, e, f])| Set(Field::EthDst, u64::from_be_bytes([0, 0, a, b, c, d, e, f]));
     flow(
         SOURCE_TABLE,
         EXCEPTION_PRIORITY,
         lookup,
-        mac.into_iter().map(set).collect(),
+        mac.into_iter().map(set_destination).collect(),
     )
 }

@@ -49,6 +49,7 @@ impl PortKeys {
 pub fn port_table(flows: &[PipelineFlow]) -> Option<(u8, PortKeys)> {
     let table_and_keys =
         |flow: &PipelineFlow| Some((flow.table, PortKeys::from_output_flow(flow)?));
+    // If several tables match on these keys, the logical-to-physical table is the last of them.
     flows.iter().filter_map(table_and_keys).max()
 }
 
@@ -111,9 +112,13 @@ pub(super) fn packet_next_hop(fields: &Fields, ipv6_register: u8) -> Option<IpAd
 pub(super) fn lookup_fields(port: PortKeys, ip: IpAddr, ipv6_register: u8) -> Fields {
     let mut fields = port.fields();
     match ip {
-        IpAddr::V4(ip) => fields.extend([(Field::Reg(0), ip.to_bits().into())]),
+        IpAddr::V4(ip) => {
+            fields.insert(Field::Reg(0), ip.to_bits().into());
+        }
         IpAddr::V6(ip) => {
-            for (number, word) in (ipv6_register..).zip(ip.octets().as_chunks().0) {
+            let octets = ip.octets();
+            let (words, _) = octets.as_chunks();
+            for (number, word) in (ipv6_register..).zip(words) {
                 fields.insert(Field::Reg(number), u32::from_be_bytes(*word).into());
             }
         }

@@ -22,11 +22,20 @@ const FOLLOWER: PortKeys = PortKeys {
     datapath: 7,
     port: 3,
 };
+const SOURCE_COOKIE: u64 = 1;
+const FOLLOWER_COOKIE: u64 = 2;
+const OTHER_PORT_COOKIE: u64 = 3;
+const UNRELATED_COOKIE: u64 = 9;
 const PORT_TABLE: u8 = 65;
 const BINDING_TABLE: u8 = 66;
+/// The first register of an IPv6 next hop. Some OVN versions use register 0 instead.
+const IPV6_REGISTER: u8 = 4;
+const STATIC_BINDING_PRIORITY: u16 = 150;
+const ETH_TYPE_IPV4: u64 = 0x0800;
+const ETH_TYPE_IPV6: u64 = 0x86dd;
 const START: Millis = Millis(0);
 
-fn port(cookie: u64, keys: PortKeys) -> PipelineFlow {
+fn port_flow(cookie: u64, keys: PortKeys) -> PipelineFlow {
     PipelineFlow {
         table: PORT_TABLE,
         priority: 100,
@@ -36,24 +45,27 @@ fn port(cookie: u64, keys: PortKeys) -> PipelineFlow {
     }
 }
 
-fn binding(keys: PortKeys, ip: &str, register: u8) -> PipelineFlow {
+fn binding_flow(keys: PortKeys, ip: &str, register: u8) -> PipelineFlow {
     PipelineFlow {
         table: BINDING_TABLE,
         fields: lookup_fields(keys, ip.parse().unwrap(), register),
-        ..port(9, keys)
+        ..port_flow(UNRELATED_COOKIE, keys)
     }
 }
 
 fn setup() -> (Lookup, Groups) {
     let group = Group {
-        source: Cookie(1),
-        followers: [("blue".into(), Cookie(2))].into(),
+        source: Cookie(SOURCE_COOKIE),
+        followers: [("blue".into(), Cookie(FOLLOWER_COOKIE))].into(),
         exceptions: Exceptions::new(),
         muted: [].into(),
     };
     let mut lookup = Lookup::new(PORT_TABLE, BINDING_TABLE);
     let groups = [("br-ex".into(), group)].into();
-    for flow in [port(1, SOURCE), port(2, FOLLOWER)] {
+    for flow in [
+        port_flow(SOURCE_COOKIE, SOURCE),
+        port_flow(FOLLOWER_COOKIE, FOLLOWER),
+    ] {
         lookup.apply(Present(flow), START).unwrap();
     }
     lookup.set_groups(&groups);
@@ -67,18 +79,19 @@ fn source_with_missing_reused_or_ambiguous_key_is_skipped() {
         port: 2,
     };
     for event in [
-        Deleted(port(1, SOURCE)),
-        Present(port(3, SOURCE)),
-        Present(port(1, other)),
+        Deleted(port_flow(SOURCE_COOKIE, SOURCE)),
+        Present(port_flow(OTHER_PORT_COOKIE, SOURCE)),
+        Present(port_flow(SOURCE_COOKIE, other)),
     ] {
         let (mut lookup, groups) = setup();
         assert!(
             lookup
                 .flows(&groups)
                 .unwrap()
-                .contains(&lookup_flows::follower(FOLLOWER, SOURCE))
+                .contains(&lookup_flows::follower_flow(FOLLOWER, SOURCE))
         );
-        assert_eq!(lookup.apply(event, START), Ok(true));
+        let needs_replan = lookup.apply(event, START);
+        assert_eq!(needs_replan, Ok(true));
         lookup.set_groups(&groups);
         assert_eq!(lookup.flows(&groups), Err(LookupError::NoRouterFlows));
     }
@@ -89,15 +102,16 @@ fn static_binding_is_excluded_in_every_register_layout() {
     for (ip, register) in [("10.0.0.1", 0), ("fd00::1", 0), ("fd00::1", 4)] {
         let (mut lookup, groups) = setup();
         let flow = PipelineFlow {
-            priority: 150,
-            ..binding(SOURCE, ip, register)
+            priority: STATIC_BINDING_PRIORITY,
+            ..binding_flow(SOURCE, ip, register)
         };
-        assert_eq!(lookup.apply(Present(flow.clone()), START), Ok(true));
+        let needs_replan = lookup.apply(Present(flow.clone()), START);
+        assert_eq!(needs_replan, Ok(true));
         assert!(
             lookup
                 .flows(&groups)
                 .unwrap()
-                .contains(&lookup_flows::exception(flow.fields, None))
+                .contains(&lookup_flows::exception_flow(flow.fields, None))
         );
     }
 }
@@ -105,13 +119,13 @@ fn static_binding_is_excluded_in_every_register_layout() {
 #[test]
 fn occupied_table_is_rejected() {
     let flow = PipelineFlow {
-        table: 201,
-        ..port(9, SOURCE)
+        table: lookup_flows::SOURCE_TABLE,
+        ..port_flow(UNRELATED_COOKIE, SOURCE)
     };
     let (mut lookup, _) = setup();
     assert_eq!(
         lookup.apply(Present(flow), START),
-        Err(LookupError::TableTaken(201))
+        Err(LookupError::TableTaken(lookup_flows::SOURCE_TABLE))
     );
 }
 
@@ -119,13 +133,17 @@ fn occupied_table_is_rejected() {
 /// are omitted, as in Open vSwitch.
 fn packet_in(lookup: &mut Lookup, ip: &str) -> PipelineEvent {
     lookup
-        .apply(Present(binding(SOURCE, ip, 4)), START)
+        .apply(Present(binding_flow(SOURCE, ip, IPV6_REGISTER)), START)
         .unwrap();
-    let mut fields = binding(FOLLOWER, ip, 4).fields;
+    let mut fields = binding_flow(FOLLOWER, ip, IPV6_REGISTER).fields;
     fields.retain(|_, value| *value != 0);
     fields.insert(
         Field::EthType,
-        if ip.contains(':') { 0x86dd } else { 0x0800 },
+        if ip.contains(':') {
+            ETH_TYPE_IPV6
+        } else {
+            ETH_TYPE_IPV4
+        },
     );
     PacketIn(fields)
 }
@@ -138,11 +156,11 @@ fn only_repeated_use_qualifies_for_row() {
         for at in [0, 1_000, 3_000] {
             lookup.apply(packet.clone(), Millis(at)).unwrap();
         }
-        assert_eq!(lookup.used_pairs(Millis(20_000)), []);
+        assert_eq!(lookup.take_used_pairs(Millis(20_000)), []);
         lookup.apply(packet, Millis(30_000)).unwrap();
         let pair = ("blue".into(), ip.parse().unwrap());
-        assert_eq!(lookup.used_pairs(Millis(30_000)), [pair]);
-        assert_eq!(lookup.used_pairs(Millis(33_000)), []);
+        assert_eq!(lookup.take_used_pairs(Millis(30_000)), [pair]);
+        assert_eq!(lookup.take_used_pairs(Millis(33_000)), []);
     }
 }
 
@@ -150,12 +168,13 @@ fn only_repeated_use_qualifies_for_row() {
 fn stream_at_meter_rate_qualifies_after_two_seconds() {
     let (mut lookup, _) = setup();
     let packet = packet_in(&mut lookup, "10.0.0.1");
+    // The most that the meter allows: a burst of 20 packets, then one every 50 ms.
     let burst = std::iter::repeat_n(0, 20);
     for at in burst.chain((50..=2_000).step_by(50)) {
-        assert_eq!(lookup.used_pairs(Millis(at)), []);
+        assert_eq!(lookup.take_used_pairs(Millis(at)), []);
         lookup.apply(packet.clone(), Millis(at)).unwrap();
     }
-    assert_eq!(lookup.used_pairs(Millis(2_000)).len(), 1);
+    assert_eq!(lookup.take_used_pairs(Millis(2_000)).len(), 1);
     assert!(!lookup.take_meter_exceeded());
     for _ in 0..50 {
         lookup.apply(packet.clone(), Millis(2_001)).unwrap();
@@ -172,7 +191,7 @@ fn muted_follower_uses_lookup_without_meter() {
     }
     let flows = lookup.flows(&groups).unwrap();
     assert!(meters(&flows).is_empty());
-    assert!(flows.contains(&lookup_flows::follower(FOLLOWER, SOURCE)));
+    assert!(flows.contains(&lookup_flows::follower_flow(FOLLOWER, SOURCE)));
 }
 
 #[test]
@@ -180,10 +199,11 @@ fn additions_end_with_lease_and_spacer() {
     let (mut lookup, groups) = setup();
     let flows = lookup.flows(&groups).unwrap();
     lookup.installed = flows.clone();
-    assert_eq!(lookup.changes(&flows, false), (vec![], vec![]));
-    let report = lookup_flows::report(FOLLOWER);
+    let reinstall_all = false;
+    assert_eq!(lookup.changes(&flows, reinstall_all), (vec![], vec![]));
+    let report = lookup_flows::report_flow(FOLLOWER);
     lookup.installed.remove(&report);
     let [lease, spacer] = lookup_flows::lease_and_spacer(BINDING_TABLE);
-    let (_, additions) = lookup.changes(&flows, false);
+    let (_, additions) = lookup.changes(&flows, reinstall_all);
     assert_eq!(additions, [&report, &lease, &spacer]);
 }

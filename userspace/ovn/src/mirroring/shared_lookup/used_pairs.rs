@@ -1,5 +1,8 @@
 //! Analyses the lookup's packet-ins to find the (follower, neighbour) pairs that are used enough to
 //! need their own row.
+//!
+//! A follower router without a `MAC_Binding` row borrows the source router's binding through the
+//! shared lookup. Each such packet also triggers a rate-limited packet-in to the agent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,25 +10,25 @@ use std::{
 };
 
 use super::{
-    lookup_flows::{METER_RATE, meter},
+    lookup_flows::{METER_RATE, meter_id},
     ovn_flows::PortKeys,
 };
 use crate::base::time::Millis;
 
 /// A pair needs a row if it is still in use this long after its first packet. This keeps scans from
 /// creating rows.
-const LASTING_MS: u64 = 5_000;
+const MIN_USAGE_MS: u64 = 5_000;
 /// A pair also needs a row after this many packet-ins (the meter's burst plus two seconds at its
 /// rate). Until then, such a stream crowds out slower streams on the same meter.
 const MAX_PACKET_INS: u32 = 3 * METER_RATE;
 /// How long a pair's first use is remembered.
-const MEMORY_MS: u64 = 300_000;
+const RETENTION_MS: u64 = 300_000;
 /// Maximum number of neighbours tracked per follower.
 const MAX_NEIGHBOURS: usize = 4_096;
 const SECOND_MS: u64 = 1_000;
 
 #[derive(Debug)]
-struct Use {
+struct Usage {
     first_seen: Millis,
     packet_ins: u32,
 }
@@ -33,8 +36,8 @@ struct Use {
 /// The neighbours that each follower has reached through the lookup.
 #[derive(Debug, Default)]
 pub(super) struct UsedPairs {
-    neighbours: BTreeMap<PortKeys, BTreeMap<IpAddr, Use>>,
-    lasting: BTreeSet<(PortKeys, IpAddr)>,
+    neighbours: BTreeMap<PortKeys, BTreeMap<IpAddr, Usage>>,
+    qualified: BTreeSet<(PortKeys, IpAddr)>,
 }
 
 impl UsedPairs {
@@ -43,23 +46,23 @@ impl UsedPairs {
         if neighbours.len() >= MAX_NEIGHBOURS && !neighbours.contains_key(&ip) {
             neighbours.pop_first();
         }
-        let usage = neighbours.entry(ip).or_insert(Use {
+        let usage = neighbours.entry(ip).or_insert(Usage {
             first_seen: now,
             packet_ins: 0,
         });
         usage.packet_ins = usage.packet_ins.saturating_add(1);
-        if now.since(usage.first_seen) >= LASTING_MS || usage.packet_ins >= MAX_PACKET_INS {
-            self.lasting.insert((follower, ip));
+        if now.since(usage.first_seen) >= MIN_USAGE_MS || usage.packet_ins >= MAX_PACKET_INS {
+            self.qualified.insert((follower, ip));
         }
     }
 
     /// Returns the pairs that have qualified for a row since the last call.
-    pub(super) fn take_lasting(&mut self, now: Millis) -> BTreeSet<(PortKeys, IpAddr)> {
+    pub(super) fn take_qualified(&mut self, now: Millis) -> BTreeSet<(PortKeys, IpAddr)> {
         self.neighbours.retain(|_, neighbours| {
-            neighbours.retain(|_, usage| now.since(usage.first_seen) < MEMORY_MS);
+            neighbours.retain(|_, usage| now.since(usage.first_seen) < RETENTION_MS);
             !neighbours.is_empty()
         });
-        std::mem::take(&mut self.lasting)
+        std::mem::take(&mut self.qualified)
     }
 }
 
@@ -78,7 +81,7 @@ impl MeterCounts {
             self.window_start = now;
             self.counts.clear();
         }
-        let count = self.counts.entry(meter(follower)).or_default();
+        let count = self.counts.entry(meter_id(follower)).or_default();
         *count += 1;
         // In one second, a working meter allows at most its burst plus its rate.
         if *count > 2 * METER_RATE {

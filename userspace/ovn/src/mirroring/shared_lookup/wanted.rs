@@ -1,4 +1,7 @@
 //! Describes which routers should share a lookup on each bridge, and the lookup's reported status.
+//!
+//! With a shared lookup, a follower router that has no MAC binding for a neighbour uses the binding
+//! of the bridge's source router.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},

@@ -15,7 +15,7 @@ use crate::ids::Mac;
 /// The desired state of the followers' static bindings for an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Wanted {
+pub enum WantedBinding {
     /// Every follower should have a row with this MAC.
     Binding(Mac),
     /// Leave existing rows unchanged. The address belongs to a node whose MAC is unknown,
@@ -56,15 +56,18 @@ impl Claims {
     pub(super) fn into_bindings(
         self,
         warnings: &mut BTreeSet<Warning>,
-    ) -> BTreeMap<IpAddr, Wanted> {
+    ) -> BTreeMap<IpAddr, WantedBinding> {
         let bindings = self.0.into_iter().map(|(ip, claim)| {
             if claim.macs.len() > 1 {
                 let nodes = claim.claimants.into_iter().collect();
                 warnings.insert(Warning::Conflict { ip, nodes });
-                return (ip, Wanted::Keep);
+                return (ip, WantedBinding::Keep);
             }
             let mac_if_known = claim.macs.first().copied().flatten();
-            (ip, mac_if_known.map_or(Wanted::Keep, Wanted::Binding))
+            (
+                ip,
+                mac_if_known.map_or(WantedBinding::Keep, WantedBinding::Binding),
+            )
         });
         bindings.collect()
     }

@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Failover, StaticBindings, Wanted, WantedBindings};
+use super::{Failover, StaticBindings, WantedBinding, WantedBindings};
 use crate::ids::Mac;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,13 +33,20 @@ enum State {
 
 impl State {
     /// Returns whether new rows are withheld. Rows from an earlier run are kept.
-    const fn awaits_rows(self) -> bool {
+    const fn withholds_rows(self) -> bool {
         matches!(self, Self::Unknown | Self::Contradicted)
     }
 }
 
-/// Maps each node address on a bridge to the MAC in its Node object and its confirmation state.
-type Addresses = BTreeMap<IpAddr, (Option<Mac>, State)>;
+#[derive(Clone, Copy, Debug)]
+struct NodeAddress {
+    /// The MAC in the Node object, or `None` if it is unknown or disputed.
+    node_mac: Option<Mac>,
+    state: State,
+}
+
+/// The other nodes' addresses on one bridge.
+type Addresses = BTreeMap<IpAddr, NodeAddress>;
 
 /// Withholds static bindings until ARP or NDP confirms the MACs in the Node objects, since some
 /// fabrics answer with their own MAC. Holds one entry per node address.
@@ -47,54 +54,65 @@ type Addresses = BTreeMap<IpAddr, (Option<Mac>, State)>;
 #[derive(Clone, Debug, Default)]
 pub struct Confirmations {
     bridges: BTreeMap<Arc<str>, Addresses>,
-    /// Set by `plan` and cleared by [`inherit`](Self::inherit).
-    is_unchecked: bool,
+    /// Whether [`inherit`](Self::inherit) has yet to check the latest plan against existing rows.
+    needs_inherit: bool,
 }
 
 impl Confirmations {
-    /// Returns a copy of `wanted` with unconfirmed addresses set to `Wanted::Keep` and proxied
-    /// addresses removed.
+    /// Returns a copy of `wanted` with unconfirmed addresses set to `WantedBinding::Keep` and
+    /// proxied addresses removed.
     ///
-    /// On bridges where `has_rows` is true, one confirmed node is enough to enable rows for all
-    /// unresolved nodes in its IP family. This is disabled if any node is contradicted, because a
-    /// fabric may only proxy for nodes in other racks.
+    /// On bridges where `uses_static_rows` is true, one confirmed node is enough to enable rows for
+    /// all unresolved nodes in its IP family. This is disabled if any node is contradicted, because
+    /// a fabric may only proxy for nodes in other racks.
     pub fn plan(
         &mut self,
         wanted: &WantedBindings,
-        has_rows: impl Fn(&str) -> bool,
+        uses_static_rows: impl Fn(&str) -> bool,
     ) -> WantedBindings {
-        self.is_unchecked = true;
-        let mut previous = std::mem::take(&mut self.bridges);
+        self.needs_inherit = true;
+        let mut previous_by_bridge = std::mem::take(&mut self.bridges);
         let mut planned = wanted.clone();
         for (bridge, bindings) in &mut planned.bridges {
-            let previous = previous.remove(bridge).unwrap_or_default();
+            let previous = previous_by_bridge.remove(bridge).unwrap_or_default();
             // An IP family is represented by the result of `is_ipv4`.
             let families_with = |state| -> BTreeSet<bool> {
                 previous
                     .iter()
-                    .filter(|(_, (_, known))| *known == state)
+                    .filter(|(_, address)| address.state == state)
                     .map(|(ip, _)| ip.is_ipv4())
                     .collect()
             };
-            let indirect = &families_with(State::Contradicted) | &families_with(State::Proxied);
-            let direct = &families_with(State::Confirmed) - &indirect;
+            let suspect_families =
+                &families_with(State::Contradicted) | &families_with(State::Proxied);
+            let trusted_families = &families_with(State::Confirmed) - &suspect_families;
 
             let addresses = self.bridges.entry(Arc::clone(bridge)).or_default();
+            // Carry over each address's state, freeze unconfirmed addresses and drop proxied ones.
             bindings.bindings.retain(|ip, wanted| {
                 let mut state = previous
                     .get(ip)
-                    .map(|(_, state)| *state)
+                    .map(|address| address.state)
                     .unwrap_or_default();
-                if state == State::Unknown && direct.contains(&ip.is_ipv4()) && has_rows(bridge) {
+                if state == State::Unknown
+                    && trusted_families.contains(&ip.is_ipv4())
+                    && uses_static_rows(bridge)
+                {
                     state = State::Presumed;
                 }
                 let mac = match *wanted {
-                    Wanted::Binding(mac) => Some(mac),
-                    Wanted::Keep => None,
+                    WantedBinding::Binding(mac) => Some(mac),
+                    WantedBinding::Keep => None,
                 };
-                addresses.insert(*ip, (mac, state));
-                if state.awaits_rows() {
-                    *wanted = Wanted::Keep;
+                addresses.insert(
+                    *ip,
+                    NodeAddress {
+                        node_mac: mac,
+                        state,
+                    },
+                );
+                if state.withholds_rows() {
+                    *wanted = WantedBinding::Keep;
                 }
                 state != State::Proxied
             });
@@ -105,13 +123,13 @@ impl Confirmations {
     /// Trusts unconfirmed addresses that already have one of our static bindings. Call this once
     /// the rows are loaded. Returns whether `plan` must be called again.
     pub fn inherit(&mut self, rows: &StaticBindings) -> bool {
-        if !std::mem::take(&mut self.is_unchecked) {
+        if !std::mem::take(&mut self.needs_inherit) {
             return false;
         }
         let mut is_changed = false;
         for (bridge, addresses) in &mut self.bridges {
-            for (ip, (_, state)) in addresses {
-                if state.awaits_rows() && rows.has_our_row(bridge, *ip) {
+            for (ip, NodeAddress { state, .. }) in addresses {
+                if state.withholds_rows() && rows.has_our_row(bridge, *ip) {
                     *state = State::Presumed;
                     is_changed = true;
                 }
@@ -137,34 +155,39 @@ impl Confirmations {
             return false;
         };
         let resolved = |ip| resolved(ip).into_iter().flatten();
-        let next_hops: BTreeSet<Mac> = next_hops.flat_map(resolved).collect();
+        let next_hop_macs: BTreeSet<Mac> = next_hops.flat_map(resolved).collect();
 
         // Maps each potential proxy MAC to the node MACs it answers for.
         let mut proxied_nodes: BTreeMap<Mac, BTreeSet<Mac>> = BTreeMap::new();
         let mut is_changed = false;
-        for (ip, (node, state)) in &mut *addresses {
-            let Some(node) = *node else { continue };
-            for mac in resolved(*ip).filter(|mac| *mac != node) {
-                proxied_nodes.entry(mac).or_default().insert(node);
+        for (ip, NodeAddress { node_mac, state }) in &mut *addresses {
+            let Some(node_mac) = *node_mac else { continue };
+            for mac in resolved(*ip).filter(|mac| *mac != node_mac) {
+                proxied_nodes.entry(mac).or_default().insert(node_mac);
             }
-            let has_other = resolved(*ip).any(|mac| mac != node);
+            let has_other_mac = resolved(*ip).any(|mac| mac != node_mac);
             let next = match *state {
-                State::Unknown if has_other => State::Contradicted,
-                _ if !has_other && resolved(*ip).next().is_some() => State::Confirmed,
+                State::Unknown if has_other_mac => State::Contradicted,
+                _ if !has_other_mac && resolved(*ip).next().is_some() => State::Confirmed,
                 state => state,
             };
-            is_changed |= std::mem::replace(state, next) != next;
+            is_changed |= *state != next;
+            *state = next;
         }
 
+        // A failover to a MAC that also answers for other hosts reveals a proxy.
         for failover in failovers {
             if *failover.bridge != *bridge {
                 continue;
             }
-            let mut others = proxied_nodes.get(&failover.wire).into_iter().flatten();
-            let is_proxy =
-                next_hops.contains(&failover.wire) || others.any(|node| *node != failover.node);
-            if is_proxy && let Some((_, state)) = addresses.get_mut(&failover.ip) {
-                is_changed |= std::mem::replace(state, State::Proxied) != State::Proxied;
+            let answering_mac = failover.wire;
+            let node_object_mac = failover.node;
+            let mut node_macs = proxied_nodes.get(&answering_mac).into_iter().flatten();
+            let is_proxy = next_hop_macs.contains(&answering_mac)
+                || node_macs.any(|mac| *mac != node_object_mac);
+            if is_proxy && let Some(NodeAddress { state, .. }) = addresses.get_mut(&failover.ip) {
+                is_changed |= *state != State::Proxied;
+                *state = State::Proxied;
             }
         }
         is_changed
@@ -177,7 +200,7 @@ impl Confirmations {
             .get(bridge)
             .into_iter()
             .flatten()
-            .filter(|(_, known)| matches!(known, (Some(_), State::Unknown)))
+            .filter(|(_, address)| address.node_mac.is_some() && address.state == State::Unknown)
             .map(|(ip, _)| *ip)
     }
 
@@ -187,9 +210,12 @@ impl Confirmations {
         self.bridges
             .values()
             .flat_map(BTreeMap::values)
-            .filter(|(mac, _)| mac.is_some())
-            .filter(|(_, state)| {
-                matches!(state, State::Unknown | State::Contradicted | State::Proxied)
+            .filter(|address| address.node_mac.is_some())
+            .filter(|address| {
+                matches!(
+                    address.state,
+                    State::Unknown | State::Contradicted | State::Proxied
+                )
             })
             .count()
     }
@@ -213,8 +239,9 @@ mod tests {
         resolved: &[(&str, Mac)],
         failed_node: Option<(&str, Mac)>,
     ) -> Vec<String> {
+        let uses_static_rows = |_: &str| true;
         let wanted = wanted_bindings([binding(A, MAC_A), binding(B, MAC_B), binding(A6, MAC_A)]);
-        confirmations.plan(&wanted, |_| true);
+        confirmations.plan(&wanted, uses_static_rows);
         let failovers: Vec<_> = failed_node
             .map(|(ip, node)| Failover {
                 bridge: "breth0".into(),
@@ -224,20 +251,20 @@ mod tests {
             })
             .into_iter()
             .collect();
-        let mac = |ip: IpAddr| {
+        let resolution = |ip: IpAddr| {
             resolved
                 .iter()
                 .find(|(address, _)| *address == ip.to_string())
         };
         let next_hops = NEXT_HOP.parse().into_iter();
         confirmations.observe("breth0", next_hops, &failovers, |ip| {
-            [mac(ip).map(|(_, mac)| *mac), None]
+            [resolution(ip).map(|(_, mac)| *mac), None]
         });
-        let planned = confirmations.plan(&wanted, |_| true);
+        let planned = confirmations.plan(&wanted, uses_static_rows);
         planned.bridges["breth0"]
             .bindings
             .iter()
-            .filter(|(_, wanted)| **wanted != Wanted::Keep)
+            .filter(|(_, wanted)| **wanted != WantedBinding::Keep)
             .map(|(ip, _)| ip.to_string())
             .collect()
     }

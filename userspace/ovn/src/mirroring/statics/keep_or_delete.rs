@@ -5,38 +5,38 @@ use std::net::IpAddr;
 
 use super::{
     Mode, Owner, Reason, RowWrite, StaticRow, Treatment,
-    address_claims::Wanted,
+    address_claims::WantedBinding,
     known_ports::{Key, PortId},
     wanted::BridgeBindings,
 };
 use crate::{
     ids::Mac,
-    mirroring::writer::{Identified, Table},
+    mirroring::writer::{HasUuid, Table},
     ovsdb::Uuid,
 };
 
 /// The parts of a `Static_MAC_Binding` row that the agent stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Known {
+pub(crate) struct StoredRow {
     pub(crate) uuid: Uuid,
     /// The row's MAC; `None` if it cannot be parsed.
     pub(crate) mac: Option<Mac>,
     pub(crate) owner: Owner,
 }
 
-impl Known {
+impl StoredRow {
     fn is_ours_with(&self, mac: Mac) -> bool {
         self.owner == Owner::Ours && self.mac == Some(mac)
     }
 }
 
-impl Identified for Known {
+impl HasUuid for StoredRow {
     fn uuid(&self) -> Uuid {
         self.uuid
     }
 }
 
-impl From<&StaticRow> for Known {
+impl From<&StaticRow> for StoredRow {
     fn from(row: &StaticRow) -> Self {
         Self {
             uuid: row.uuid,
@@ -47,9 +47,12 @@ impl From<&StaticRow> for Known {
 }
 
 /// Returns the desired state for `ip` on a bridge, or `None` if its rows should be deleted. Returns
-/// [`Wanted::Keep`] if the bridge's nodes are unknown.
-pub(super) fn wanted_for(bridge: Option<&BridgeBindings>, ip: IpAddr) -> Option<Wanted> {
-    bridge.map_or(Some(Wanted::Keep), |bridge| {
+/// [`WantedBinding::Keep`] if the bridge's nodes are unknown.
+pub(super) fn wanted_on_bridge(
+    bridge: Option<&BridgeBindings>,
+    ip: IpAddr,
+) -> Option<WantedBinding> {
+    bridge.map_or(Some(WantedBinding::Keep), |bridge| {
         bridge.bindings.get(&ip).copied()
     })
 }
@@ -70,12 +73,12 @@ pub(super) enum Rule {
     Remove(Reason),
 }
 
-/// Selects the rule for one port and address. `wanted_binding` is the result of `wanted_for`, and
-/// `nodes_known` is false until a Node object has been read.
-pub(super) const fn rule(
+/// Selects the rule for one port and address. `wanted_binding` is the result of `wanted_on_bridge`,
+/// and `nodes_known` is false until a Node object has been read.
+pub(super) const fn choose_rule(
     treatment: Treatment,
     mode: Mode,
-    wanted_binding: Option<Wanted>,
+    wanted_binding: Option<WantedBinding>,
     nodes_known: bool,
 ) -> Rule {
     match (treatment, mode, wanted_binding) {
@@ -83,22 +86,24 @@ pub(super) const fn rule(
         (Treatment::Gone | Treatment::Recreated, ..) => Rule::Remove(Reason::Gone),
         (Treatment::Paused, ..) => Rule::Leave,
         (_, Mode::Withdraw, _) => Rule::Remove(Reason::Withdrawn),
+        // The default network's router is the source, so it learns the nodes' MACs itself.
         (Treatment::DefaultSource, ..) if nodes_known => Rule::Remove(Reason::DefaultSource),
-        (Treatment::DefaultSource, ..) | (_, _, Some(Wanted::Keep)) => Rule::Leave,
+        (Treatment::DefaultSource, ..) | (_, _, Some(WantedBinding::Keep)) => Rule::Leave,
         (_, _, None) => Rule::Remove(Reason::NoNode),
-        (Treatment::Follower, Mode::Write, Some(Wanted::Binding(mac))) => {
+        (Treatment::Follower, Mode::Write, Some(WantedBinding::Binding(mac))) => {
             Rule::Ensure { mac, insert: true }
         }
-        (_, _, Some(Wanted::Binding(mac))) => Rule::Ensure { mac, insert: false },
+        // Otherwise, correct existing rows without adding new ones.
+        (_, _, Some(WantedBinding::Binding(mac))) => Rule::Ensure { mac, insert: false },
     }
 }
 
 /// Returns the writes needed to apply `rule` to the rows for one port and address.
-pub(super) fn decide<'a>(
+pub(super) fn writes_for_rule<'a>(
     rule: Rule,
-    rows: impl Iterator<Item = &'a Known> + Clone,
+    rows: impl Iterator<Item = &'a StoredRow> + Clone,
 ) -> Vec<(RowWrite, Reason)> {
-    let delete = |row: &Known, reason| (RowWrite::Delete { uuid: row.uuid }, reason);
+    let delete = |row: &StoredRow, reason| (RowWrite::Delete { uuid: row.uuid }, reason);
     let ours = rows.clone().filter(|row| row.owner != Owner::Foreign);
     let delete_all = |reason| ours.clone().map(|row| delete(row, reason)).collect();
     let (mac, insert) = match rule {
@@ -112,8 +117,9 @@ pub(super) fn decide<'a>(
         return delete_all(Reason::Double);
     }
 
+    // Keep the correct row, or replace an incorrect one. All further rows are duplicates.
     let correct_row = ours.clone().find(|row| row.is_ours_with(mac));
-    let Some(first) = correct_row.or_else(|| ours.clone().next()) else {
+    let Some(primary_row) = correct_row.or_else(|| ours.clone().next()) else {
         return if insert {
             vec![(RowWrite::Insert { mac }, Reason::Missing)]
         } else {
@@ -122,22 +128,26 @@ pub(super) fn decide<'a>(
     };
     let mut writes: Vec<_> = ours
         .clone()
-        .filter(|row| row.uuid != first.uuid)
+        .filter(|row| row.uuid != primary_row.uuid)
         .map(|row| delete(row, Reason::Double))
         .collect();
     if correct_row.is_none() {
-        let reason = if first.mac == Some(mac) {
+        let reason = if primary_row.mac == Some(mac) {
+            // The MAC is right, but an earlier release wrote the row without our ownership mark.
             Reason::Unmarked
         } else {
             Reason::WrongMac
         };
-        writes.extend([delete(first, reason), (RowWrite::Insert { mac }, reason)]);
+        writes.extend([
+            delete(primary_row, reason),
+            (RowWrite::Insert { mac }, reason),
+        ]);
     }
     writes
 }
 
 /// Whether the monitored rows already contain the result of a write.
-pub(super) fn is_applied(table: &Table<PortId, Known>, key: Key, write: &RowWrite) -> bool {
+pub(super) fn is_applied(table: &Table<PortId, StoredRow>, key: Key, write: &RowWrite) -> bool {
     match write {
         RowWrite::Insert { mac } | RowWrite::Update { mac, .. } => table
             .rows_at(key.port, key.ip)

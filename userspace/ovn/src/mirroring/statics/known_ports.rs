@@ -82,8 +82,8 @@ impl Ports {
 
     /// Removes the port if it is unmanaged and empty.
     pub(super) fn remove_if_unused(&mut self, id: PortId) {
-        let idle = |port: &Port| port.target.is_none() && port.rows == 0;
-        if self.by_id.get(&id).is_some_and(idle)
+        let is_unused = |port: &Port| port.target.is_none() && port.rows == 0;
+        if self.by_id.get(&id).is_some_and(is_unused)
             && let Some(port) = self.by_id.remove(&id)
         {
             self.by_name.remove(&port.name);

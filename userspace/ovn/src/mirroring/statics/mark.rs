@@ -21,7 +21,7 @@ pub enum Owner {
     /// unchanged.
     Ours,
     /// An earlier neighsteer release, which did not mark its rows: see
-    /// [`claim_earlier`](super::claim_earlier).
+    /// [`claim_unmarked_rows`](super::claim_unmarked_rows).
     Earlier,
     /// Another program, or an unknown one. Such a row is never changed or deleted.
     Foreign,
@@ -53,9 +53,9 @@ pub(super) fn upper_case_mac(mac: Mac) -> String {
 }
 
 /// Determines a row's owner. It is only ours if its UUID is marked and its values are unmodified.
-pub(super) fn owner(uuid: Uuid, mac: Option<&str>, overrides: bool) -> Owner {
+pub(super) fn owner(uuid: Uuid, mac: Option<&str>, override_dynamic_mac: bool) -> Owner {
     match marked_mac(uuid) {
-        Some(ours) if overrides && mac == Some(&ours) => Owner::Ours,
+        Some(written_mac) if override_dynamic_mac && mac == Some(&written_mac) => Owner::Ours,
         _ => Owner::Foreign,
     }
 }
@@ -68,16 +68,20 @@ mod tests {
     fn ownership_requires_marked_uuid_and_unmodified_values() {
         let uuid = marked_uuid(Mac([2, 0x42, 0xac, 0x12, 0, 4]));
         assert!(uuid.to_string().ends_with("-8e65-a967-0242ac120004"));
-        let ours = Some("02:42:AC:12:00:04");
-        assert_eq!(owner(uuid, ours, true), Owner::Ours);
-        for (uuid, mac, overrides) in [
-            (Uuid::random(), ours, true),
-            (uuid, ours, false),
+        let our_mac = Some("02:42:AC:12:00:04");
+        assert_eq!(owner(uuid, our_mac, true), Owner::Ours);
+        for (uuid, mac, override_dynamic_mac) in [
+            (Uuid::random(), our_mac, true),
+            (uuid, our_mac, false),
             (uuid, Some("02:42:ac:12:00:04"), true),
             (uuid, Some("02:42:AC:12:00:05"), true),
             (uuid, None, true),
         ] {
-            assert_eq!(owner(uuid, mac, overrides), Owner::Foreign, "{mac:?}");
+            assert_eq!(
+                owner(uuid, mac, override_dynamic_mac),
+                Owner::Foreign,
+                "{mac:?}"
+            );
         }
     }
 }

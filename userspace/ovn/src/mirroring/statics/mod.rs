@@ -11,14 +11,17 @@
 //!    [`StaticBindings::set_targets`]. Pass the result of [`wanted()`] to
 //!    [`StaticBindings::set_wanted`].
 //! 2. Supply rows with [`StaticBindings::upsert`] and [`StaticBindings::remove`], and call
-//!    [`StaticBindings::synced`] once all are loaded.
+//!    [`StaticBindings::on_synced`] once all are loaded.
 //! 3. Call [`StaticBindings::take_batch`] until it returns `None`. Repeat after every event and at
 //!    [`StaticBindings::next_deadline`].
 //! 4. Send each batch as one transaction (see [`writer`](crate::mirroring::writer)). Apply any row
-//!    changes that precede the reply, then call [`StaticBindings::committed`] or
-//!    [`StaticBindings::failed`].
-//! 5. If the connection drops, call [`StaticBindings::disconnected`]. After reconnecting, supply
-//!    the rows that changed and call [`StaticBindings::synced`] again.
+//!    changes that precede the reply, then call [`StaticBindings::on_commit`] or
+//!    [`StaticBindings::on_failure`].
+//! 5. If the connection drops, call [`StaticBindings::on_disconnect`]. After reconnecting, supply
+//!    the rows that changed and call [`StaticBindings::on_synced`] again.
+//!
+//! Followers are the gateway routers that do not receive steered ARP and NDP traffic. The static
+//! rows let them reach other nodes without resolving them first.
 
 mod address_claims;
 mod confirm;
@@ -44,22 +47,22 @@ mod proptests;
 #[cfg(test)]
 mod tests;
 
-pub use address_claims::Wanted;
+pub use address_claims::WantedBinding;
 #[doc(hidden)]
 pub use confirm::Confirmations;
 #[cfg(test)]
-pub(crate) use keep_or_delete::Known;
-pub use machine::{InTheWay, StaticBindings};
+pub(crate) use keep_or_delete::StoredRow;
+pub use machine::{ConflictingRow, StaticBindings};
 pub use mark::{Owner, marked_mac, marked_uuid};
 pub use node_failover::{Failover, Failovers, Probe};
-pub use recompute::{in_the_way, recompute};
+pub use recompute::{conflicting_rows, recompute};
 pub use static_row::{COLUMNS, StaticRow, TABLE};
 pub use static_settings::{Mode, Settings};
 pub use static_status::Status;
 pub use static_write::{Batch, Reason, RowOperation, RowWrite};
-pub use strategy::{BOUND, Strategy, Why, northd_version, strategy};
+pub use strategy::{DEFAULT_ROW_LIMIT, Strategy, StrategyReason, northd_version, strategy};
 pub use targets::{Target, Treatment, targets};
-pub use unmarked_rows::claim_earlier;
+pub use unmarked_rows::claim_unmarked_rows;
 pub use wanted::{BridgeBindings, OwnNode, WantedBindings, own_node, rows_wanted, wanted};
 pub use warning::Warning;
 pub use write_counters::{Counters, Writes};

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Wanted, WantedBindings};
+use super::{WantedBinding, WantedBindings};
 use crate::{base::time::Millis, ids::Mac};
 
 /// Minimum delay after a probe before a new claim for the same address is probed.
@@ -40,7 +40,7 @@ struct Address {
     /// When the last claim was recorded or the Node object changed. Older claims are ignored.
     last_change: Option<Millis>,
     /// The earliest time at which a probe for a new claim may start.
-    next_probe: Millis,
+    hold_off_until: Millis,
     /// When the claimant's probe starts.
     due: Option<Millis>,
     /// Retries used for the last claim, as an index into [`RETRIES_MS`].
@@ -55,14 +55,14 @@ impl Address {
         key: Key,
         mac: Mac,
         at: Millis,
-        waiting: &mut BTreeSet<(Millis, Key)>,
+        probe_queue: &mut BTreeSet<(Millis, Key)>,
     ) {
         let due = self.due.map_or(at, |due| due.min(at));
         if let Some(previous) = self.due.replace(due) {
-            waiting.remove(&(previous, key.clone()));
+            probe_queue.remove(&(previous, key.clone()));
         }
         self.claimant = Some(mac);
-        waiting.insert((due, key));
+        probe_queue.insert((due, key));
     }
 }
 
@@ -80,7 +80,7 @@ pub struct Probe {
     /// claimant's.
     pub macs: Vec<Mac>,
     /// How many of `macs` held the address before the claim.
-    pub(crate) holders: usize,
+    pub(crate) holder_count: usize,
     claimant: Option<Mac>,
     started: Millis,
 }
@@ -104,45 +104,46 @@ pub struct Failover {
 pub struct Failovers {
     addresses: BTreeMap<Key, Address>,
     /// Claimed addresses, ordered by when their probe may start.
-    waiting: BTreeSet<(Millis, Key)>,
+    probe_queue: BTreeSet<(Millis, Key)>,
     running_probes: usize,
     /// New addresses whose existing rows [`inherit`](Self::inherit) has not checked yet.
-    unchecked: BTreeSet<Key>,
+    new_addresses: BTreeSet<Key>,
 }
 
 impl Failovers {
-    /// Watches the addresses in `wanted` on bridges where `has_rows` is true. Returns a copy of
-    /// `wanted` in which failed-over addresses use the MAC that actually answers.
+    /// Watches the addresses in `wanted` on bridges where `uses_static_rows` is true. Returns a
+    /// copy of `wanted` in which failed-over addresses use the MAC that actually answers.
     pub fn plan(
         &mut self,
         wanted: &WantedBindings,
-        has_rows: impl Fn(&str) -> bool,
+        uses_static_rows: impl Fn(&str) -> bool,
         now: Millis,
     ) -> WantedBindings {
         let mut previous = std::mem::take(&mut self.addresses);
         let mut wanted = wanted.clone();
         for (bridge, bindings) in &mut wanted.bridges {
-            if !has_rows(bridge) {
+            if !uses_static_rows(bridge) {
                 continue;
             }
             for (ip, binding) in &mut bindings.bindings {
-                let Wanted::Binding(mac) = binding else {
+                let WantedBinding::Binding(mac) = binding else {
                     continue;
                 };
                 let key = (Arc::clone(bridge), *ip);
                 if !previous.contains_key(&key) {
-                    self.unchecked.insert(key.clone());
+                    self.new_addresses.insert(key.clone());
                 }
                 let address = match previous.remove(&key) {
                     Some(address) if address.node_mac == *mac => address,
-                    known => Address {
+                    // The address is new, or its Node object now has a different MAC.
+                    outdated_entry => Address {
                         node_mac: *mac,
                         failover_mac: None,
                         is_inherited: false,
                         claimant: None,
                         // A change to the Node object supersedes all earlier claims.
-                        last_change: known.map(|_| now),
-                        next_probe: now,
+                        last_change: outdated_entry.map(|_| now),
+                        hold_off_until: now,
                         due: None,
                         retries: 0,
                     },
@@ -157,8 +158,8 @@ impl Failovers {
                 .get(key)
                 .is_some_and(|address| address.claimant.is_some())
         };
-        self.waiting.retain(|(_, key)| is_claimed(key));
-        self.unchecked
+        self.probe_queue.retain(|(_, key)| is_claimed(key));
+        self.new_addresses
             .retain(|key| self.addresses.contains_key(key));
         wanted
     }
@@ -171,7 +172,7 @@ impl Failovers {
     /// completes.
     pub fn inherit(&mut self, other_mac: impl Fn(&str, IpAddr, Mac) -> Option<Mac>) -> bool {
         let mut is_changed = false;
-        for key in std::mem::take(&mut self.unchecked) {
+        for key in std::mem::take(&mut self.new_addresses) {
             let (bridge, ip) = &key;
             let address = self.addresses.get_mut(&key);
             if let Some(address) = address.filter(|address| address.failover_mac.is_none())
@@ -180,7 +181,12 @@ impl Failovers {
                 address.failover_mac = Some(mac);
                 address.is_inherited = true;
                 let claimant = address.claimant.unwrap_or(mac);
-                address.schedule_probe(key, claimant, address.next_probe, &mut self.waiting);
+                address.schedule_probe(
+                    key,
+                    claimant,
+                    address.hold_off_until,
+                    &mut self.probe_queue,
+                );
                 is_changed = true;
             }
         }
@@ -215,7 +221,7 @@ impl Failovers {
         if is_new && !mac.is_multicast() && !mac.is_zero() {
             address.retries = 0;
             address.last_change = Some(at);
-            address.schedule_probe(key, mac, address.next_probe, &mut self.waiting);
+            address.schedule_probe(key, mac, address.hold_off_until, &mut self.probe_queue);
         }
     }
 
@@ -225,31 +231,36 @@ impl Failovers {
         if self.running_probes >= MAX_PROBES {
             return None;
         }
-        self.waiting.first().map(|(at, _)| *at)
+        self.probe_queue.first().map(|(at, _)| *at)
     }
 
-    /// Starts the next probe that is due. Pass its result to [`settle`](Self::settle).
+    /// Starts the next probe that is due. Pass its result to
+    /// [`on_probe_result`](Self::on_probe_result).
     pub fn take_probe(&mut self, now: Millis) -> Option<Probe> {
         if self.next_deadline()? > now {
             return None;
         }
-        let (_, key) = self.waiting.pop_first()?;
+        let (_, key) = self.probe_queue.pop_first()?;
         let address = self.addresses.get_mut(&key)?;
         let mut macs: Vec<_> = std::iter::once(address.node_mac)
             .chain(address.failover_mac)
             .collect();
-        let holders = macs.len();
+        let holder_count = macs.len();
         let claimant = address.claimant.take();
-        macs.extend(claimant.filter(|mac| !macs.contains(mac)));
+        if let Some(mac) = claimant
+            && !macs.contains(&mac)
+        {
+            macs.push(mac);
+        }
         address.due = None;
-        address.next_probe = now.after(HOLD_OFF_MS);
+        address.hold_off_until = now.after(HOLD_OFF_MS);
         self.running_probes += 1;
         let (bridge, ip) = key;
         Some(Probe {
             bridge,
             ip,
             macs,
-            holders,
+            holder_count,
             claimant,
             started: now,
         })
@@ -259,7 +270,7 @@ impl Failovers {
     /// `plan` must be called again.
     ///
     /// Unanswered probes are retried with backoff up to five times.
-    pub fn settle(&mut self, probe: &Probe, winner: Option<Mac>) -> bool {
+    pub fn on_probe_result(&mut self, probe: &Probe, winner: Option<Mac>) -> bool {
         self.running_probes = self.running_probes.saturating_sub(1);
         let key = (Arc::clone(&probe.bridge), probe.ip);
         // The Node object may have changed meanwhile.
@@ -280,7 +291,7 @@ impl Failovers {
             {
                 let ended = probe.started.after(PROBE_MS);
                 address.retries += 1;
-                address.schedule_probe(key, mac, ended.after(*pause), &mut self.waiting);
+                address.schedule_probe(key, mac, ended.after(*pause), &mut self.probe_queue);
             }
             // Without a reply, the Node object's MAC replaces the one inherited from an earlier
             // run's rows.
@@ -292,16 +303,18 @@ impl Failovers {
         if address.claimant == Some(winner) {
             address.claimant = None;
             if let Some(due) = address.due.take() {
-                self.waiting.remove(&(due, key));
+                self.probe_queue.remove(&(due, key));
             }
         }
 
-        let wire = if winner == address.node_mac {
+        let failover_mac = if winner == address.node_mac {
             None
         } else {
             Some(winner)
         };
-        std::mem::replace(&mut address.failover_mac, wire) != wire
+        let is_changed = address.failover_mac != failover_mac;
+        address.failover_mac = failover_mac;
+        is_changed
     }
 
     /// Returns the failovers that a probe has confirmed.
@@ -327,31 +340,42 @@ mod tests {
 
     const IP: &str = "172.18.0.4";
     const FORGED: Mac = Mac([2, 0, 0, 0, 0, 0x66]);
+    /// When an unanswered probe that started at 1 ms is retried: it lasts 600 ms, then waits 500.
+    const FIRST_RETRY_AT: u64 = 1_101;
+
+    fn all_bridges_use_static_rows(_bridge: &str) -> bool {
+        true
+    }
 
     /// Returns the planned binding, given that the Node object reports the MAC `node`.
-    fn planned_binding(failovers: &mut Failovers, node: Mac, now: u64) -> Wanted {
-        let wanted = failovers.plan(&wanted_bindings([binding(IP, node)]), |_| true, Millis(now));
+    fn planned_binding(failovers: &mut Failovers, node: Mac, now: u64) -> WantedBinding {
+        let wanted = failovers.plan(
+            &wanted_bindings([binding(IP, node)]),
+            all_bridges_use_static_rows,
+            Millis(now),
+        );
         wanted.bridges["breth0"].bindings[&IP.parse().unwrap()]
     }
 
     /// Claims the address for `mac` and runs any probe that is due. Returns the probed MACs.
-    fn claim(failovers: &mut Failovers, mac: Mac, now: u64, alive: &[Mac]) -> Vec<Mac> {
+    fn claim_and_probe(failovers: &mut Failovers, mac: Mac, now: u64, alive: &[Mac]) -> Vec<Mac> {
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), mac, Millis(now));
-        run(failovers, now, alive)
+        run_due_probe(failovers, now, alive)
     }
 
     /// Runs any probe that is due, with only the MACs in `alive` answering. Returns the probed
     /// MACs.
-    fn run(failovers: &mut Failovers, now: u64, alive: &[Mac]) -> Vec<Mac> {
+    fn run_due_probe(failovers: &mut Failovers, now: u64, alive: &[Mac]) -> Vec<Mac> {
         let Some(probe) = failovers.take_probe(Millis(now)) else {
             return Vec::new();
         };
         let winner = probe.macs.iter().position(|mac| alive.contains(mac));
-        failovers.settle(&probe, winner.map(|at| probe.macs[at]));
-        probe.macs[..=winner.unwrap_or(probe.macs.len() - 1)].to_vec()
+        failovers.on_probe_result(&probe, winner.map(|at| probe.macs[at]));
+        let last_probed = winner.unwrap_or(probe.macs.len() - 1);
+        probe.macs[..=last_probed].to_vec()
     }
 
-    fn started() -> Failovers {
+    fn watching_mac_a() -> Failovers {
         let mut failovers = Failovers::default();
         planned_binding(&mut failovers, MAC_A, 0);
         failovers
@@ -359,78 +383,83 @@ mod tests {
 
     #[test]
     fn winning_reply_does_not_trigger_second_probe() {
-        let mut failovers = started();
+        let mut failovers = watching_mac_a();
         let bridge = "breth0".into();
         let ip = IP.parse().unwrap();
         failovers.claim(&bridge, ip, MAC_B, Millis(1));
         let probe = failovers.take_probe(Millis(1)).unwrap();
         failovers.claim(&bridge, ip, MAC_B, Millis(130));
-        failovers.settle(&probe, Some(MAC_B));
+        failovers.on_probe_result(&probe, Some(MAC_B));
         assert_eq!(failovers.next_deadline(), None);
     }
 
     #[test]
     fn late_reported_claim_is_still_probed() {
-        let mut failovers = started();
-        claim(&mut failovers, FORGED, 1, &[]);
-        assert!(!run(&mut failovers, 1_101, &[MAC_B]).is_empty());
+        let mut failovers = watching_mac_a();
+        claim_and_probe(&mut failovers, FORGED, 1, &[]);
+        assert!(!run_due_probe(&mut failovers, FIRST_RETRY_AT, &[MAC_B]).is_empty());
         // The monitor reads a unicast reply only some time after its arrival.
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), MAC_B, Millis(700));
-        run(&mut failovers, 3_101, &[MAC_B]);
+        run_due_probe(&mut failovers, 3_101, &[MAC_B]);
         assert_eq!(
             planned_binding(&mut failovers, MAC_A, 3_101),
-            Wanted::Binding(MAC_B)
+            WantedBinding::Binding(MAC_B)
         );
     }
 
     #[test]
     fn forged_claims_trigger_one_probe_every_two_seconds() {
-        let mut failovers = started();
-        let sent = (1..10_000).flat_map(|now| claim(&mut failovers, FORGED, now, &[MAC_A, FORGED]));
+        let mut failovers = watching_mac_a();
+        let sent = (1..10_000)
+            .flat_map(|now| claim_and_probe(&mut failovers, FORGED, now, &[MAC_A, FORGED]));
         assert_eq!(sent.collect::<Vec<_>>(), [MAC_A; 5]);
         assert_eq!(
             planned_binding(&mut failovers, MAC_A, 10_000),
-            Wanted::Binding(MAC_A)
+            WantedBinding::Binding(MAC_A)
         );
         assert_eq!(failovers.active().count(), 0);
     }
 
     #[test]
     fn rows_follow_failover_and_failback() {
-        let mut failovers = started();
-        assert_eq!(claim(&mut failovers, MAC_B, 1, &[MAC_B]), [MAC_A, MAC_B]);
+        let mut failovers = watching_mac_a();
+        assert_eq!(
+            claim_and_probe(&mut failovers, MAC_B, 1, &[MAC_B]),
+            [MAC_A, MAC_B]
+        );
         assert_eq!(
             planned_binding(&mut failovers, MAC_A, 1),
-            Wanted::Binding(MAC_B)
+            WantedBinding::Binding(MAC_B)
         );
         assert_eq!(failovers.active().count(), 1);
 
-        let sent = claim(&mut failovers, FORGED, 3_000, &[MAC_B, FORGED]);
+        let sent = claim_and_probe(&mut failovers, FORGED, 3_000, &[MAC_B, FORGED]);
         assert!(!sent.contains(&FORGED), "{sent:?}");
         assert_eq!(
             planned_binding(&mut failovers, MAC_A, 3_000),
-            Wanted::Binding(MAC_B)
+            WantedBinding::Binding(MAC_B)
         );
 
-        claim(&mut failovers, MAC_A, 6_000, &[MAC_A, MAC_B]);
+        claim_and_probe(&mut failovers, MAC_A, 6_000, &[MAC_A, MAC_B]);
         assert_eq!(
             planned_binding(&mut failovers, MAC_A, 6_000),
-            Wanted::Binding(MAC_A)
+            WantedBinding::Binding(MAC_A)
         );
     }
 
     #[test]
     fn silent_claimant_is_retried_five_times_and_never_bound() {
-        let mut failovers = started();
-        assert_eq!(claim(&mut failovers, MAC_B, 1, &[]).len(), 2);
-        let retries = (2..60_000).filter(|now| !run(&mut failovers, *now, &[]).is_empty());
+        let mut failovers = watching_mac_a();
+        assert_eq!(claim_and_probe(&mut failovers, MAC_B, 1, &[]).len(), 2);
+        let retries =
+            (2..60_000).filter(|now| !run_due_probe(&mut failovers, *now, &[]).is_empty());
         assert_eq!(
             retries.collect::<Vec<_>>(),
             [1_101, 2_701, 5_301, 9_901, 18_501]
         );
         assert_eq!(
             planned_binding(&mut failovers, MAC_A, 60_000),
-            Wanted::Binding(MAC_A)
+            WantedBinding::Binding(MAC_A)
         );
         // Every read of the neighbour table reports the same frame again.
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), MAC_B, Millis(1));
@@ -439,49 +468,49 @@ mod tests {
 
     #[test]
     fn retry_picks_up_mac_that_answers_late() {
-        let mut failovers = started();
-        claim(&mut failovers, MAC_B, 1, &[]);
-        run(&mut failovers, 1_101, &[MAC_B]);
+        let mut failovers = watching_mac_a();
+        claim_and_probe(&mut failovers, MAC_B, 1, &[]);
+        run_due_probe(&mut failovers, FIRST_RETRY_AT, &[MAC_B]);
         assert_eq!(
-            planned_binding(&mut failovers, MAC_A, 1_101),
-            Wanted::Binding(MAC_B)
+            planned_binding(&mut failovers, MAC_A, FIRST_RETRY_AT),
+            WantedBinding::Binding(MAC_B)
         );
         assert_eq!(failovers.next_deadline(), None);
     }
 
     #[test]
     fn new_claim_bypasses_earlier_backoff() {
-        let mut failovers = started();
-        claim(&mut failovers, FORGED, 1, &[]);
+        let mut failovers = watching_mac_a();
+        claim_and_probe(&mut failovers, FORGED, 1, &[]);
         for now in 2..12_000 {
-            run(&mut failovers, now, &[]);
+            run_due_probe(&mut failovers, now, &[]);
         }
-        claim(&mut failovers, MAC_B, 12_000, &[MAC_B]);
+        claim_and_probe(&mut failovers, MAC_B, 12_000, &[MAC_B]);
         assert_eq!(
             planned_binding(&mut failovers, MAC_A, 12_000),
-            Wanted::Binding(MAC_B)
+            WantedBinding::Binding(MAC_B)
         );
         assert_eq!(failovers.next_deadline(), None);
     }
 
     #[test]
     fn inherited_mac_is_kept_until_probed() {
-        for (alive, mac, active_failovers) in [
+        for (alive, expected_mac, active_failovers) in [
             (&[MAC_B][..], MAC_B, 1),
             (&[MAC_A, MAC_B], MAC_A, 0),
             (&[], MAC_A, 0),
         ] {
-            let mut failovers = started();
+            let mut failovers = watching_mac_a();
             assert!(failovers.inherit(|_, _, _| Some(MAC_B)));
             assert_eq!(
                 planned_binding(&mut failovers, MAC_A, 1),
-                Wanted::Binding(MAC_B)
+                WantedBinding::Binding(MAC_B)
             );
             assert_eq!(failovers.active().count(), 0);
-            run(&mut failovers, 1, alive);
+            run_due_probe(&mut failovers, 1, alive);
             assert_eq!(
                 planned_binding(&mut failovers, MAC_A, 2),
-                Wanted::Binding(mac)
+                WantedBinding::Binding(expected_mac)
             );
             assert_eq!(failovers.active().count(), active_failovers);
             assert_eq!(failovers.next_deadline().is_some(), alive.is_empty());
@@ -490,7 +519,7 @@ mod tests {
 
     #[test]
     fn rows_are_not_inherited_after_node_update() {
-        let mut failovers = started();
+        let mut failovers = watching_mac_a();
         assert!(!failovers.inherit(|_, _, _| None));
         planned_binding(&mut failovers, MAC_B, 1);
         assert!(!failovers.inherit(|_, _, _| Some(MAC_A)));
@@ -498,20 +527,24 @@ mod tests {
 
     #[test]
     fn node_update_supersedes_earlier_claims() {
-        let mut failovers = started();
-        claim(&mut failovers, MAC_B, 1, &[MAC_B]);
+        let mut failovers = watching_mac_a();
+        claim_and_probe(&mut failovers, MAC_B, 1, &[MAC_B]);
         assert_eq!(
             planned_binding(&mut failovers, FORGED, 5_000),
-            Wanted::Binding(FORGED)
+            WantedBinding::Binding(FORGED)
         );
-        assert_eq!(claim(&mut failovers, MAC_B, 5_000, &[MAC_B]), []);
+        assert_eq!(claim_and_probe(&mut failovers, MAC_B, 5_000, &[MAC_B]), []);
     }
 
     #[test]
     fn concurrent_probes_are_limited() {
         let bindings = (1..=200).map(|host| binding(&format!("172.18.1.{host}"), MAC_A));
         let mut failovers = Failovers::default();
-        failovers.plan(&wanted_bindings(bindings), |_| true, Millis(0));
+        failovers.plan(
+            &wanted_bindings(bindings),
+            all_bridges_use_static_rows,
+            Millis(0),
+        );
         for (bridge, ip) in failovers.addresses().cloned().collect::<Vec<_>>() {
             failovers.claim(&bridge, ip, FORGED, Millis(1));
         }

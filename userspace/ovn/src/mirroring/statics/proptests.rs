@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use proptest::prelude::*;
 
 use super::{
-    Mode, RowOperation, Settings, Treatment, Wanted,
+    Mode, RowOperation, Settings, Treatment, WantedBinding,
     tests::{Harness, MAC_A, MAC_B, target, uuid, wanted_bindings},
 };
 use crate::{
@@ -28,6 +28,7 @@ const ADDRESSES: [&str; 7] = [
     "fd69::4",
     "unknown",
 ];
+/// Three gateway router ports, and one port that the agent must never touch.
 const PORTS: [&str; 4] = ["rtoe-GR_0", "rtoe-GR_1", "rtoe-GR_2", "rtos-node"];
 const TREATMENTS: [Treatment; 8] = [
     Treatment::Follower,
@@ -40,13 +41,14 @@ const TREATMENTS: [Treatment; 8] = [
     Treatment::Gone,
 ];
 
-/// One event of a generated history.
+/// One event of a generated history. `address`, `port` and `treatment` index the constants above.
+/// `wanted`, `mode` and `kind` index the choices in `World::step`.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     /// A node address is assigned a MAC, marked as `Keep`, or removed.
-    Node { address: usize, wanted: usize },
+    SetNodeAddress { address: usize, wanted: usize },
     /// The node inventory is lost or restored.
-    Inventory,
+    ToggleInventory,
     /// Another client writes a row. A `mac` of 0 means that the MAC is missing.
     ForeignWrite {
         port: usize,
@@ -55,53 +57,55 @@ enum Step {
         overrides: bool,
     },
     /// Another client deletes a row.
-    Delete { port: usize, address: usize },
+    ForeignDelete { port: usize, address: usize },
     /// A port's treatment changes, or the port is recreated.
-    Port { port: usize, treatment: usize },
+    SetTreatment { port: usize, treatment: usize },
     /// A port is deleted without notifying the agent.
     DeletePort { port: usize },
     /// The mode changes.
-    Mode { mode: usize },
+    SetMode { mode: usize },
     /// Time passes.
     Advance { ms: u32 },
     /// The driver reads some of what the server sends.
     Read { messages: usize },
     /// A transaction's outcome is delivered ahead of its row changes.
-    Overtake,
+    DeliverOutcomeEarly,
     /// The driver sends one transaction.
     Send,
     /// The connection drops and a new snapshot is loaded.
-    Reconnect { lose: usize },
+    Reconnect { lost_messages: usize },
     /// The next transaction is refused.
-    Refuse { kind: usize },
+    RefuseNext { kind: usize },
 }
 
+/// Generates one event. The number before each arrow is its relative weight.
 fn step() -> impl Strategy<Value = Step> {
     let address = 0..ADDRESSES.len();
     let port = 0..PORTS.len();
     prop_oneof![
-        6 => (0..4_usize, 0..4_usize).prop_map(|(address, wanted)| Step::Node { address, wanted }),
-        1 => Just(Step::Inventory),
+        6 => (0..4_usize, 0..4_usize)
+            .prop_map(|(address, wanted)| Step::SetNodeAddress { address, wanted }),
+        1 => Just(Step::ToggleInventory),
         3 => (port.clone(), address.clone(), 0..3_u8, any::<bool>()).prop_map(
             |(port, address, mac, overrides)| Step::ForeignWrite { port, address, mac, overrides }
         ),
-        3 => (port, address).prop_map(|(port, address)| Step::Delete { port, address }),
+        3 => (port, address).prop_map(|(port, address)| Step::ForeignDelete { port, address }),
         3 => (0..3_usize, 0..TREATMENTS.len())
-            .prop_map(|(port, treatment)| Step::Port { port, treatment }),
+            .prop_map(|(port, treatment)| Step::SetTreatment { port, treatment }),
         1 => (0..3_usize).prop_map(|port| Step::DeletePort { port }),
-        1 => (0..6_usize).prop_map(|mode| Step::Mode { mode }),
+        1 => (0..6_usize).prop_map(|mode| Step::SetMode { mode }),
         4 => prop_oneof![0..300_u32, 0..20_000_u32].prop_map(|ms| Step::Advance { ms }),
         8 => (0..8_usize).prop_map(|messages| Step::Read { messages }),
-        2 => Just(Step::Overtake),
+        2 => Just(Step::DeliverOutcomeEarly),
         8 => Just(Step::Send),
-        1 => (0..6_usize).prop_map(|lose| Step::Reconnect { lose }),
-        1 => (0..3_usize).prop_map(|kind| Step::Refuse { kind }),
+        1 => (0..6_usize).prop_map(|lost_messages| Step::Reconnect { lost_messages }),
+        1 => (0..3_usize).prop_map(|kind| Step::RefuseNext { kind }),
     ]
 }
 
 struct World {
     harness: Harness,
-    nodes: Vec<(IpAddr, Wanted)>,
+    nodes: Vec<(IpAddr, WantedBinding)>,
     has_inventory: bool,
     treatments: [Treatment; 3],
     /// Each port's generation, which gives a recreated port a new UUID.
@@ -115,7 +119,7 @@ impl World {
             ..Settings::default()
         });
         harness.server.reports_faulty_rows = reports_faulty_rows;
-        harness.machine.synced(harness.now);
+        harness.machine.on_synced(harness.now);
         let mut world = Self {
             harness,
             nodes: Vec::new(),
@@ -123,14 +127,14 @@ impl World {
             treatments: [Treatment::Follower; 3],
             generation: [0; 3],
         };
-        world.retarget();
+        world.set_targets();
         world.set_wanted();
         world
     }
 
     /// The ports, as the driver would find them.
     fn targets(&self) -> Vec<Target> {
-        let remembered = self.harness.machine.remembered();
+        let remembered = self.harness.machine.remembered_ports();
         let targets = self.treatments.iter().zip(PORTS).zip(self.generation).map(
             |((treatment, port), generation)| {
                 let mut target = target(port, *treatment);
@@ -140,17 +144,17 @@ impl World {
                 target
             },
         );
-        let known = |target: &Target| {
+        let is_known = |target: &Target| {
             target.treatment != Treatment::Gone || remembered.contains(&target.port)
         };
-        targets.filter(known).collect()
+        targets.filter(is_known).collect()
     }
 
-    fn retarget(&mut self) {
+    fn set_targets(&mut self) {
         // The driver reports targets once it has seen all of their rows.
-        while self.harness.read() {}
+        while self.harness.deliver_next() {}
         let targets = self.targets();
-        self.harness.retarget(targets);
+        self.harness.set_targets(targets);
     }
 
     fn set_wanted(&mut self) {
@@ -161,25 +165,27 @@ impl World {
     }
 
     fn step(&mut self, step: Step) {
+        // 1 gives `MAC_A` and 2 gives `MAC_B`.
         let mac = |number: u8| match number {
             0 => None,
             _ => Some(Mac([2, 0, 0, 0, 0, 9 + number])),
         };
         match step {
-            Step::Node { address, wanted } => {
+            Step::SetNodeAddress { address, wanted } => {
                 let ip: IpAddr = ADDRESSES[address].parse().unwrap();
                 self.nodes.retain(|(known, _)| *known != ip);
                 let choices = [
-                    Some(Wanted::Binding(MAC_A)),
-                    Some(Wanted::Binding(MAC_B)),
-                    Some(Wanted::Keep),
+                    Some(WantedBinding::Binding(MAC_A)),
+                    Some(WantedBinding::Binding(MAC_B)),
+                    Some(WantedBinding::Keep),
                     None,
                 ];
-                self.nodes
-                    .extend(choices[wanted].map(|wanted| (ip, wanted)));
+                if let Some(binding) = choices[wanted] {
+                    self.nodes.push((ip, binding));
+                }
                 self.set_wanted();
             }
-            Step::Inventory => {
+            Step::ToggleInventory => {
                 self.has_inventory = !self.has_inventory;
                 self.set_wanted();
             }
@@ -192,42 +198,43 @@ impl World {
                 let server = &mut self.harness.server;
                 server.put(PORTS[port], ADDRESSES[address], mac(number), overrides);
             }
-            Step::Delete { port, address } => {
+            Step::ForeignDelete { port, address } => {
                 if let Some(uuid) = self.harness.server.find(PORTS[port], ADDRESSES[address]) {
                     self.harness.server.delete(uuid);
                 }
             }
-            Step::Port { port, treatment } => {
+            Step::SetTreatment { port, treatment } => {
                 let treatment = TREATMENTS[treatment];
-                let gone = |treatment| treatment == Treatment::Gone;
-                if gone(self.treatments[port]) != gone(treatment) {
+                let is_gone = |treatment| treatment == Treatment::Gone;
+                if is_gone(self.treatments[port]) != is_gone(treatment) {
                     self.generation[port] += 1;
                 }
                 self.treatments[port] = treatment;
-                if gone(treatment) {
+                if is_gone(treatment) {
                     self.harness.server.ports.remove(PORTS[port]);
                 }
-                self.retarget();
+                self.set_targets();
             }
             Step::DeletePort { port } => {
                 self.harness.server.ports.remove(PORTS[port]);
             }
-            Step::Mode { mode } => {
+            Step::SetMode { mode } => {
                 let modes = [Mode::Write, Mode::Retain, Mode::Withdraw];
+                // Larger indices also select `Write`, which makes it the most common mode.
                 let mode = modes.get(mode).copied().unwrap_or(Mode::Write);
                 self.harness.set_mode(mode);
             }
             Step::Advance { ms } => self.harness.now = self.harness.now.after(ms.into()),
             Step::Read { messages } => {
                 for _ in 0..messages {
-                    self.harness.read();
+                    self.harness.deliver_next();
                 }
             }
-            Step::Overtake => {
+            Step::DeliverOutcomeEarly => {
                 let outbox = &mut self.harness.server.outbox;
-                let outcome =
+                let is_outcome =
                     |notification: &Notification| matches!(notification, Notification::Outcome(..));
-                let position = outbox.iter().position(outcome);
+                let position = outbox.iter().position(is_outcome);
                 if let Some(notification) = position.and_then(|at| outbox.remove(at)) {
                     outbox.push_front(notification);
                 }
@@ -235,14 +242,14 @@ impl World {
             Step::Send => {
                 self.send();
             }
-            Step::Reconnect { lose } => self.reconnect(lose),
-            Step::Refuse { kind } => {
+            Step::Reconnect { lost_messages } => self.reconnect(lost_messages),
+            Step::RefuseNext { kind } => {
                 let kinds = [
                     FailureKind::Unavailable,
                     FailureKind::Constraint,
                     FailureKind::GuardFailed,
                 ];
-                self.harness.server.refuse = Some(kinds[kind]);
+                self.harness.server.next_failure = Some(kinds[kind]);
             }
         }
     }
@@ -268,14 +275,19 @@ impl World {
         true
     }
 
-    /// Reconnects, dropping the last `lose` messages, and then loads a new snapshot.
-    fn reconnect(&mut self, lose: usize) {
-        let keep = self.harness.server.outbox.len().saturating_sub(lose);
-        for _ in 0..keep {
-            self.harness.read();
+    /// Reconnects, dropping the last `lost_messages` messages, and then loads a new snapshot.
+    fn reconnect(&mut self, lost_messages: usize) {
+        let delivered_messages = self
+            .harness
+            .server
+            .outbox
+            .len()
+            .saturating_sub(lost_messages);
+        for _ in 0..delivered_messages {
+            self.harness.deliver_next();
         }
         let lost = std::mem::take(&mut self.harness.server.outbox);
-        self.harness.machine.disconnected();
+        self.harness.machine.on_disconnect();
         let gone = lost.iter().filter_map(|notification| match notification {
             Notification::Gone(uuid) => Some(*uuid),
             _ => None,
@@ -286,12 +298,12 @@ impl World {
         for (row, _) in self.harness.server.rows.values() {
             self.harness.machine.upsert(row, self.harness.now);
         }
-        self.harness.machine.synced(self.harness.now);
+        self.harness.machine.on_synced(self.harness.now);
     }
 
     /// Reads notifications and sends transactions until none is left, and runs all timers.
     fn converge(&mut self) {
-        self.harness.server.refuse = None;
+        self.harness.server.next_failure = None;
         for (port, treatment) in PORTS.iter().zip(self.treatments) {
             if treatment != Treatment::Gone && !self.harness.server.ports.contains_key(*port) {
                 // Recreate the deleted port.
@@ -300,14 +312,14 @@ impl World {
             }
         }
         for _ in 0..60 {
-            self.retarget();
-            while self.harness.read() || self.send() {}
+            self.set_targets();
+            while self.harness.deliver_next() || self.send() {}
             match self.harness.machine.next_deadline() {
                 Some(next) => self.harness.now = self.harness.now.max(next),
                 None => break,
             }
         }
-        self.retarget();
+        self.set_targets();
     }
 }
 
@@ -341,7 +353,7 @@ proptest! {
         prop_assert!(world.harness.machine.is_idle());
         prop_assert_eq!(world.harness.machine.next_deadline(), None);
         let transactions = world.harness.server.transactions;
-        world.harness.run(600_000);
+        world.harness.advance_ms(600_000);
         prop_assert_eq!(world.harness.server.transactions, transactions);
     }
 
@@ -349,17 +361,20 @@ proptest! {
     /// rows that are held back.
     #[test]
     fn incremental_plan_matches_recomputation(steps in prop::collection::vec(step(), 1..60)) {
-        let mut world = run(&steps, true, usize::MAX);
-        world.harness.machine.disconnected();
-        world.reconnect(0);
-        while world.harness.read() {}
-        world.retarget();
-        let due = world.harness.recomputed_writes();
+        let reports_faulty_rows = true;
+        let mut world = run(&steps, reports_faulty_rows, usize::MAX);
+        world.harness.machine.on_disconnect();
+        let lost_messages = 0;
+        world.reconnect(lost_messages);
+        while world.harness.deliver_next() {}
+        world.set_targets();
+        let recomputed = world.harness.recomputed_writes();
+        // Outlast the batching window and every backoff.
         world.harness.now = world.harness.now.after(700_000);
         let mut planned = Vec::new();
         while let Some(batch) = world.harness.take_batch() {
             planned.extend(batch.operations);
         }
-        prop_assert_eq!(sorted(planned), due);
+        prop_assert_eq!(sorted(planned), recomputed);
     }
 }

@@ -4,8 +4,9 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
-    InTheWay, Mode, RowOperation, Settings, StaticBindings, StaticRow, Target, WantedBindings,
-    keep_or_delete::{Known, decide, rule, wanted_for},
+    ConflictingRow, Mode, RowOperation, Settings, StaticBindings, StaticRow, Target,
+    WantedBindings,
+    keep_or_delete::{StoredRow, choose_rule, wanted_on_bridge, writes_for_rule},
 };
 use crate::{base::time::Millis, model::masquerade::Masquerade};
 
@@ -18,7 +19,7 @@ pub fn recompute<'a>(
     mode: Mode,
     masquerade: &Masquerade,
 ) -> Vec<RowOperation> {
-    let mut rows_by_port: BTreeMap<&str, BTreeMap<IpAddr, Vec<Known>>> = BTreeMap::new();
+    let mut rows_by_port: BTreeMap<&str, BTreeMap<IpAddr, Vec<StoredRow>>> = BTreeMap::new();
     for row in rows {
         if let Some(ip) = row.ip {
             rows_by_port
@@ -30,28 +31,30 @@ pub fn recompute<'a>(
         }
     }
 
+    let nodes_known = wanted.is_some();
     let mut operations = Vec::new();
     for target in targets {
-        let mut rows = rows_by_port.remove(&*target.port).unwrap_or_default();
+        let mut rows_by_ip = rows_by_port.remove(&*target.port).unwrap_or_default();
         let bridge = target.bridge.as_ref();
         let bindings = wanted
             .zip(bridge)
             .and_then(|(wanted, bridge)| wanted.bridges.get(bridge));
+        // Also visit the wanted addresses that have no row yet.
         for ip in bindings
             .into_iter()
             .flat_map(|bridge| bridge.bindings.keys())
         {
-            rows.entry(*ip).or_default();
+            rows_by_ip.entry(*ip).or_default();
         }
 
-        for (ip, mut rows) in rows {
+        for (ip, mut rows) in rows_by_ip {
             if masquerade.contains(ip) {
                 continue;
             }
             rows.sort();
-            let wanted_binding = wanted_for(bindings, ip);
-            let rule = rule(target.treatment, mode, wanted_binding, wanted.is_some());
-            for (write, reason) in decide(rule, rows.iter()) {
+            let wanted_binding = wanted_on_bridge(bindings, ip);
+            let rule = choose_rule(target.treatment, mode, wanted_binding, nodes_known);
+            for (write, reason) in writes_for_rule(rule, rows.iter()) {
                 operations.push(RowOperation::new(&target.port, ip, write, reason));
             }
         }
@@ -63,12 +66,12 @@ pub fn recompute<'a>(
 
 /// Returns the foreign rows that would prevent a follower from using a node's MAC.
 #[must_use]
-pub fn in_the_way(
+pub fn conflicting_rows(
     rows: &[StaticRow],
     targets: &[Target],
     wanted: Option<&WantedBindings>,
     mode: Mode,
-) -> Vec<InTheWay> {
+) -> Vec<ConflictingRow> {
     let mut machine = StaticBindings::new(Settings::default());
     let now = Millis::default();
     machine.set_targets(targets, now);
@@ -77,5 +80,5 @@ pub fn in_the_way(
     for row in rows {
         machine.upsert(row, now);
     }
-    machine.in_the_way().collect()
+    machine.conflicting_rows().collect()
 }

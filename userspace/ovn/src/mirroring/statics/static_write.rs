@@ -69,7 +69,7 @@ impl RowWrite {
     /// Returns whether this is the delete half of a replacement. Both halves are counted as a
     /// single write.
     #[must_use]
-    pub const fn makes_room(self, reason: Reason) -> bool {
+    pub const fn is_delete_for_replacement(self, reason: Reason) -> bool {
         matches!(
             (self, reason),
             (Self::Delete { .. }, Reason::WrongMac | Reason::Unmarked)

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::rows::Rows;
 
-/// How followers know node IPs.
+/// How followers obtain the MACs for node IPs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Strategy {
@@ -29,23 +29,23 @@ impl fmt::Display for Strategy {
 
 /// Default limit on static bindings before OVN 25.03. On those versions, a northd iteration takes 4
 /// s with 10,000 rows and 100 s with 50,000.
-pub const BOUND: usize = 5_000;
+pub const DEFAULT_ROW_LIMIT: usize = 5_000;
 
 /// The reason a [`Strategy`] was chosen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case", tag = "why")]
-pub enum Why {
+pub enum StrategyReason {
     /// `--node-bindings asked` is configured.
     #[error("--node-bindings is asked")]
     Configured,
     /// This northd version scales linearly with the number of static bindings, so no limit applies.
-    #[error("--node-bindings is static, and OVN {version} needs no limit of rows")]
+    #[error("--node-bindings is static, and OVN {version} does not need a row limit")]
     NewOvn {
         /// `northd_internal_version`.
         version: String,
     },
     /// The static bindings are within the limit.
-    #[error("{rows} static bindings are within the bound of {bound}")]
+    #[error("{rows} static bindings are within the limit of {bound}")]
     FewRows {
         /// How many rows are wanted.
         rows: usize,
@@ -54,7 +54,7 @@ pub enum Why {
     },
     /// The static bindings exceed the limit, and this northd version may scale quadratically.
     #[error(
-        "{rows} static bindings are beyond the bound of {bound}, and {} slows down with the square of their number (OVN 25.03 does not)",
+        "{rows} static bindings exceed the limit of {bound}, and {} slows down quadratically with their number (OVN 25.03 does not)",
         version_text(version.as_deref())
     )]
     ManyRows {
@@ -69,7 +69,7 @@ pub enum Why {
 
 fn version_text(version: Option<&str>) -> String {
     version.map_or_else(
-        || "OVN of an unknown version perhaps".to_owned(),
+        || "this unknown OVN version possibly".to_owned(),
         |version| format!("OVN {version}"),
     )
 }
@@ -85,7 +85,7 @@ pub fn northd_version(rows: &Rows) -> Option<&Arc<str>> {
 
 /// Chooses between static bindings and on-demand resolution, and returns the reason.
 ///
-/// `wanted` is the configured strategy, `rows` is the number of static bindings needed, and `bound`
+/// `configured` is `--node-bindings`, `rows` is the number of static bindings needed, and `bound`
 /// is the limit before OVN 25.03. A missing or invalid `version` is treated as old, because
 /// on-demand resolution works everywhere, whereas too many static bindings make an old northd
 /// unusable.
@@ -94,18 +94,18 @@ pub fn northd_version(rows: &Rows) -> Option<&Arc<str>> {
 /// 20% below the limit, so that adding or removing one node does not rewrite everything.
 #[must_use]
 pub fn strategy(
-    wanted: Strategy,
+    configured: Strategy,
     version: Option<&str>,
     rows: usize,
     bound: usize,
     current: Option<Strategy>,
-) -> (Strategy, Why) {
-    if wanted == Strategy::Asked {
-        return (wanted, Why::Configured);
+) -> (Strategy, StrategyReason) {
+    if configured == Strategy::Asked {
+        return (configured, StrategyReason::Configured);
     }
     if let Some(version) = version.filter(|version| scales_linearly(version)) {
         let version = version.to_owned();
-        return (Strategy::Static, Why::NewOvn { version });
+        return (Strategy::Static, StrategyReason::NewOvn { version });
     }
 
     let bound = match current {
@@ -113,10 +113,10 @@ pub fn strategy(
         _ => bound,
     };
     if rows <= bound {
-        (Strategy::Static, Why::FewRows { rows, bound })
+        (Strategy::Static, StrategyReason::FewRows { rows, bound })
     } else {
         let version = version.map(str::to_owned);
-        let why = Why::ManyRows {
+        let why = StrategyReason::ManyRows {
             rows,
             bound,
             version,
@@ -130,9 +130,9 @@ pub fn strategy(
 fn scales_linearly(version: &str) -> bool {
     let mut parts = version.trim().split(['.', '-']);
     let mut number = || parts.next()?.parse::<u32>().ok();
-    number()
-        .zip(number())
-        .is_some_and(|version| version >= (25, 3))
+    let year = number();
+    let month = number();
+    year.zip(month).is_some_and(|version| version >= (25, 3))
 }
 
 #[cfg(test)]
@@ -178,12 +178,13 @@ mod tests {
         let mut current = None;
         let mut seen = Vec::new();
         for rows in [4_900, 5_100, 4_900, 5_100, 4_001, 4_000, 5_000, 5_001] {
-            current = Some(choose(old, rows, current));
-            seen.extend(current);
+            let chosen = choose(old, rows, current);
+            current = Some(chosen);
+            seen.push(chosen);
         }
         use Strategy::{Asked, Static};
-        let wanted = [Static, Asked, Asked, Asked, Asked, Static, Static, Asked];
-        assert_eq!(seen, wanted);
+        let expected = [Static, Asked, Asked, Asked, Asked, Static, Static, Asked];
+        assert_eq!(seen, expected);
     }
 
     #[test]
@@ -194,12 +195,12 @@ mod tests {
         };
         assert_eq!(
             reason(Some("25.03.0-20.41.0-76.8")),
-            "--node-bindings is static, and OVN 25.03.0-20.41.0-76.8 needs no limit of rows"
+            "--node-bindings is static, and OVN 25.03.0-20.41.0-76.8 does not need a row limit"
         );
         assert_eq!(
             reason(None),
-            "9000 static bindings are beyond the bound of 5000, and OVN of an unknown version perhaps \
-             slows down with the square of their number (OVN 25.03 does not)"
+            "9000 static bindings exceed the limit of 5000, and this unknown OVN version possibly \
+             slows down quadratically with their number (OVN 25.03 does not)"
         );
     }
 }

@@ -72,7 +72,7 @@ pub struct Target {
 
 impl Target {
     /// Sets the treatment to [`Treatment::Paused`], unless the port's rows must be deleted at once.
-    pub fn leave_alone(&mut self) {
+    pub fn pause_unless_urgent(&mut self) {
         if !self.treatment.is_urgent() {
             self.treatment = Treatment::Paused;
         }
@@ -80,8 +80,8 @@ impl Target {
 }
 
 /// Returns the external ports of all local gateway routers, plus the `remembered` ports that this
-/// agent has written to before ([`StaticBindings::remembered`](super::StaticBindings::remembered)),
-/// sorted by name.
+/// agent has written to before
+/// ([`StaticBindings::remembered_ports`](super::StaticBindings::remembered_ports)), sorted by name.
 ///
 /// `local_routers` must be derived from `rows`. Gateway routers on other chassis are excluded
 /// because their own agent manages them.
@@ -92,7 +92,7 @@ pub fn targets(
     topology: &Topology,
     remembered: &BTreeSet<Arc<str>>,
 ) -> Vec<Target> {
-    let reasons: BTreeMap<&str, &SkipReason> = topology
+    let skip_reasons: BTreeMap<&str, &SkipReason> = topology
         .skipped
         .iter()
         .map(|skipped| (&*skipped.object, &skipped.reason))
@@ -100,7 +100,7 @@ pub fn targets(
 
     let mut targets: BTreeMap<Arc<str>, Target> = BTreeMap::new();
     for local in local_routers {
-        let treatment = treatment(local, topology, reasons.get(&*local.router).copied());
+        let treatment = treatment(local, topology, skip_reasons.get(&*local.router).copied());
         let target = Target {
             port: Arc::clone(&local.port),
             port_row: Some(local.port_row),
@@ -124,16 +124,16 @@ fn missing_port_target(port: &Arc<str>, rows: &Rows, topology: &Topology) -> Tar
     let row = rows.router_ports.iter().find(|(_, row)| row.name == *port);
     // Do not assume that the port is gone just because a router row is unreadable or the local
     // chassis is unknown.
-    let unreadable = rows
+    let has_unreadable_rows = rows
         .unreadable
         .keys()
         .any(|(table, _)| matches!(table, Table::LogicalRouter | Table::LogicalRouterPort));
-    let unknown = unreadable || (row.is_some() && topology.chassis.is_none());
+    let is_uncertain = has_unreadable_rows || (row.is_some() && topology.chassis.is_none());
     Target {
         port: Arc::clone(port),
         port_row: row.map(|(uuid, _)| *uuid),
         bridge: None,
-        treatment: if unknown {
+        treatment: if is_uncertain {
             Treatment::Held
         } else {
             Treatment::Gone
@@ -141,13 +141,16 @@ fn missing_port_target(port: &Arc<str>, rows: &Rows, topology: &Topology) -> Tar
     }
 }
 
+/// Classifies a router's port. `reason` says why the router is in no group, if it was skipped.
 fn treatment(local: &LocalRouter, topology: &Topology, reason: Option<&SkipReason>) -> Treatment {
+    // The southbound database still holds an earlier router with this name.
     // northd 23.03 would attach a leftover row to the old router's port and then be unable to
     // delete it.
     if local.is_former_in_southbound {
         return Treatment::Recreated;
     }
-    if local.network.is_none() {
+    let is_default_network = local.network.is_none();
+    if is_default_network {
         return Treatment::DefaultSource;
     }
 

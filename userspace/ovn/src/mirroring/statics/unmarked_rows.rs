@@ -1,5 +1,6 @@
 //! Identifies rows written by older releases, which did not mark them. The only record of these
-//! rows is the port list in `state.json`.
+//! rows is the port list in `state.json`. The current release marks a row as its own by writing
+//! the MAC in upper case.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,6 +14,15 @@ use crate::{
     model::{masquerade::Masquerade, topology::LocalRouter},
 };
 
+/// A binding that an older release may have written to every follower on a bridge.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate<'a> {
+    /// `None` if the row's port is gone.
+    bridge: Option<&'a str>,
+    ip: IpAddr,
+    mac: Mac,
+}
+
 /// Assigns [`Owner::Earlier`] to unmarked rows written by an older release. A row qualifies if all
 /// of the following hold:
 ///
@@ -24,7 +34,7 @@ use crate::{
 ///
 /// The caller must ensure that recorded ports missing from `local_routers` do not belong to any
 /// router. Their bridge is unknown and their rows are unused.
-pub fn claim_earlier(
+pub fn claim_unmarked_rows(
     rows: &mut [StaticRow],
     recorded: &BTreeSet<Arc<str>>,
     local_routers: &[LocalRouter],
@@ -36,12 +46,12 @@ pub fn claim_earlier(
         .filter(|local| recorded.contains(&local.port))
         .map(|local| (&*local.port, local))
         .collect();
-    let mut ports = BTreeMap::<&str, usize>::new();
+    let mut ports_per_bridge = BTreeMap::<&str, usize>::new();
     for bridge in recorded_routers
         .values()
         .filter_map(|local| local.bridge.as_deref())
     {
-        *ports.entry(bridge).or_default() += 1;
+        *ports_per_bridge.entry(bridge).or_default() += 1;
     }
 
     let is_on_link = |local: &LocalRouter, ip| {
@@ -50,24 +60,32 @@ pub fn claim_earlier(
             .iter()
             .any(|network| !network.is_host() && network.contains(ip))
     };
-    // The bridge is `None` for a port that is gone.
-    let binding = |row: &StaticRow| -> Option<(Option<&str>, IpAddr, Mac)> {
+    let to_candidate = |row: &StaticRow| -> Option<Candidate<'_>> {
         let ip = row.ip?;
         let mac = row.mac?;
         if !row.override_dynamic_mac || masquerade.contains(ip) || !recorded.contains(&row.port) {
             return None;
         }
         let Some(local) = recorded_routers.get(&*row.port) else {
+            // The row's port is gone, so accept an address on any router's external network.
             let is_external = local_routers.iter().any(|local| is_on_link(local, ip));
             return if is_external {
-                Some((None, ip, mac))
+                Some(Candidate {
+                    bridge: None,
+                    ip,
+                    mac,
+                })
             } else {
                 None
             };
         };
         let bridge = local.bridge.as_deref()?;
         if is_gate_off(bridge) && is_on_link(local, ip) {
-            Some((Some(bridge), ip, mac))
+            Some(Candidate {
+                bridge: Some(bridge),
+                ip,
+                mac,
+            })
         } else {
             None
         }
@@ -76,19 +94,20 @@ pub fn claim_earlier(
     // Include marked rows, since the agent may have stopped partway through replacing the unmarked
     // ones.
     let mut copies = BTreeMap::<_, usize>::new();
-    for binding in rows.iter().filter_map(binding) {
-        *copies.entry(binding).or_default() += 1;
+    for candidate in rows.iter().filter_map(to_candidate) {
+        *copies.entry(candidate).or_default() += 1;
     }
     for row in rows.iter_mut().filter(|row| row.owner == Owner::Foreign) {
-        let is_earlier = binding(row).is_some_and(|binding| {
-            let (bridge, _, _) = binding;
-            let port_count = bridge.and_then(|bridge| ports.get(bridge));
+        let is_from_older_release = to_candidate(row).is_some_and(|candidate| {
+            let port_count = candidate
+                .bridge
+                .and_then(|bridge| ports_per_bridge.get(bridge));
             // Require a majority of the bridge's ports, unless the bridge is unknown.
             copies
-                .get(&binding)
+                .get(&candidate)
                 .is_some_and(|copies| port_count.is_none_or(|count| 2 * copies > *count))
         });
-        if is_earlier {
+        if is_from_older_release {
             row.owner = Owner::Earlier;
         }
     }
@@ -105,7 +124,12 @@ mod tests {
         ovsdb::Uuid,
     };
 
+    // Values for `is_gate_off`.
+    const GATE_OFF: bool = true;
+    const GATE_ON: bool = false;
+
     /// Returns whether each `(network, address)` row is claimed.
+    /// Network "gone" is recorded but has no router; "new" has a router but is not recorded.
     fn claim_rows(rows: &[(&str, &str)], is_gate_off: bool) -> Vec<bool> {
         let port = |network| Arc::from(format!("rtoe-GR_{network}_node-1"));
         let node = Node::new(&[
@@ -126,7 +150,7 @@ mod tests {
         let recorded = ["blue", "green", "gone"].map(|network| port(network.to_owned()));
         let masquerade = Masquerade::new(["172.18.128.0/17".parse().unwrap()]);
         let local_routers = local_routers(&node.rows());
-        claim_earlier(
+        claim_unmarked_rows(
             &mut rows,
             &recorded.into(),
             &local_routers,
@@ -139,8 +163,8 @@ mod tests {
     #[test]
     fn shared_row_is_claimed_unless_feature_gate_is_on() {
         let rows = ["blue", "green", "gone", "new"].map(|network| (network, "172.18.0.4"));
-        assert_eq!(claim_rows(&rows, true), [true, true, true, false]);
-        assert_eq!(claim_rows(&rows, false), [false, false, true, false]);
+        assert_eq!(claim_rows(&rows, GATE_OFF), [true, true, true, false]);
+        assert_eq!(claim_rows(&rows, GATE_ON), [false, false, true, false]);
     }
 
     #[test]
@@ -167,8 +191,8 @@ mod tests {
     fn masquerade_and_single_port_rows_are_never_claimed() {
         for ip in ["169.254.0.4", "100.254.0.4", "172.18.128.4"] {
             let rows = ["blue", "green", "gone"].map(|network| (network, ip));
-            assert_eq!(claim_rows(&rows, true), [false; 3], "{ip}");
+            assert_eq!(claim_rows(&rows, GATE_OFF), [false; 3], "{ip}");
         }
-        assert_eq!(claim_rows(&[("blue", "172.18.0.4")], true), [false]);
+        assert_eq!(claim_rows(&[("blue", "172.18.0.4")], GATE_OFF), [false]);
     }
 }

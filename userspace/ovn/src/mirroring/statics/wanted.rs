@@ -1,5 +1,8 @@
 //! Computes the desired static bindings for each bridge from the Node and UplinkState objects, and
 //! warns about addresses that cannot be bound.
+//!
+//! A node *claims* an address by listing it in one of these objects. An address is bound only if it
+//! is on the bridge's network and all claims agree on its MAC.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +12,7 @@ use std::{
 
 use super::{
     Strategy, Target, Treatment,
-    address_claims::{Claims, Wanted},
+    address_claims::{Claims, WantedBinding},
     warning::Warning,
 };
 use crate::{
@@ -27,7 +30,7 @@ use crate::{
 pub struct BridgeBindings {
     /// The other nodes' addresses on the bridge's network. Our rows for any other address are
     /// deleted.
-    pub bindings: BTreeMap<IpAddr, Wanted>,
+    pub bindings: BTreeMap<IpAddr, WantedBinding>,
     /// This node's addresses on the bridge's network, which all of its routers share.
     pub own: BTreeSet<IpAddr>,
 }
@@ -37,19 +40,19 @@ impl BridgeBindings {
     fn bound_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.bindings
             .iter()
-            .filter(|(_, wanted)| **wanted != Wanted::Keep)
+            .filter(|(_, wanted)| **wanted != WantedBinding::Keep)
             .map(|(ip, _)| *ip)
     }
 
     /// How many rows a follower needs.
     #[must_use]
-    pub fn rows(&self) -> usize {
+    pub fn row_count(&self) -> usize {
         self.bound_addresses().count()
     }
 
     /// Returns the addresses that the mirror must skip: local addresses and statically bound ones.
     #[must_use]
-    pub fn not_mirrored(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
+    pub fn unmirrored_addresses(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
         let mut addresses = self.own.clone();
         if strategy == Strategy::Static {
             addresses.extend(self.bound_addresses());
@@ -59,8 +62,9 @@ impl BridgeBindings {
 
     /// Returns the node addresses that routers resolve on demand. Empty for [`Strategy::Static`].
     #[must_use]
-    pub fn asked(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
+    pub fn on_demand_addresses(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
         match strategy {
+            // This strategy writes no static rows: routers send ARP or NDP requests instead.
             Strategy::Asked => self.bound_addresses().collect(),
             Strategy::Static => BTreeSet::new(),
         }
@@ -109,6 +113,7 @@ pub fn wanted(
     let inventory = inventory.filter(|inventory| !inventory.nodes.is_empty())?;
     let own_name = own_node(inventory, topology, own.name);
 
+    // Normally just `own_name`, but several Node objects may report this node's chassis.
     let own_names: BTreeSet<&Arc<str>> = inventory
         .nodes
         .iter()
@@ -153,14 +158,14 @@ pub fn wanted(
         let Some(network) = ExternalNetwork::for_bridge(bridge, local_routers, topology) else {
             continue;
         };
-        let nodes = if network.is_default {
+        let claimants = if network.is_default {
             Ok(planner.node_claimants())
         } else {
             planner.uplink_claimants(bridge)
         };
-        match nodes {
-            Ok(nodes) => {
-                bridges.insert(Arc::clone(bridge), planner.bindings(network, nodes));
+        match claimants {
+            Ok(claimants) => {
+                bridges.insert(Arc::clone(bridge), planner.bindings(network, claimants));
             }
             Err(warning) => {
                 planner.warnings.insert(warning);
@@ -200,14 +205,14 @@ fn next_hops(inventory: &Inventory, own_names: &BTreeSet<&Arc<str>>) -> BTreeSet
     let nodes = own_names
         .iter()
         .filter_map(|name| inventory.nodes.get(*name));
-    let by_uplink = inventory
+    let uplink_next_hops = inventory
         .uplinks
         .values()
         .filter(|state| own_names.contains(&state.node))
         .flat_map(|state| &state.next_hops);
     nodes
         .flat_map(|node| &node.next_hops)
-        .chain(by_uplink)
+        .chain(uplink_next_hops)
         .copied()
         .collect()
 }
@@ -230,6 +235,7 @@ impl ExternalNetwork {
     ) -> Option<Self> {
         let is_on_bridge = |local: &&LocalRouter| local.bridge.as_ref() == Some(bridge);
         let routers = || local_routers.iter().filter(is_on_bridge);
+        // Only the default network's router has no network name.
         let is_default = routers().any(|local| local.network.is_none());
         if !is_default && !routers().any(|local| local.has_uplink) {
             // Without the default network's router, we cannot determine which addresses belong
@@ -266,6 +272,7 @@ impl ExternalNetwork {
     }
 }
 
+/// Turns claims into bindings one bridge at a time, collecting warnings along the way.
 struct Planner<'a> {
     inventory: &'a Inventory,
     own_name: Option<&'a Arc<str>>,
@@ -320,7 +327,7 @@ impl<'a> Planner<'a> {
                 count: own_uplinks.len(),
             });
         }
-        let states = states
+        let claimants = states
             .filter(|(_, state)| own_uplinks.contains(&state.uplink))
             .map(|(object, state)| Claimant {
                 node: &state.node,
@@ -333,20 +340,25 @@ impl<'a> Planner<'a> {
                 mac: state.mac.as_ref().copied(),
                 problems: &state.problems,
             });
-        Ok(states.collect())
+        Ok(claimants.collect())
     }
 
-    fn bindings(&mut self, network: ExternalNetwork, nodes: Vec<Claimant<'_>>) -> BridgeBindings {
+    /// Checks every claim on `network`, and returns the resulting bindings.
+    fn bindings(
+        &mut self,
+        network: ExternalNetwork,
+        claimants: Vec<Claimant<'_>>,
+    ) -> BridgeBindings {
         let mut claims = Claims::default();
         let mut local_claimants = Vec::new();
-        for claimant in nodes {
+        for claimant in claimants {
             let name = || Arc::clone(&claimant.name);
-            let problems = claimant.problems.iter().cloned();
-            self.warnings
-                .extend(problems.map(|problem| Warning::NodeProblem {
+            for problem in claimant.problems {
+                self.warnings.insert(Warning::NodeProblem {
                     node: name(),
-                    problem,
-                }));
+                    problem: problem.clone(),
+                });
+            }
             match claimant.mac {
                 // A node without a gateway does not publish a MAC, so it is mirrored like any other
                 // neighbour.
@@ -355,6 +367,7 @@ impl<'a> Planner<'a> {
                     local_claimants.push(claimant);
                     continue;
                 }
+                // The node's MAC is unknown, so its existing rows are kept.
                 Err(problem) => {
                     self.warnings.insert(Warning::NodeUntold {
                         node: name(),
@@ -424,6 +437,6 @@ pub fn rows_wanted(targets: &[Target], wanted: &WantedBindings) -> usize {
         .iter()
         .filter(|target| matches!(target.treatment, Treatment::Follower | Treatment::Held))
         .filter_map(|target| wanted.bridges.get(target.bridge.as_ref()?))
-        .map(BridgeBindings::rows)
+        .map(BridgeBindings::row_count)
         .sum()
 }

@@ -26,7 +26,7 @@ pub struct Writes {
 impl Writes {
     pub(super) const fn count(&mut self, write: RowWrite, reason: Reason) {
         let counter = match (write, reason) {
-            _ if write.makes_room(reason) => return,
+            _ if write.is_delete_for_replacement(reason) => return,
             (RowWrite::Update { .. }, _) | (_, Reason::WrongMac | Reason::Unmarked) => {
                 &mut self.updated
             }

@@ -31,16 +31,18 @@ impl Retry {
     /// that rows that failed together are not retried together.
     pub(crate) fn pause(self, failures: u32, salt: u64) -> u64 {
         let factor = 1_u64.checked_shl(failures.saturating_sub(1));
-        let pause = self
+        let delay_ms = self
             .first_ms
             .saturating_mul(factor.unwrap_or(u64::MAX))
             .clamp(1, self.longest_ms.max(1));
-        pause.saturating_add((pause / 8).saturating_mul(salt % 8) / 8)
+        let max_jitter_ms = delay_ms / 8;
+        let jitter_ms = max_jitter_ms.saturating_mul(salt % 8) / 8;
+        delay_ms.saturating_add(jitter_ms)
     }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Hold {
+struct Backoff {
     until: Millis,
     last_failure: Millis,
     failures: u32,
@@ -48,15 +50,15 @@ struct Hold {
 
 /// Tracks rows whose writes are suspended. The delay grows with each consecutive failure.
 #[derive(Clone, Debug)]
-pub(crate) struct Holds<K>(BTreeMap<K, Hold>);
+pub(crate) struct Backoffs<K>(BTreeMap<K, Backoff>);
 
-impl<K> Default for Holds<K> {
+impl<K> Default for Backoffs<K> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<K: Ord> Holds<K> {
+impl<K: Ord> Backoffs<K> {
     /// Returns when the row's backoff expires, or `None` if it may be written now.
     pub(crate) fn until(&self, key: &K, now: Millis) -> Option<Millis> {
         let until = self.0.get(key)?.until;
@@ -70,7 +72,10 @@ impl<K: Ord> Holds<K> {
 
     /// How many rows are in backoff now.
     pub(crate) fn active_count(&self, now: Millis) -> usize {
-        self.0.values().filter(|hold| now < hold.until).count()
+        self.0
+            .values()
+            .filter(|backoff| now < backoff.until)
+            .count()
     }
 
     /// The number of backoff entries, including expired ones.
@@ -78,22 +83,22 @@ impl<K: Ord> Holds<K> {
         self.0.len()
     }
 
-    /// Starts the row's next backoff and returns its deadline. `pause` maps the number of
+    /// Starts the row's next backoff and returns its deadline. `delay_ms` maps the number of
     /// consecutive failures to a delay.
     pub(crate) fn back_off(
         &mut self,
         key: K,
-        pause: impl FnOnce(u32) -> u64,
+        delay_ms: impl FnOnce(u32) -> u64,
         now: Millis,
     ) -> Millis {
-        let hold = self.0.entry(key).or_default();
-        if now.since(hold.last_failure) > MEMORY_MS {
-            hold.failures = 0;
+        let backoff = self.0.entry(key).or_default();
+        if now.since(backoff.last_failure) > MEMORY_MS {
+            backoff.failures = 0;
         }
-        hold.failures = hold.failures.saturating_add(1);
-        hold.last_failure = now;
-        hold.until = now.after(pause(hold.failures));
-        hold.until
+        backoff.failures = backoff.failures.saturating_add(1);
+        backoff.last_failure = now;
+        backoff.until = now.after(delay_ms(backoff.failures));
+        backoff.until
     }
 
     /// Clears the row's backoff and failure count.
@@ -108,7 +113,8 @@ impl<K: Ord> Holds<K> {
 
     /// Removes expired backoffs that started more than [`MEMORY_MS`] ago.
     pub(crate) fn purge(&mut self, now: Millis) {
-        self.0
-            .retain(|_, hold| now < hold.until || now.since(hold.last_failure) <= MEMORY_MS);
+        self.0.retain(|_, backoff| {
+            now < backoff.until || now.since(backoff.last_failure) <= MEMORY_MS
+        });
     }
 }

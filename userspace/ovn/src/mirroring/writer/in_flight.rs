@@ -1,5 +1,8 @@
 //! Tracks in-flight transactions from the time they are sent until the OVSDB monitor reports their
 //! changes, and decides how to retry the ones that fail.
+//!
+//! Throughout this module, `K` is the caller's key for a row, `W` is a change to a row, and `R` is
+//! the reason for that change.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -7,7 +10,7 @@ use std::{
 };
 
 use super::{
-    Batch, BatchId, Errors, Failure, FailureKind, Guard, Holds, Retry, RowChange, RowOperation,
+    Backoffs, Batch, BatchId, Errors, Failure, FailureKind, Guard, Retry, RowChange, RowOperation,
 };
 use crate::{base::time::Millis, ovsdb::Uuid};
 
@@ -16,7 +19,7 @@ const MAX_PAUSE_MS: u64 = 30_000;
 
 /// An operation paired with the caller's key for its row. Operations on the same row must be
 /// adjacent.
-type Row<K, W, R> = (K, RowOperation<W, R>);
+type KeyedOperation<K, W, R> = (K, RowOperation<W, R>);
 
 /// Whether a transaction contains writes that must not wait behind routine work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,26 +30,26 @@ pub(crate) enum Urgency {
 }
 
 #[derive(Clone, Debug)]
-struct Sent<K, W, R> {
+struct SentBatch<K, W, R> {
     urgency: Urgency,
     built_at: Millis,
     guard_count: usize,
     /// One entry for each operation; empty once the transaction is committed.
-    rows: Vec<Row<K, W, R>>,
+    rows: Vec<KeyedOperation<K, W, R>>,
     /// The committed changes that the OVSDB monitor has not reported yet, by row.
-    unseen: BTreeMap<K, Vec<W>>,
-    /// The deadline for the monitor to report `unseen`; `None` until the transaction commits.
-    unseen_until: Option<Millis>,
+    unreported: BTreeMap<K, Vec<W>>,
+    /// The deadline for the monitor to report `unreported`; `None` until the transaction commits.
+    report_deadline: Option<Millis>,
 }
 
 /// The result of a committed transaction.
 #[derive(Debug)]
-pub(crate) struct Committed<K, W, R> {
+pub(crate) struct CommittedBatch<K, W, R> {
     pub(crate) urgency: Urgency,
     /// The time from building the transaction to its commit.
     pub(crate) took_ms: u64,
     /// The operations that took effect, i.e. excluding any that did not match a row.
-    pub(crate) written: Vec<Row<K, W, R>>,
+    pub(crate) written: Vec<KeyedOperation<K, W, R>>,
     /// Rows that no longer need tracking, because the monitor has already reported the write or the
     /// write matched nothing.
     pub(crate) settled: BTreeSet<K>,
@@ -55,7 +58,7 @@ pub(crate) struct Committed<K, W, R> {
 /// The rows in a rejected transaction. Both lists are empty if the writer is bisecting it to find
 /// the offending row.
 #[derive(Debug)]
-pub(crate) struct Refused<K, R> {
+pub(crate) struct RejectedRows<K, R> {
     /// The offending rows and their backoff deadlines.
     pub(crate) at_fault: Vec<(K, Millis)>,
     /// The remaining rows, which can be retried.
@@ -66,12 +69,12 @@ pub(crate) struct Refused<K, R> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// We have no write in flight for this row, so another client changed it.
-    Others,
+    OtherClient,
     /// We have a write in flight, but its commit is unconfirmed or the row does not fully reflect
     /// it yet.
-    Early,
+    WriteInFlight,
     /// The update confirms a write that we committed earlier.
-    Ours,
+    OurWrite,
 }
 
 /// Tracks each transaction until the OVSDB monitor reports its changes, and backs off rejected
@@ -79,13 +82,13 @@ pub(crate) enum Origin {
 #[derive(Clone, Debug)]
 pub(crate) struct Writer<K, W, R> {
     next_id: u64,
-    sent: BTreeMap<BatchId, Sent<K, W, R>>,
+    sent: BTreeMap<BatchId, SentBatch<K, W, R>>,
     /// Rows with a write that is in flight, or committed but not yet reported by the monitor.
     busy: BTreeMap<K, BatchId>,
     /// Halves of rejected transactions, queued for retry to isolate the offending row.
     halves: VecDeque<Vec<(K, R)>>,
     /// Backoff state for rejected rows.
-    pub(crate) refused: Holds<K>,
+    pub(crate) refused: Backoffs<K>,
     /// The number of consecutive failures that were not caused by a particular row.
     server_failures: u32,
     /// No transaction is sent before this time.
@@ -99,7 +102,7 @@ impl<K, W, R> Default for Writer<K, W, R> {
             sent: BTreeMap::new(),
             busy: BTreeMap::new(),
             halves: VecDeque::new(),
-            refused: Holds::default(),
+            refused: Backoffs::default(),
             server_failures: 0,
             pause_until: Millis::default(),
         }
@@ -116,7 +119,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     pub(crate) fn in_flight(&self) -> impl Iterator<Item = Urgency> {
         self.sent
             .values()
-            .filter(|sent| sent.unseen_until.is_none())
+            .filter(|sent| sent.report_deadline.is_none())
             .map(|sent| sent.urgency)
     }
 
@@ -129,20 +132,20 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     pub(crate) fn is_busy(&self, key: K, now: Millis) -> bool {
         self.busy
             .get(&key)
-            .is_some_and(|id| self.unseen_until(*id).is_none_or(|until| now < until))
+            .is_some_and(|id| self.report_deadline(*id).is_none_or(|until| now < until))
     }
 
     /// The deadline for the monitor to report a transaction's changes, or `None` if it has not
     /// committed yet.
-    fn unseen_until(&self, id: BatchId) -> Option<Millis> {
-        self.sent.get(&id)?.unseen_until
+    fn report_deadline(&self, id: BatchId) -> Option<Millis> {
+        self.sent.get(&id)?.report_deadline
     }
 
     /// Whether any row in `keys` is part of an in-flight transaction or is queued for bisection.
     pub(crate) fn is_writing(&self, keys: impl RangeBounds<K> + Clone) -> bool {
         let mut busy = self.busy.range(keys.clone());
         let mut halves = self.halves.iter().flatten();
-        busy.any(|(_, id)| self.unseen_until(*id).is_none())
+        busy.any(|(_, id)| self.report_deadline(*id).is_none())
             || halves.any(|(key, _)| keys.contains(key))
     }
 
@@ -156,7 +159,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     pub(crate) fn next_deadline(&self) -> Option<Millis> {
         self.sent
             .values()
-            .filter_map(|sent| sent.unseen_until)
+            .filter_map(|sent| sent.report_deadline)
             .min()
     }
 
@@ -181,7 +184,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         &mut self,
         urgency: Urgency,
         guards: Vec<Guard>,
-        rows: Vec<Row<K, W, R>>,
+        rows: Vec<KeyedOperation<K, W, R>>,
         now: Millis,
     ) -> Option<Batch<W, R>> {
         if rows.is_empty() {
@@ -195,13 +198,13 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             .iter()
             .map(|(_, operation)| operation.clone())
             .collect();
-        let sent = Sent {
+        let sent = SentBatch {
             urgency,
             built_at: now,
             guard_count: guards.len(),
             rows,
-            unseen: BTreeMap::new(),
-            unseen_until: None,
+            unreported: BTreeMap::new(),
+            report_deadline: None,
         };
         self.sent.insert(id, sent);
         Some(Batch {
@@ -212,7 +215,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     }
 
     /// Returns the operations in an in-flight transaction.
-    pub(crate) fn rows(&self, id: BatchId) -> &[Row<K, W, R>] {
+    pub(crate) fn rows(&self, id: BatchId) -> &[KeyedOperation<K, W, R>] {
         self.sent.get(&id).map_or(&[], |sent| &sent.rows)
     }
 
@@ -229,48 +232,50 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
 
     /// Records a commit. Returns `None` if `id` is not in flight.
     ///
-    /// `is_applied` checks whether the cached rows already reflect a write. `until` computes the
-    /// deadline for the monitor update from the number of rows still outstanding.
+    /// `missed` holds the indices of the operations that matched no row.
+    ///
+    /// `is_applied` checks whether the cached rows already reflect a write. `deadline_for` computes
+    /// the deadline for the monitor update from the number of rows still outstanding.
     pub(crate) fn on_commit(
         &mut self,
         id: BatchId,
         missed: &[usize],
         now: Millis,
-        until: impl FnOnce(usize) -> Millis,
+        deadline_for: impl FnOnce(usize) -> Millis,
         is_applied: impl Fn(K, &W) -> bool,
-    ) -> Option<Committed<K, W, R>> {
+    ) -> Option<CommittedBatch<K, W, R>> {
         let sent = self.sent.get_mut(&id)?;
-        if sent.unseen_until.is_some() {
+        if sent.report_deadline.is_some() {
             return None;
         }
         self.server_failures = 0;
 
         let mut settled: BTreeSet<K> = sent.rows.iter().map(|(key, _)| *key).collect();
-        let rows: Vec<_> = std::mem::take(&mut sent.rows)
+        let written: Vec<_> = std::mem::take(&mut sent.rows)
             .into_iter()
             .enumerate()
             .filter(|(position, _)| !missed.contains(position))
             .map(|(_, row)| row)
             .collect();
-        for (key, operation) in &rows {
+        for (key, operation) in &written {
             self.refused.release(key);
             if !is_applied(*key, &operation.write) {
                 settled.remove(key);
-                sent.unseen
+                sent.unreported
                     .entry(*key)
                     .or_default()
                     .push(operation.write.clone());
             }
         }
 
-        let committed = Committed {
+        let committed = CommittedBatch {
             urgency: sent.urgency,
             took_ms: now.since(sent.built_at),
-            written: rows,
+            written,
             settled,
         };
-        sent.unseen_until = Some(until(sent.unseen.len()));
-        if sent.unseen.is_empty() {
+        sent.report_deadline = Some(deadline_for(sent.unreported.len()));
+        if sent.unreported.is_empty() {
             self.sent.remove(&id);
         }
         for key in &committed.settled {
@@ -283,34 +288,34 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     /// write once it is fully visible. `is_applied` checks whether the row now reflects a write.
     pub(crate) fn on_row_update(&mut self, key: K, is_applied: impl Fn(&W) -> bool) -> Origin {
         let Some(id) = self.busy.get(&key).copied() else {
-            return Origin::Others;
+            return Origin::OtherClient;
         };
         let Some(sent) = self.sent.get_mut(&id) else {
-            return Origin::Others;
+            return Origin::OtherClient;
         };
-        let unseen = sent.unseen.get(&key);
-        if !unseen.is_some_and(|writes| writes.iter().all(is_applied)) {
-            return Origin::Early;
+        let unreported = sent.unreported.get(&key);
+        if !unreported.is_some_and(|writes| writes.iter().all(is_applied)) {
+            return Origin::WriteInFlight;
         }
 
-        sent.unseen.remove(&key);
+        sent.unreported.remove(&key);
         self.busy.remove(&key);
-        if sent.unseen.is_empty() {
+        if sent.unreported.is_empty() {
             self.sent.remove(&id);
         }
-        Origin::Ours
+        Origin::OurWrite
     }
 
     /// Gives up on committed changes that the monitor did not report in time, and returns the
     /// affected rows.
     pub(crate) fn expire(&mut self, errors: &mut Errors, now: Millis) -> Vec<K> {
-        let is_expired = |_: &BatchId, sent: &mut Sent<K, W, R>| {
-            sent.unseen_until.is_some_and(|until| until <= now)
+        let is_expired = |_: &BatchId, sent: &mut SentBatch<K, W, R>| {
+            sent.report_deadline.is_some_and(|until| until <= now)
         };
         let keys: Vec<K> = self
             .sent
             .extract_if(.., is_expired)
-            .flat_map(|(_, sent)| sent.unseen.into_keys())
+            .flat_map(|(_, sent)| sent.unreported.into_keys())
             .collect();
         for key in &keys {
             self.busy.remove(key);
@@ -329,12 +334,12 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         retry: Retry,
         errors: &mut Errors,
         now: Millis,
-    ) -> Option<Refused<K, R>> {
-        let is_committed = self.unseen_until(id).is_some();
+    ) -> Option<RejectedRows<K, R>> {
+        let is_committed = self.report_deadline(id).is_some();
         if is_committed {
             return None;
         }
-        let Sent {
+        let SentBatch {
             rows, guard_count, ..
         } = self.sent.remove(&id)?;
         errors.count(failure.kind);
@@ -354,42 +359,44 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             self.busy.remove(key);
         }
 
-        let mut refused = Refused {
+        let mut rejected = RejectedRows {
             at_fault: Vec::new(),
             others: Vec::new(),
         };
+        let BatchId(jitter_salt) = id;
         match failure.kind {
             // No row is to blame, so pause all writes.
             FailureKind::Unavailable | FailureKind::Refused => {
                 self.server_failures = self.server_failures.saturating_add(1);
-                let pause = retry.pause(self.server_failures, id.0);
-                self.pause_until = now.after(pause.min(MAX_PAUSE_MS));
-                refused.others = rows;
+                let delay_ms = retry.pause(self.server_failures, jitter_salt);
+                self.pause_until = now.after(delay_ms.min(MAX_PAUSE_MS));
+                rejected.others = rows;
             }
             // The failed guard is known, and the caller backs off its port.
             FailureKind::GuardFailed if guard_count == 1 || !failure.at_fault.is_empty() => {
-                refused.others = rows;
+                rejected.others = rows;
             }
             // The culprit is unknown, so bisect.
             _ if at_fault.is_empty() && rows.len() > 1 => {
-                let second = rows.split_off(rows.len() / 2);
-                self.halves.push_front(second);
+                let second_half = rows.split_off(rows.len() / 2);
+                self.halves.push_front(second_half);
                 self.halves.push_front(rows);
             }
+            // The culprits are known, or there is only one row: back them off.
             _ => {
-                for (salt, (key, reason)) in (id.0..).zip(rows) {
+                for (salt, (key, reason)) in (jitter_salt..).zip(rows) {
                     if !at_fault.is_empty() && !at_fault.contains(&key) {
-                        refused.others.push((key, reason));
+                        rejected.others.push((key, reason));
                         continue;
                     }
                     errors.rows_at_fault += 1;
-                    let pause = |times| retry.pause(times, salt);
-                    let until = self.refused.back_off(key, pause, now);
-                    refused.at_fault.push((key, until));
+                    let delay_ms = |failures| retry.pause(failures, salt);
+                    let until = self.refused.back_off(key, delay_ms, now);
+                    rejected.at_fault.push((key, until));
                 }
             }
         }
-        Some(refused)
+        Some(rejected)
     }
 
     /// Resumes writes immediately after a reconnect.
@@ -403,7 +410,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     pub(crate) fn on_disconnect(&mut self, errors: &mut Errors) -> Vec<(K, R)> {
         let mut rows = Vec::new();
         for sent in std::mem::take(&mut self.sent).into_values() {
-            if sent.unseen_until.is_none() {
+            if sent.report_deadline.is_none() {
                 errors.unknown_outcome += 1;
             }
             rows.extend(

@@ -15,10 +15,10 @@ mod transaction;
 mod wakes;
 
 pub use backoff::Retry;
-pub(crate) use backoff::{Holds, MEMORY_MS};
+pub(crate) use backoff::{Backoffs, MEMORY_MS};
 pub(crate) use in_flight::{Origin, Urgency, Writer};
-pub(crate) use row_index::{Identified, Table};
+pub(crate) use row_index::{HasUuid, Table};
 pub use transaction::{
     Batch, BatchId, Errors, Failure, FailureKind, Guard, RowChange, RowOperation,
 };
-pub(crate) use wakes::Wakes;
+pub(crate) use wakes::TimerQueue;

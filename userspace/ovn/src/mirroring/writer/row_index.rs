@@ -11,7 +11,7 @@ use hashbrown::HashTable;
 use crate::ovsdb::Uuid;
 
 /// A row that can be identified by UUID.
-pub(crate) trait Identified {
+pub(crate) trait HasUuid {
     fn uuid(&self) -> Uuid;
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Table<P, R> {
     by_ip: BTreeMap<IpAddr, AddressId>,
     addresses: BTreeMap<AddressId, Address<P, R>>,
     /// The IDs of removed addresses, for reuse.
-    free: Vec<AddressId>,
+    free_ids: Vec<AddressId>,
     /// One entry per row, holding a 32-bit hash of its UUID and its address ID.
     by_uuid: HashTable<(u32, AddressId)>,
 }
@@ -41,13 +41,13 @@ impl<P, R> Default for Table<P, R> {
         Self {
             by_ip: BTreeMap::new(),
             addresses: BTreeMap::new(),
-            free: Vec::new(),
+            free_ids: Vec::new(),
             by_uuid: HashTable::new(),
         }
     }
 }
 
-impl<P: Copy + Ord, R: Identified> Table<P, R> {
+impl<P: Copy + Ord, R: HasUuid> Table<P, R> {
     /// The number of rows.
     pub(crate) fn len(&self) -> usize {
         self.by_uuid.len()
@@ -89,21 +89,22 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
         let uuid = row.uuid();
         let previous = self.remove(uuid);
         let id = *self.by_ip.entry(ip).or_insert_with(|| {
+            // With no free IDs, those in use are exactly `0..len`.
             let next = u32::try_from(self.addresses.len()).unwrap_or(u32::MAX);
-            self.free.pop().unwrap_or(next)
+            self.free_ids.pop().unwrap_or(next)
         });
 
-        let new = || Address {
+        let new_address = || Address {
             ip,
             rows: Vec::with_capacity(1),
         };
-        let rows = &mut self.addresses.entry(id).or_insert_with(new).rows;
+        let rows = &mut self.addresses.entry(id).or_insert_with(new_address).rows;
         let index = rows.partition_point(|(other, row)| (*other, row.uuid()) < (port, uuid));
         rows.insert(index, (port, row));
         let uuid_hash = hash(uuid);
         let entry = (uuid_hash, id);
         self.by_uuid
-            .insert_unique(spread(uuid_hash), entry, |(hash, _)| spread(*hash));
+            .insert_unique(mix_bits(uuid_hash), entry, |(hash, _)| mix_bits(*hash));
         previous.filter(|previous| *previous != (port, ip))
     }
 
@@ -113,7 +114,7 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
         let uuid_hash = hash(uuid);
         let entry = (uuid_hash, id);
         self.by_uuid
-            .find_entry(spread(uuid_hash), |other| *other == entry)
+            .find_entry(mix_bits(uuid_hash), |other| *other == entry)
             .ok()?
             .remove();
 
@@ -123,7 +124,7 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
         if address.rows.is_empty() {
             self.addresses.remove(&id);
             self.by_ip.remove(&ip);
-            self.free.push(id);
+            self.free_ids.push(id);
         }
         Some((port, ip))
     }
@@ -139,7 +140,7 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
     fn locate(&self, uuid: Uuid) -> Option<(AddressId, usize)> {
         let hash = hash(uuid);
         self.by_uuid
-            .iter_hash(spread(hash))
+            .iter_hash(mix_bits(hash))
             .filter(|(entry_hash, _)| *entry_hash == hash)
             .find_map(|(_, id)| {
                 let mut rows = self.addresses.get(id)?.rows.iter();
@@ -151,25 +152,26 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
 /// A cheap hash of a UUID. Most UUIDs are random already; the mixing is for those that are not.
 fn hash(uuid: Uuid) -> u32 {
     let (high, low) = uuid.0.as_u64_pair();
-    u32::try_from(spread(high ^ low) >> 32).unwrap_or(0)
+    u32::try_from(mix_bits(high ^ low) >> 32).unwrap_or(0)
 }
 
 /// Mixes bits by Fibonacci hashing: the factor is 2^64 divided by the golden ratio.
-fn spread(bits: impl Into<u64>) -> u64 {
+/// This also widens a stored 32-bit hash to the 64 bits that `HashTable` expects.
+fn mix_bits(bits: impl Into<u64>) -> u64 {
     bits.into().wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ids::Mac, mirroring::statics::Known};
+    use crate::{ids::Mac, mirroring::statics::StoredRow};
 
     fn uuid(number: u128) -> Uuid {
         Uuid(uuid::Uuid::from_u128(number))
     }
 
-    fn row(number: u128) -> Known {
-        Known {
+    fn row(number: u128) -> StoredRow {
+        StoredRow {
             uuid: uuid(number),
             mac: Some(Mac([2, 0, 0, 0, 0, 1])),
             owner: crate::mirroring::statics::Owner::Ours,
@@ -182,22 +184,25 @@ mod tests {
 
     #[test]
     fn row_entry_is_28_bytes() {
-        assert_eq!(size_of::<(u32, Known)>(), 28);
+        assert_eq!(size_of::<(u32, StoredRow)>(), 28);
     }
 
     #[test]
     fn large_table_uses_at_most_50_bytes_per_row() {
         let mut table = Table::default();
         for number in 0..250_000_u32 {
+            // 500 ports, each with a row for 500 addresses.
             table.put(number % 500, ip(number / 500), row(number.into()));
         }
         table.shrink();
-        let index = table.by_uuid.allocation_size();
-        let rows = table
+        let index_bytes = table.by_uuid.allocation_size();
+        let row_bytes = table
             .addresses
             .values()
-            .map(|address| address.rows.capacity() * size_of::<(u32, Known)>());
-        let bytes = index + rows.sum::<usize>() + table.addresses.len() * 100;
+            .map(|address| address.rows.capacity() * size_of::<(u32, StoredRow)>());
+        let overhead_per_address = 100;
+        let bytes =
+            index_bytes + row_bytes.sum::<usize>() + table.addresses.len() * overhead_per_address;
         assert!(bytes / 250_000 <= 50, "{bytes}");
     }
 
@@ -213,7 +218,7 @@ mod tests {
             .map(|(port, _)| *port)
             .collect();
         assert_eq!(ports, [1, 2, 2, 3]);
-        let uuids_at = |table: &Table<u32, Known>, port| -> Vec<Uuid> {
+        let uuids_at = |table: &Table<u32, StoredRow>, port| -> Vec<Uuid> {
             table.rows_at(port, ip(1)).map(|row| row.uuid).collect()
         };
         assert_eq!(uuids_at(&table, 2), [uuid(20), uuid(21)]);
@@ -243,6 +248,6 @@ mod tests {
         }
         assert_eq!(table.len(), 0);
         assert!(table.by_uuid.allocation_size() < 1_000);
-        assert!(table.free.len() <= 7 && table.by_ip.is_empty() && table.addresses.is_empty());
+        assert!(table.free_ids.len() <= 7 && table.by_ip.is_empty() && table.addresses.is_empty());
     }
 }

@@ -195,13 +195,15 @@ impl<W: RowChange, R> Batch<W, R> {
             _ => return FailureKind::Unavailable.into(),
         };
 
-        let guards = self.guards.len();
+        let guard_count = self.guards.len();
         let kind = match (position, error.kind) {
-            (Some(position), ErrorKind::TimedOut) if position < guards => {
+            // A guard is a `wait`, which times out if its condition is false.
+            (Some(position), ErrorKind::TimedOut) if position < guard_count => {
                 let at_fault = vec![position];
                 let kind = FailureKind::GuardFailed;
                 return Failure { kind, at_fault };
             }
+            // Unique indexes are checked at commit, so the error has no position.
             (None, ErrorKind::ConstraintViolation) => FailureKind::DuplicateIndex,
             (_, ErrorKind::ReferentialIntegrity) => FailureKind::MissingReference,
             (_, ErrorKind::ConstraintViolation | ErrorKind::Syntax | ErrorKind::DuplicateUuid) => {
@@ -212,7 +214,7 @@ impl<W: RowChange, R> Batch<W, R> {
         };
 
         let at_fault = match position {
-            Some(position) => position.checked_sub(guards).into_iter().collect(),
+            Some(position) => position.checked_sub(guard_count).into_iter().collect(),
             None => self.blame(error.details.as_deref().unwrap_or_default()),
         };
         Failure { kind, at_fault }
@@ -222,13 +224,16 @@ impl<W: RowChange, R> Batch<W, R> {
     /// duplicates or as having a dangling reference.
     #[must_use]
     pub fn blame(&self, details: &str) -> Vec<usize> {
-        let values = identical_values(details).unwrap_or_default();
-        let missing = nonexistent_row(details).and_then(|row| row.parse().ok());
+        let duplicate_values = identical_values(details).unwrap_or_default();
+        let missing_row = nonexistent_row(details).and_then(|row| row.parse().ok());
         let is_culprit = |operation: &RowOperation<W, R>| {
             let is_ip = |value: &&str| value.parse() == Ok(operation.ip);
-            let is_duplicate = values.contains(&*operation.port) && values.iter().any(is_ip);
-            let has_missing_reference = missing.is_some() && operation.write.reference() == missing;
-            operation.write.row().is_none() && (is_duplicate || has_missing_reference)
+            let is_duplicate =
+                duplicate_values.contains(&*operation.port) && duplicate_values.iter().any(is_ip);
+            let has_missing_reference =
+                missing_row.is_some() && operation.write.reference() == missing_row;
+            let is_insert = operation.write.row().is_none();
+            is_insert && (is_duplicate || has_missing_reference)
         };
         self.operations
             .iter()

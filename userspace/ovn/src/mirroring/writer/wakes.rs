@@ -6,12 +6,12 @@ use crate::base::time::Millis;
 
 /// A timer queue that holds at most one deadline per key.
 #[derive(Clone, Debug)]
-pub(crate) struct Wakes<K> {
+pub(crate) struct TimerQueue<K> {
     order: BTreeSet<(Millis, K)>,
     deadlines: BTreeMap<K, Millis>,
 }
 
-impl<K> Default for Wakes<K> {
+impl<K> Default for TimerQueue<K> {
     fn default() -> Self {
         Self {
             order: BTreeSet::new(),
@@ -20,7 +20,7 @@ impl<K> Default for Wakes<K> {
     }
 }
 
-impl<K: Copy + Ord> Wakes<K> {
+impl<K: Copy + Ord> TimerQueue<K> {
     /// Sets a key's timer to `at`, unless it is already set to an earlier time.
     pub(crate) fn schedule(&mut self, key: K, at: Millis) {
         if self.deadlines.get(&key).is_none_or(|current| at < *current) {

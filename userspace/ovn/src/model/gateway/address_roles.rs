@@ -22,6 +22,7 @@ impl Gateway {
     pub fn role(&self, ip: IpAddr) -> Role {
         let is_broadcast = ip == Ipv4Addr::BROADCAST;
         if ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || is_broadcast {
+            // The address does not identify a host on the network.
             Role::NoHost
         } else if self.node_addresses.contains(&ip) || self.is_own_link_local(ip) {
             Role::Node
@@ -33,7 +34,9 @@ impl Gateway {
             Role::Host
         } else if let Some(next_hop) = self.routes.get(ip) {
             match next_hop {
+                // `Lost` means that BFD is down but the route has no alternative.
                 NextHop::Gateway | NextHop::Ecmp | NextHop::Lost => Role::NextHop,
+                // Another node, or a hop that BFD has failed over from, is not a gateway.
                 NextHop::Node | NextHop::Withdrawn => Role::Neighbor,
             }
         } else if self.on_link.is_next_hop(ip) {
@@ -63,6 +66,7 @@ impl Gateway {
 
 /// Derives the link-local address that OVN assigns to a router port (RFC 4291, appendix A).
 fn link_local(Mac([a, b, c, d, e, f]): Mac) -> Ipv6Addr {
+    // Modified EUI-64: flip the universal/local bit, and insert ff:fe in the middle.
     let identifier = u64::from_be_bytes([a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
     Ipv6Addr::from_bits(0xfe80 << 112 | u128::from(identifier))
 }
@@ -75,7 +79,7 @@ mod tests {
     #[test]
     fn classifies_addresses_on_recorded_node() {
         let node = Recorded::EGRESS_IP;
-        let gateway = Gateway::of(&node.topology().groups[0])
+        let gateway = Gateway::for_group(&node.topology().groups[0])
             .with_nat_addresses(&node.rows())
             .with_host_addresses(["172.18.0.60", "169.254.0.2"].map(|text| text.parse().unwrap()));
         for (ip, role) in [

@@ -1,12 +1,12 @@
-//! Strict parsing for ARP and NDP frames. We only correct rows or start a redirect in response to
-//! frames that OVN is guaranteed to learn from.
+//! Strict parsing for ARP and NDP frames. The agent only corrects MAC binding rows or redirects
+//! traffic in response to frames that OVN is guaranteed to learn from.
 
 use std::net::IpAddr;
 
 use crate::{
     ids::Mac,
     model::{
-        gateway::{Form, Gateway, Received},
+        gateway::{FrameKind, Gateway, ReceivedFrame},
         topology::BridgeGroup,
     },
 };
@@ -29,7 +29,7 @@ const TARGET_MAC_OPTION: u8 = 2;
 /// replies, gratuitous or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Announcement {
-    frame: Received,
+    frame: ReceivedFrame,
     target: Option<IpAddr>,
 }
 
@@ -38,25 +38,26 @@ impl Announcement {
     /// sender's MAC.
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<Self> {
-        let received = Received::parse(frame)?;
+        let received = ReceivedFrame::parse(frame)?;
         // Skip the MACs, and an 802.1Q tag if there is one.
         let packet = match frame.get(12..)? {
             [0x81, 0, _, _, packet @ ..] | packet => packet,
         };
         // The EtherType must be ARP or IPv6.
-        let is_plain = match packet {
-            [8, 6, ..] => true,
-            [0x86, 0xdd, packet @ ..] => is_plain_ndp(packet),
+        let is_well_formed = match packet {
+            [0x08, 0x06, ..] => true,
+            [0x86, 0xdd, packet @ ..] => is_well_formed_ndp(packet),
             _ => false,
         };
         let target = match received.form {
-            Form::Request(target) => Some(target.into()),
-            Form::Solicitation => {
-                Some((*packet.get(NS_TARGET_OFFSET..)?.first_chunk::<16>()?).into())
+            FrameKind::Request(target) => Some(target.into()),
+            FrameKind::Solicitation => {
+                let octets = packet.get(NS_TARGET_OFFSET..)?.first_chunk::<16>()?;
+                Some(IpAddr::from(*octets))
             }
             _ => None,
         };
-        if is_plain && !received.source.is_multicast() {
+        if is_well_formed && !received.source.is_multicast() {
             Some(Self {
                 frame: received,
                 target,
@@ -85,17 +86,17 @@ impl Announcement {
 
     /// Whether the frame is a unicast ARP reply or NA.
     pub(crate) fn is_unicast_reply(&self) -> bool {
-        self.frame.form == Form::Reply && !self.frame.destination.is_multicast()
+        self.frame.form == FrameKind::Reply && !self.frame.destination.is_multicast()
     }
 
     /// Whether the frame is a unicast NS.
     pub(crate) fn is_unicast_solicitation(&self) -> bool {
-        self.frame.form == Form::Solicitation && !self.frame.destination.is_multicast()
+        self.frame.form == FrameKind::Solicitation && !self.frame.destination.is_multicast()
     }
 
     /// Whether the frame is a multicast NS.
     pub(crate) fn is_multicast_solicitation(&self) -> bool {
-        self.frame.form == Form::Solicitation && self.frame.destination.is_multicast()
+        self.frame.form == FrameKind::Solicitation && self.frame.destination.is_multicast()
     }
 
     /// Returns `true` for an ARP reply or NA that would resolve the sender for the group's routers.
@@ -103,7 +104,7 @@ impl Announcement {
     /// whether a request was sent.
     pub(crate) fn resolves(&self, group: &BridgeGroup) -> bool {
         let frame = &self.frame;
-        frame.form == Form::Reply
+        frame.form == FrameKind::Reply
             && frame.vlan == group.gateway_vlan.unwrap_or_default()
             && (frame.destination == group.bridge_mac || frame.destination.is_multicast())
     }
@@ -111,7 +112,10 @@ impl Announcement {
     /// Returns `true` if this frame would update an existing binding on the group's routers.
     pub(crate) fn is_accepted(&self, group: &BridgeGroup, gateway: &Gateway) -> bool {
         let frame = &self.frame;
-        let is_request = matches!(frame.form, Form::Request(_) | Form::GratuitousRequest);
+        let is_request = matches!(
+            frame.form,
+            FrameKind::Request(_) | FrameKind::GratuitousRequest
+        );
         let mut networks = group.on_link.networks();
         // OVN ignores ARP requests from outside the port's subnets, even if they come from a next
         // hop.
@@ -123,10 +127,11 @@ impl Announcement {
 
 /// Returns `true` for an NS or NA with hop limit 255 and code 0, as required by OVN's `nd_ns` and
 /// `nd_na`. The only option allowed is the link-layer address.
-fn is_plain_ndp(packet: &[u8]) -> bool {
+fn is_well_formed_ndp(packet: &[u8]) -> bool {
     let Some((header, message)) = packet.split_at_checked(IPV6_HEADER_LEN) else {
         return false;
     };
+    // Version 6 with any class and flow label, a payload under 256 bytes, next header, hop limit.
     let [0x60..=0x6f, _, _, _, 0, length, ICMPV6, HOP_LIMIT, ..] = *header else {
         return false;
     };

@@ -9,14 +9,22 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use neighsteer_common::{Bytes, Kind, Recognised};
+use neighsteer_common::{Bytes, Kind, ParsedHeaders};
 
 use super::{Gateway, Role};
 use crate::ids::Mac;
 
+// Offsets from the end of the Ethernet header.
+const ARP_OPCODE_LOW_BYTE: usize = 7;
+const ARP_TARGET_IP_OFFSET: usize = 24;
+const IPV6_SOURCE_OFFSET: usize = 8;
+const IPV6_DESTINATION_OFFSET: usize = 24;
+
+const ARP_REPLY: u8 = 2;
+
 /// A received ARP or NDP frame, reduced to the fields that affect MAC learning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Received {
+pub struct ReceivedFrame {
     /// The frame's VLAN, 0 for none.
     pub vlan: u16,
     /// The Ethernet source address, which a bridge puts into its FDB.
@@ -24,7 +32,7 @@ pub struct Received {
     /// The Ethernet destination address.
     pub destination: Mac,
     /// The kind of ARP or NDP message.
-    pub form: Form,
+    pub form: FrameKind,
     /// The IP address claimed by the sender. For an NA, this is the target address.
     pub address: IpAddr,
     /// The MAC advertised for [`address`](Self::address). It may differ from the Ethernet source.
@@ -33,8 +41,8 @@ pub struct Received {
 
 /// The message types that OVN's learning rules distinguish between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
-    /// Any ARP reply, or a neighbour advertisement other than [`Form::UnsolicitedAdvertisement`].
+pub enum FrameKind {
+    /// Any ARP reply, or a neighbour advertisement other than [`FrameKind::UnsolicitedAdvertisement`].
     Reply,
     /// A neighbour advertisement from a link-local address to a multicast group.
     UnsolicitedAdvertisement,
@@ -66,50 +74,55 @@ pub enum Rejection {
     NoNeighbor(Role),
 }
 
-impl Received {
+impl ReceivedFrame {
     /// Parses an Ethernet frame. Returns `None` unless it is an ARP, NS or NA frame that identifies
     /// its sender.
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let bytes = Bytes::from(frame);
-        let recognised = Recognised::in_frame(&bytes);
-        let sender = recognised.sender(&bytes)?;
+        let headers = ParsedHeaders::parse(&bytes);
+        let sender = headers.sender(&bytes)?;
         let destination = Mac(*frame.first_chunk()?);
 
         // Skip the Ethernet header, including an 802.1Q or 802.1ad tag.
         let is_tagged = matches!(frame.get(12..14)?, [0x81, 0] | [0x88, 0xa8]);
         let body = frame.get(if is_tagged { 18 } else { 14 }..)?;
-        let form = match recognised.kind() {
-            Kind::ArpReply => Form::Reply,
-            // Byte 7 is the ARP opcode, and 2 means reply.
-            Kind::ArpAnnouncement if body.get(7) == Some(&2) => Form::Reply,
-            Kind::ArpAnnouncement => Form::GratuitousRequest,
-            // The ARP target address is at offset 24.
-            Kind::ArpRequest => Form::Request((*body.get(24..)?.first_chunk::<4>()?).into()),
-            Kind::NeighborSolicitation => Form::Solicitation,
+        let kind = match headers.kind() {
+            Kind::ArpReply => FrameKind::Reply,
+            // A gratuitous ARP can be sent as either a reply or a request.
+            Kind::ArpAnnouncement if body.get(ARP_OPCODE_LOW_BYTE) == Some(&ARP_REPLY) => {
+                FrameKind::Reply
+            }
+            Kind::ArpAnnouncement => FrameKind::GratuitousRequest,
+            Kind::ArpRequest => {
+                let target = body.get(ARP_TARGET_IP_OFFSET..)?.first_chunk::<4>()?;
+                FrameKind::Request(Ipv4Addr::from(*target))
+            }
+            Kind::NeighborSolicitation => FrameKind::Solicitation,
             Kind::NeighborAdvertisement => {
                 let address = |at: usize| Some(Ipv6Addr::from(*body.get(at..)?.first_chunk()?));
-                // The IPv6 source and destination are at offsets 8 and 24.
-                if address(8)?.is_unicast_link_local() && address(24)?.is_multicast() {
-                    Form::UnsolicitedAdvertisement
+                if address(IPV6_SOURCE_OFFSET)?.is_unicast_link_local()
+                    && address(IPV6_DESTINATION_OFFSET)?.is_multicast()
+                {
+                    FrameKind::UnsolicitedAdvertisement
                 } else {
-                    Form::Reply
+                    FrameKind::Reply
                 }
             }
             _ => return None,
         };
         Some(Self {
-            vlan: recognised.vlan(&bytes),
+            vlan: headers.vlan(&bytes),
             source: Mac(*frame.get(6..)?.first_chunk()?),
             destination,
-            form,
+            form: kind,
             address: Ipv6Addr::from(sender.address).to_canonical(),
             mac: Mac(sender.mac),
         })
     }
 }
 
-impl fmt::Display for Form {
+impl fmt::Display for FrameKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Reply => "a reply",
@@ -147,7 +160,7 @@ impl Gateway {
 
     /// Returns `true` if receiving `frame` creates a MAC binding for its sender.
     #[must_use]
-    pub fn is_resolved_by(&self, frame: &Received) -> bool {
+    pub fn is_resolved_by(&self, frame: &ReceivedFrame) -> bool {
         self.learns_from(frame) == Ok(Learning::Creates)
     }
 
@@ -155,14 +168,14 @@ impl Gateway {
     ///
     /// # Errors
     /// Returns the reason if it does neither.
-    pub fn learns_from(&self, frame: &Received) -> Result<Learning, Rejection> {
+    pub fn learns_from(&self, frame: &ReceivedFrame) -> Result<Learning, Rejection> {
         self.accepts(frame.vlan, frame.address)?;
         if frame.destination != self.mac && !frame.destination.is_multicast() {
             return Err(Rejection::OtherDestination(frame.destination));
         }
         Ok(match frame.form {
-            Form::Reply => Learning::Creates,
-            Form::Request(target) if self.node_addresses.contains(&target.into()) => {
+            FrameKind::Reply => Learning::Creates,
+            FrameKind::Request(target) if self.node_addresses.contains(&target.into()) => {
                 Learning::Creates
             }
             _ => Learning::Updates,
@@ -175,7 +188,7 @@ mod tests {
     use super::*;
     use crate::{
         fixtures::Recorded,
-        model::frames::{Message, Neighbour},
+        model::frames::{Message, NeighbourMessage},
     };
 
     #[test]
@@ -185,7 +198,7 @@ mod tests {
         let topology = Recorded::VLAN.topology();
         let group = &topology.groups[0];
         let learning = |message, from: &str, to: &str, vlan, node_mac| {
-            let frame = Neighbour {
+            let frame = NeighbourMessage {
                 message,
                 mac: Mac([2, 0, 0, 0, 0, 9]),
                 ip: from.parse().unwrap(),
@@ -193,8 +206,11 @@ mod tests {
                 to: to.parse().unwrap(),
                 vlan,
             };
-            Gateway::of(group).learns_from(&Received::parse(&frame.to_frame().unwrap()).unwrap())
+            Gateway::for_group(group)
+                .learns_from(&ReceivedFrame::parse(&frame.to_frame().unwrap()).unwrap())
         };
+
+        let gateway_vlan = Some(100);
         let host = "172.18.0.9";
         let node = "172.18.0.3";
         let host6 = "fd00:172:18::9";
@@ -210,13 +226,13 @@ mod tests {
             (NeighborAdvertisement, "fe80::9", "ff02::1", Ok(Updates)),
             (NeighborSolicitation, host6, "fd00:172:18::3", Ok(Updates)),
         ] {
-            let found = learning(message, from, to, Some(100), group.bridge_mac);
-            assert_eq!(found, expected, "{message:?} from {from} to {to}");
+            let actual = learning(message, from, to, gateway_vlan, group.bridge_mac);
+            assert_eq!(actual, expected, "{message:?} from {from} to {to}");
         }
         let untagged = learning(ArpReply, host, node, None, group.bridge_mac);
         assert_eq!(untagged, Err(Rejection::OtherVlan(0)));
         let other = Mac([2, 0, 0, 0, 0, 1]);
-        let misdirected = learning(ArpReply, host, node, Some(100), other);
+        let misdirected = learning(ArpReply, host, node, gateway_vlan, other);
         assert_eq!(misdirected, Err(Rejection::OtherDestination(other)));
     }
 }

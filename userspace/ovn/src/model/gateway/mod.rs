@@ -18,13 +18,15 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 pub(crate) use self::pod_path::UnusedNextHop;
 pub use self::{
-    learning::{Form, Learning, Received, Rejection},
+    learning::{FrameKind, Learning, ReceivedFrame, Rejection},
     network_names::{is_network_named, network_name, network_of_router},
     pod_path::{Northbound, Path, Pod},
     role::Role,
 };
 #[doc(hidden)]
 pub use crate::model::routes::NextHops;
+#[cfg(not(without_released))]
+pub use crate::released::gateway::*;
 use crate::{
     ids::Mac,
     model::{
@@ -56,7 +58,7 @@ impl Gateway {
     /// Creates a model of the routers in `group`. Use the `with_…` methods to add NAT, host and
     /// service addresses.
     #[must_use]
-    pub fn of(group: &BridgeGroup) -> Self {
+    pub fn for_group(group: &BridgeGroup) -> Self {
         Self {
             mac: group.bridge_mac,
             host_mac: group.other_mac,
@@ -75,12 +77,12 @@ impl Gateway {
     /// load balancer VIPs.
     #[must_use]
     pub fn with_nat_addresses(mut self, rows: &Rows) -> Self {
-        let own = rows
+        let with_our_mac = rows
             .nat_addresses
             .values()
             .flatten()
             .filter(|(mac, _)| *mac == self.mac);
-        self.nat_addresses.extend(own.map(|(_, ip)| *ip));
+        self.nat_addresses.extend(with_our_mac.map(|(_, ip)| *ip));
         self
     }
 
@@ -110,6 +112,7 @@ impl Gateway {
     /// Returns `true` if pod traffic bypasses the router that owns external port `port`, making its
     /// MAC bindings irrelevant.
     pub(crate) fn is_bypassed(&self, port: &str) -> bool {
+        // In local gateway mode, only EgressIP traffic leaves through the router.
         self.is_local && self.routes.without_egress_ip.contains(port)
     }
 

@@ -33,7 +33,7 @@ pub fn network_of_router(topology: &Topology, router: &str) -> Option<String> {
         .groups
         .iter()
         .flat_map(|group| group.routers())
-        .find(|known| *known.name == *router || *known.external_port == *router)?;
+        .find(|candidate| *candidate.name == *router || *candidate.external_port == *router)?;
     Some(network_name(router.network.as_deref()))
 }
 

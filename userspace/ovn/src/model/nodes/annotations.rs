@@ -8,12 +8,13 @@ use serde_json::Value;
 use super::{
     Gateway, Node, ObjectError, Problem, UplinkState,
     json_fields::{
-        MAX_ENTRIES, entries, first_entries, name_at, ok_or_report, parse_address, parse_json,
-        parse_mac, parse_name, parse_prefix, parse_text, quoted, shorten, unreadable,
+        MAX_ENTRIES, describe_value, entries, name_at, ok_or_report, parse_address, parse_json,
+        parse_list, parse_mac, parse_name, parse_prefix, parse_text, quote_truncated, unreadable,
     },
 };
 use crate::model::prefix::Prefix;
 
+// Annotation keys, and the names by which error messages refer to fields.
 const CHASSIS: &str = "k8s.ovn.org/node-chassis-id";
 const GATEWAY: &str = "k8s.ovn.org/l3-gateway-config";
 const DPU_HOST: &str = "k8s.ovn.org/primary-dpu-host-addr";
@@ -32,7 +33,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the object's name is missing.
-    pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
+    pub fn from_json(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
         let name = parse_name(object)?;
         let mut problems = Vec::new();
         let config = parse_json(annotation(object, GATEWAY), GATEWAY)
@@ -71,7 +72,7 @@ impl UplinkState {
     ///
     /// # Errors
     /// Fails if the object name, uplink name or node name is missing.
-    pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
+    pub fn from_json(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
         let name = parse_name(object)?;
         let missing = |field| ObjectError::Missing {
             name: Arc::clone(&name),
@@ -81,13 +82,13 @@ impl UplinkState {
         let node = name_at(object, "/spec/nodeName");
         let status = |field| object.pointer("/status")?.get(field);
         let mut problems = Vec::new();
-        let next_hops = first_entries(
+        let next_hops = parse_list(
             status("defaultGateways"),
             "status.defaultGateways",
             &mut problems,
             parse_address,
         );
-        let mut addresses = first_entries(
+        let mut addresses = parse_list(
             status("ipAddresses"),
             "status.ipAddresses",
             &mut problems,
@@ -154,7 +155,7 @@ fn internal_ips(
     if let Some(first) = rejected_ips.next() {
         let more = match rejected_ips.count() {
             0 => String::new(),
-            more => format!(" and {more} more"),
+            count => format!(" and {count} more"),
         };
         let problem = format!("{NETWORKS} lacks {first}{more} of {ADDRESSES}");
         problems.push(Problem::Other(problem));
@@ -185,7 +186,7 @@ fn parse_dpu_host(annotation: Option<&Value>) -> Result<Option<Prefix>, Problem>
     ))?;
     let host = parse_prefix(host, DPU_HOST)?;
     if host.address.is_ipv6() {
-        let problem = format!("{} is no IPv4 address", host.address);
+        let problem = format!("{} is not an IPv4 address", host.address);
         return Err(unreadable(DPU_HOST, problem));
     }
     Ok(Some(host))
@@ -215,13 +216,18 @@ fn parse_next_hops(config: Option<&Value>, problems: &mut Vec<Problem>) -> BTree
         .filter(|network| network.is_object())
         .take(MAX_ENTRIES);
     let mut next_hops = BTreeSet::new();
+    // Check the top-level object too, in case the annotation is not keyed by network.
     for network in config.into_iter().chain(networks) {
         let list = network.get("next-hops");
-        next_hops.extend(first_entries(list, NEXT_HOPS, problems, parse_address));
+        next_hops.extend(parse_list(list, NEXT_HOPS, problems, parse_address));
         // ovnkube also writes `next-hop` when the list has a single entry. Older versions omit the
         // list.
         let single = network.get("next-hop");
-        next_hops.extend(single.and_then(|hop| parse_address(hop, NEXT_HOPS).ok()));
+        if let Some(entry) = single
+            && let Ok(hop) = parse_address(entry, NEXT_HOPS)
+        {
+            next_hops.insert(hop);
+        }
     }
     next_hops
 }
@@ -231,14 +237,14 @@ fn parse_next_hops(config: Option<&Value>, problems: &mut Vec<Problem>) -> BTree
 fn parse_gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway, Problem> {
     let config = config.get("default").unwrap_or(config);
     if !config.is_object() {
-        let problem = format!("{} is no configuration", quoted(config));
+        let problem = format!("{} is not a JSON object", describe_value(config));
         return Err(unreadable(GATEWAY, problem));
     }
     match parse_text(config.get("mode"), MODE)? {
         None | Some("") => return Err(Problem::GatewayDisabled),
         Some("shared" | "local") => {}
         Some(other) => {
-            let problem = format!("{} is neither shared nor local", shorten(other));
+            let problem = format!("{} is neither shared nor local", quote_truncated(other));
             return Err(unreadable(MODE, problem));
         }
     }
@@ -247,14 +253,15 @@ fn parse_gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway,
         "mac-address of k8s.ovn.org/l3-gateway-config",
     )?;
 
-    let mut networks = first_entries(config.get("ip-addresses"), NETWORKS, problems, parse_prefix);
+    let mut networks = parse_list(config.get("ip-addresses"), NETWORKS, problems, parse_prefix);
     // ovnkube only writes `ip-address` when there is a single address. Older versions omit the
     // list.
     let single = config.get("ip-address").filter(|entry| !entry.is_null());
     if networks.is_empty()
         && let Some(entry) = single
+        && let Some(network) = ok_or_report(parse_prefix(entry, NETWORKS), problems)
     {
-        networks.extend(ok_or_report(parse_prefix(entry, NETWORKS), problems));
+        networks.push(network);
     }
     networks.sort();
     networks.dedup();

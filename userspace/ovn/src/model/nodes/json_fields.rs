@@ -1,4 +1,6 @@
 //! Helpers for parsing and validating individual JSON fields in Kubernetes objects.
+//!
+//! The `what` parameters name the field in error messages.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -55,7 +57,7 @@ pub(super) fn parse_text<'a>(
         Some(Value::String(text)) => Ok(Some(text)),
         Some(other) => Err(unreadable(
             what,
-            format!("{} is not a string", quoted(other)),
+            format!("{} is not a string", describe_value(other)),
         )),
     }
 }
@@ -66,8 +68,12 @@ pub(super) fn parse_json(
     what: &'static str,
 ) -> Result<Option<Value>, Problem> {
     let parse = |text| {
-        serde_json::from_str(text)
-            .map_err(|error| unreadable(what, format!("{} is not JSON: {error}", shorten(text))))
+        serde_json::from_str(text).map_err(|error| {
+            unreadable(
+                what,
+                format!("{} is not JSON: {error}", quote_truncated(text)),
+            )
+        })
     };
     parse_text(value, what)?.map(parse).transpose()
 }
@@ -82,37 +88,43 @@ pub(super) fn entries<'a>(
         None | Some(Value::Null) => &[],
         Some(Value::Array(entries)) => entries,
         Some(other) => {
-            problems.push(unreadable(what, format!("{} is not a list", quoted(other))));
+            problems.push(unreadable(
+                what,
+                format!("{} is not a list", describe_value(other)),
+            ));
             &[]
         }
     }
 }
 
-/// Parses up to [`MAX_ENTRIES`] entries of a list with `read`. An invalid entry is skipped, and
+/// Parses up to [`MAX_ENTRIES`] entries of a list with `parse`. An invalid entry is skipped, and
 /// added to `problems`.
-pub(super) fn first_entries<T>(
+pub(super) fn parse_list<T>(
     value: Option<&Value>,
     what: &'static str,
     problems: &mut Vec<Problem>,
-    read: impl Fn(&Value, &'static str) -> Result<T, Problem>,
+    parse: impl Fn(&Value, &'static str) -> Result<T, Problem>,
 ) -> Vec<T> {
     let entries = entries(value, what, problems);
     if entries.len() > MAX_ENTRIES {
         let count = entries.len();
-        let problem = format!("{what} has {count} entries: only the first {MAX_ENTRIES} count");
+        let problem = format!("{what} has {count} entries: only the first {MAX_ENTRIES} are used");
         problems.push(Problem::Other(problem));
     }
     entries
         .iter()
         .take(MAX_ENTRIES)
-        .map(|entry| read(entry, what))
+        .map(|entry| parse(entry, what))
         .filter_map(|entry| ok_or_report(entry, problems))
         .collect()
 }
 
 /// Like `Result::ok`, but records the error in `problems`.
-pub(super) fn ok_or_report<T>(read: Result<T, Problem>, problems: &mut Vec<Problem>) -> Option<T> {
-    match read {
+pub(super) fn ok_or_report<T>(
+    result: Result<T, Problem>,
+    problems: &mut Vec<Problem>,
+) -> Option<T> {
+    match result {
         Ok(value) => Some(value),
         Err(problem) => {
             problems.push(problem);
@@ -126,10 +138,12 @@ pub(super) fn parse_mac(value: Option<&Value>, what: &'static str) -> Result<Mac
     let text = parse_text(value, what)?
         .filter(|text| !text.is_empty())
         .ok_or(Problem::Missing(what))?;
-    let mac: Mac = text
-        .trim()
-        .parse()
-        .map_err(|_| unreadable(what, format!("{} is not a MAC address", shorten(text))))?;
+    let mac: Mac = text.trim().parse().map_err(|_| {
+        unreadable(
+            what,
+            format!("{} is not a MAC address", quote_truncated(text)),
+        )
+    })?;
     if mac.is_zero() || mac.is_multicast() {
         return Err(Problem::UnusableMac(mac));
     }
@@ -143,7 +157,7 @@ pub(super) fn parse_prefix(entry: &Value, what: &'static str) -> Result<Prefix, 
     let problem = || {
         format!(
             "{} is not a node address with a prefix length",
-            quoted(entry)
+            describe_value(entry)
         )
     };
     text.and_then(|text| text.trim().parse::<Prefix>().ok())
@@ -157,7 +171,12 @@ pub(super) fn parse_address(entry: &Value, what: &'static str) -> Result<IpAddr,
         .as_str()
         .and_then(|text| text.trim().parse::<IpAddr>().ok())
         .filter(|address| is_node_address(*address))
-        .ok_or_else(|| unreadable(what, format!("{} is not a node address", quoted(entry))))
+        .ok_or_else(|| {
+            unreadable(
+                what,
+                format!("{} is not a node address", describe_value(entry)),
+            )
+        })
 }
 
 fn is_node_address(address: IpAddr) -> bool {
@@ -175,17 +194,17 @@ pub(super) const fn unreadable(what: &'static str, problem: String) -> Problem {
     Problem::Unreadable { what, problem }
 }
 
-pub(super) fn quoted(value: &Value) -> String {
+pub(super) fn describe_value(value: &Value) -> String {
     match value {
         Value::Array(_) => "a list".to_owned(),
         Value::Object(_) => "an object".to_owned(),
-        Value::String(text) => shorten(text),
+        Value::String(text) => quote_truncated(text),
         Value::Null | Value::Bool(_) | Value::Number(_) => value.to_string(),
     }
 }
 
 /// Quotes `text` for an error message, truncating it to [`MAX_QUOTED_CHARS`] characters.
-pub(super) fn shorten(text: &str) -> String {
+pub(super) fn quote_truncated(text: &str) -> String {
     match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((end, _)) => format!("{:?}…", text.get(..end).unwrap_or_default()),
         None => format!("{text:?}"),

@@ -68,12 +68,12 @@ impl Manifest {
     /// Adds the objects in `document`. Empty documents are ignored, and a bare array (e.g. from
     /// `jq .items`) is treated as a list.
     pub fn add(&mut self, document: &Value) {
-        self.add_as(document, None);
+        self.add_value(document, None);
     }
 
     /// Adds an object or list. Items in a typed list may omit their kind, in which case `item_kind`
     /// supplies it.
-    fn add_as(&mut self, object: &Value, item_kind: Option<Kind>) {
+    fn add_value(&mut self, object: &Value, item_kind: Option<Kind>) {
         let field = |name| object.get(name).and_then(Value::as_str);
         match (field("apiVersion"), field("kind"), item_kind) {
             _ if object.is_null() => {}
@@ -86,23 +86,27 @@ impl Manifest {
                 self.add_items(object.get("items"), Some(Kind::UplinkState));
             }
             (Some("v1"), Some("Node"), _) | (None, None, Some(Kind::Node)) => {
-                match Node::read(object) {
+                match Node::from_json(object) {
                     Ok(node) => self.nodes.push(node),
                     Err(error) => self.bad.push((Kind::Node, error)),
                 }
             }
             (Some(UPLINK_STATE_VERSION), Some("UplinkState"), _)
-            | (None, None, Some(Kind::UplinkState)) => match UplinkState::read(object) {
+            | (None, None, Some(Kind::UplinkState)) => match UplinkState::from_json(object) {
                 Ok(uplink) => self.uplinks.push(uplink),
                 Err(error) => self.bad.push((Kind::UplinkState, error)),
             },
             (Some(version), Some(kind), _) => match Kind::detect_typo(version, kind) {
-                Some((kind, field)) => {
+                Some((intended_kind, correct_spelling)) => {
+                    // Report the correct spelling as the field that the object lacks.
                     let error = match parse_name(object) {
-                        Ok(name) => ObjectError::Missing { name, field },
+                        Ok(name) => ObjectError::Missing {
+                            name,
+                            field: correct_spelling,
+                        },
                         Err(error) => error,
                     };
-                    self.bad.push((kind, error));
+                    self.bad.push((intended_kind, error));
                 }
                 None => self.others = self.others.saturating_add(1),
             },
@@ -114,11 +118,11 @@ impl Manifest {
         match items {
             Some(Value::Array(items)) => {
                 for item in items {
-                    self.add_as(item, item_kind);
+                    self.add_value(item, item_kind);
                 }
             }
             // Accept a single item written without its leading YAML dash.
-            Some(item) => self.add_as(item, item_kind),
+            Some(item) => self.add_value(item, item_kind),
             None => {}
         }
     }

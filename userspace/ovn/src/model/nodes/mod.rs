@@ -1,8 +1,8 @@
 //! Builds an inventory of node addresses and shared MACs from Kubernetes objects. This module does
 //! no I/O.
 //!
-//! A node with an invalid field is kept in the inventory, so that the planner doesn't mistake it
-//! for a deleted node.
+//! A node with an invalid field is kept in the inventory, so that it isn't mistaken for a deleted
+//! node, whose static bindings would be removed.
 
 mod annotations;
 mod json_fields;

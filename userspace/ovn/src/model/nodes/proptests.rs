@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Node, UplinkState, manifest::Manifest};
 
+/// The object keys that the parsers look for.
 const KEYS: [&str; 20] = [
     "metadata",
     "name",
@@ -59,7 +60,10 @@ fn scalar() -> impl Strategy<Value = Value> {
 
 /// Generates arbitrary JSON using the keys that the parser looks for.
 fn any_json() -> impl Strategy<Value = Value> {
-    scalar().prop_recursive(6, 60, 6, |inner| {
+    let max_depth = 6;
+    let target_size = 60;
+    let branch_size = 6;
+    scalar().prop_recursive(max_depth, target_size, branch_size, |inner| {
         let keys = prop::sample::select(KEYS.to_vec());
         let object = vec((keys, inner.clone()), 0..6).prop_map(|entries| {
             let entries = entries
@@ -68,6 +72,7 @@ fn any_json() -> impl Strategy<Value = Value> {
             Value::Object(entries.collect::<Map<_, _>>())
         });
         let list = vec(inner.clone(), 0..6).prop_map(Value::Array);
+        // JSON encoded in a string, as in an annotation.
         let text = inner.prop_map(|value| Value::String(value.to_string()));
         prop_oneof![object, list, text]
     })
@@ -76,8 +81,8 @@ fn any_json() -> impl Strategy<Value = Value> {
 proptest! {
     #[test]
     fn arbitrary_json_never_panics(value in any_json()) {
-        let _node = Node::read(&value);
-        let _uplink = UplinkState::read(&value);
+        let _node = Node::from_json(&value);
+        let _uplink = UplinkState::from_json(&value);
         Manifest::default().add(&value);
     }
 
@@ -96,7 +101,7 @@ proptest! {
                 "metadata": {"name": "a", "annotations": annotations},
                 "status": status,
             });
-            let (_, node) = Node::read(&object).unwrap();
+            let (_, node) = Node::from_json(&object).unwrap();
             if let Ok(gateway) = node.gateway {
                 prop_assert!(!gateway.mac.is_zero() && !gateway.mac.is_multicast());
                 let on_gateway = |ip: &IpAddr| gateway.networks.iter().any(|network| network.address == *ip);
@@ -113,6 +118,6 @@ proptest! {
         let object = json!({
             "metadata": {"name": "a", "annotations": {"k8s.ovn.org/l3-gateway-config": text}},
         });
-        prop_assert!(Node::read(&object).is_ok());
+        prop_assert!(Node::from_json(&object).is_ok());
     }
 }

@@ -16,11 +16,11 @@ fn node(annotations: Value, addresses: Value) -> Node {
         "metadata": {"name": "worker", "annotations": annotations},
         "status": {"addresses": addresses},
     });
-    let (_, node) = Node::read(&object).unwrap();
+    let (_, node) = Node::from_json(&object).unwrap();
     node
 }
 
-fn with_config(config: &Value) -> Node {
+fn node_with_config(config: &Value) -> Node {
     let annotations = json!({
         "k8s.ovn.org/node-chassis-id": "chassis-1",
         "k8s.ovn.org/l3-gateway-config": config.to_string(),
@@ -116,7 +116,7 @@ fn dpu_host_address_must_be_ipv4() {
 
 #[test]
 fn flat_config_applies_to_default_network() {
-    let actual = with_config(&json!({
+    let actual = node_with_config(&json!({
         "mode": "local", "interface-id": "INTERFACE-ID", "mac-address": "11:22:33:44:55:66",
         "ip-addresses": ["192.168.1.10/24", "fd01::1234/64"],
         "next-hops": ["192.168.1.1", "fd01::1"], "node-port-enable": "false", "vlan-id": "1024",
@@ -124,7 +124,7 @@ fn flat_config_applies_to_default_network() {
     // This MAC has the multicast bit set.
     let mac = "11:22:33:44:55:66".parse().unwrap();
     assert_eq!(actual.gateway, Err(Problem::UnusableMac(mac)));
-    let actual = with_config(&json!({
+    let actual = node_with_config(&json!({
         "mode": "local", "mac-address": "10:22:33:44:55:66", "ip-addresses": ["192.168.1.10/24"],
     }));
     let expected = gateway("10:22:33:44:55:66", &["192.168.1.10/24"]);
@@ -133,18 +133,18 @@ fn flat_config_applies_to_default_network() {
 
 #[test]
 fn next_hops_are_parsed_despite_other_errors() {
-    let actual = with_config(&json!({
+    let actual = node_with_config(&json!({
         "default": {"mode": "shared", "mac-address": "x", "next-hops": ["10.1.1.1", "fd00::1"]},
         "other": {"next-hop": "10.2.2.1", "next-hops": ["10.2.2.1", "a router"]},
     }));
     assert_eq!(actual.next_hops, ips(&["10.1.1.1", "10.2.2.1", "fd00::1"]));
     assert!(is_unreadable(&actual.problems[0], "a router"));
-    let flat = with_config(&json!({"mode": "", "next-hop": "10.1.1.1"}));
+    let flat = node_with_config(&json!({"mode": "", "next-hop": "10.1.1.1"}));
     assert_eq!(flat.next_hops, ips(&["10.1.1.1"]));
 }
 
 /// Builds a node with real OVN-Kubernetes annotations, and the given gateway and status addresses.
-fn with_addresses(networks: &[String], status_ips: &[String]) -> Node {
+fn node_with_addresses(networks: &[String], status_ips: &[String]) -> Node {
     let config = json!({"default": {
         "mode": "shared", "bridge-id": "br-ex", "interface-id": "br-ex_rk-node",
         "mac-address": "02:42:ac:12:00:03", "ip-addresses": networks,
@@ -169,7 +169,7 @@ fn non_gateway_address_is_rejected_and_reported() {
     let gateway_ips = ["172.18.0.3", "fd00:172:18::3"];
     let parse = |extra: &[&str]| {
         let status_ips = gateway_ips.iter().chain(extra).map(ToString::to_string);
-        with_addresses(&networks, &status_ips.collect::<Vec<_>>())
+        node_with_addresses(&networks, &status_ips.collect::<Vec<_>>())
     };
     // Clouds may also list an egress IP or an address from another interface. Neither is an error.
     for good in [&[][..], &["172.18.0.50"], &["172.28.0.2"]] {
@@ -197,15 +197,16 @@ fn non_gateway_address_is_rejected_and_reported() {
 
 #[test]
 fn address_lists_are_capped_at_eight() {
-    let many = |prefix: &str| -> Vec<String> {
+    let many_addresses = |suffix: &str| -> Vec<String> {
         (0..10_000)
-            .map(|number| format!("172.18.{}.{}{prefix}", 1 + number / 250, 1 + number % 250))
+            .map(|number| format!("172.18.{}.{}{suffix}", 1 + number / 250, 1 + number % 250))
             .collect()
     };
-    let with_extra_ips = with_addresses(&many("/16"), &many(""));
+    let with_extra_ips = node_with_addresses(&many_addresses("/16"), &many_addresses(""));
     assert_eq!(with_extra_ips.internal_ips.len(), 8);
-    let networks = with_extra_ips.gateway.as_ref().unwrap().networks.len();
-    assert_eq!((networks, with_extra_ips.problems.len()), (8, 2));
+    let network_count = with_extra_ips.gateway.as_ref().unwrap().networks.len();
+    assert_eq!(network_count, 8);
+    assert_eq!(with_extra_ips.problems.len(), 2);
     assert!(
         with_extra_ips.problems[0]
             .to_string()
@@ -218,9 +219,9 @@ fn address_lists_are_capped_at_eight() {
     );
     // Without gateway addresses we can't verify which addresses belong to the node, so no rows are
     // written for them.
-    let without_gateway = with_addresses(&[], &many(""));
+    let without_gateway = node_with_addresses(&[], &many_addresses(""));
     assert_eq!(without_gateway.internal_ips.len(), 8);
-    let garbage = with_addresses(&[], &vec!["no address".to_owned(); 10_000]);
+    let garbage = node_with_addresses(&[], &vec!["no address".to_owned(); 10_000]);
     assert_eq!(garbage.problems.len(), 8);
 }
 
@@ -229,23 +230,23 @@ fn falls_back_to_single_address_field() {
     let single =
         json!({"default": {"mode": "shared", "mac-address": MAC, "ip-address": "10.1.1.10/24"}});
     let expected = gateway(MAC, &["10.1.1.10/24"]);
-    assert_eq!(with_config(&single).gateway, Ok(expected.clone()));
+    assert_eq!(node_with_config(&single).gateway, Ok(expected.clone()));
     let with_list = json!({"default": {
         "mode": "shared", "mac-address": MAC, "ip-addresses": ["10.1.1.10/24"],
         "ip-address": "10.9.9.9/24", "next-hop": "10.1.1.1",
         "exgw-ip-address": "10.2.2.2/24", "exgw-mac-address": "02:00:00:00:00:01",
     }});
-    assert_eq!(with_config(&with_list).gateway, Ok(expected.clone()));
+    assert_eq!(node_with_config(&with_list).gateway, Ok(expected.clone()));
     let empty = json!({"default": {
         "mode": "shared", "mac-address": MAC, "ip-addresses": [], "ip-address": "10.1.1.10/24",
     }});
-    assert_eq!(with_config(&empty).gateway, Ok(expected));
+    assert_eq!(node_with_config(&empty).gateway, Ok(expected));
 }
 
 #[test]
 fn empty_mode_disables_gateway() {
     for config in [json!({"default": {"mode": ""}}), json!({"default": {}})] {
-        let actual = with_config(&config);
+        let actual = node_with_config(&config);
         assert_eq!(actual.gateway, Err(Problem::GatewayDisabled));
         assert_eq!(actual.problems, []);
     }
@@ -296,8 +297,8 @@ fn invalid_annotation_only_affects_gateway() {
         (json!("{\"default\":{\"mode\":\"shared\""), "not JSON"),
         (json!(""), "not JSON"),
         (json!({"default": {}}), "not a string"),
-        (json!("[]"), "no configuration"),
-        (json!("{\"default\":7}"), "no configuration"),
+        (json!("[]"), "not a JSON object"),
+        (json!("{\"default\":7}"), "not a JSON object"),
         (json!("{\"default\":{\"mode\":\"both\"}}"), "neither"),
         (json!("{\"default\":{\"mode\":1}}"), "not a string"),
         (
@@ -341,13 +342,16 @@ fn unusable_or_missing_mac_is_reported() {
     ] {
         let config = json!({"default": {"mode": "shared", "mac-address": text}});
         let mac = text.parse().unwrap();
-        assert_eq!(with_config(&config).gateway, Err(Problem::UnusableMac(mac)));
+        assert_eq!(
+            node_with_config(&config).gateway,
+            Err(Problem::UnusableMac(mac))
+        );
     }
     for absent in [
         json!({"mode": "shared"}),
         json!({"mode": "shared", "mac-address": ""}),
     ] {
-        let problem = with_config(&json!({"default": absent}))
+        let problem = node_with_config(&json!({"default": absent}))
             .gateway
             .unwrap_err();
         assert!(matches!(problem, Problem::Missing(what) if what.starts_with("mac-address")));
@@ -356,7 +360,7 @@ fn unusable_or_missing_mac_is_reported() {
 
 #[test]
 fn invalid_list_entries_are_skipped() {
-    let actual = with_config(&json!({"default": {
+    let actual = node_with_config(&json!({"default": {
         "mode": "shared", "mac-address": MAC,
         "ip-addresses": ["10.1.1.10/33", 7, "10.1.1.10", "fd00::1/64", "fd00::1/64", "0.0.0.0/0"],
     }}));
@@ -381,12 +385,13 @@ fn invalid_list_entries_are_skipped() {
         BTreeSet::from(["10.1.1.1".parse().unwrap()])
     );
     assert_eq!(actual.chassis, None);
+    // The chassis ID, and five invalid InternalIP entries.
     assert_eq!(actual.problems.len(), 6);
 }
 
 #[test]
 fn missing_fields_are_reported() {
-    let (_, actual) = Node::read(&json!({"metadata": {"name": "fresh"}})).unwrap();
+    let (_, actual) = Node::from_json(&json!({"metadata": {"name": "fresh"}})).unwrap();
     assert_eq!(actual.internal_ips, BTreeSet::new());
     let missing = Problem::Missing("an InternalIP in status.addresses");
     assert_eq!(actual.problems, [missing]);
@@ -402,8 +407,8 @@ fn missing_fields_are_reported() {
         "{problem}"
     );
     assert_eq!(actual.internal_ips, ips(&["10.1.1.1"]));
-    let networks = json!({"mode": "shared", "mac-address": MAC, "ip-addresses": ["10.1.1.1/24"]});
-    let annotations = json!({"k8s.ovn.org/l3-gateway-config": networks.to_string()});
+    let config = json!({"mode": "shared", "mac-address": MAC, "ip-addresses": ["10.1.1.1/24"]});
+    let annotations = json!({"k8s.ovn.org/l3-gateway-config": config.to_string()});
     let actual = node(
         annotations,
         json!([{"type": "InternalIP", "address": "10.1.1.1"}]),
@@ -421,8 +426,8 @@ fn unnamed_object_is_rejected() {
         json!({"metadata": {"name": ""}}),
         json!({"metadata": {"name": 3}}),
     ] {
-        assert_eq!(Node::read(&object), Err(ObjectError::NoName));
-        assert_eq!(UplinkState::read(&object), Err(ObjectError::NoName));
+        assert_eq!(Node::from_json(&object), Err(ObjectError::NoName));
+        assert_eq!(UplinkState::from_json(&object), Err(ObjectError::NoName));
     }
 }
 
@@ -454,17 +459,17 @@ fn parses_uplink_state() {
         problems: vec![],
     };
     assert_eq!(
-        UplinkState::read(&object),
+        UplinkState::from_json(&object),
         Ok(("uplinkstate-7d4c".into(), expected))
     );
 }
 
 #[test]
 fn partly_invalid_uplink_state_keeps_valid_fields() {
-    let (_, state) = UplinkState::read(&uplink_state(json!(null))).unwrap();
+    let (_, state) = UplinkState::from_json(&uplink_state(json!(null))).unwrap();
     assert_eq!(state.bridge, None);
     assert_eq!(state.mac, Err(Problem::Missing("status.macAddress")));
-    let (_, state) = UplinkState::read(&uplink_state(json!({
+    let (_, state) = UplinkState::from_json(&uplink_state(json!({
         "ovsBridge": "ovsbr1", "macAddress": "00:00:00:00:00:00",
         "ipAddresses": ["10.3.0.2", "fd03::2/64"],
     })))
@@ -478,7 +483,7 @@ fn partly_invalid_uplink_state_keeps_valid_fields() {
 #[test]
 fn uplink_state_requires_node_name() {
     let object = json!({"metadata": {"name": "u"}, "spec": {"uplinkName": "blue"}});
-    let error = UplinkState::read(&object).unwrap_err();
+    let error = UplinkState::from_json(&object).unwrap_err();
     assert_eq!(error.to_string(), "u has no spec.nodeName");
 }
 
@@ -487,29 +492,33 @@ fn manifest_accepts_generic_and_typed_lists() {
     let mut manifest = Manifest::default();
     manifest.add(&json!(null));
     assert_eq!(manifest, Manifest::default());
-    let named = |name: &str| json!({"metadata": {"name": name}});
+    let untyped = |name: &str| json!({"metadata": {"name": name}});
     let typed_node =
         |name: &str| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}});
     let mut uplink = uplink_state(json!({}));
     uplink["apiVersion"] = json!("k8s.ovn.org/v1alpha1");
     uplink["kind"] = json!("UplinkState");
+
     manifest.add(&typed_node("a"));
     manifest.add(&json!({"apiVersion": "v1", "kind": "List", "items": [
         typed_node("b"), uplink, {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}},
         {"apiVersion": "v1", "kind": "Node"},
     ]}));
-    manifest.add(&json!({"apiVersion": "v1", "kind": "NodeList", "items": [named("c")]}));
+    manifest.add(&json!({"apiVersion": "v1", "kind": "NodeList", "items": [untyped("c")]}));
     manifest.add(&json!({
         "apiVersion": "k8s.ovn.org/v1alpha1", "kind": "UplinkStateList",
-        "items": [uplink_state(json!({})), named("u")],
+        "items": [uplink_state(json!({})), untyped("u")],
     }));
-    manifest.add(&named("neither"));
+    manifest.add(&untyped("no-kind"));
     manifest.add(&json!({"apiVersion": "v2", "kind": "Node", "metadata": {"name": "d"}}));
+
     let names: Vec<&str> = manifest.nodes.iter().map(|(name, _)| &**name).collect();
     assert_eq!(names, ["a", "b", "c"]);
     assert_eq!(manifest.uplinks.len(), 2);
     manifest.add(&json!(7));
-    assert_eq!((manifest.others, manifest.not_objects), (1, 2));
+    assert_eq!(manifest.others, 1, "the Pod");
+    assert_eq!(manifest.not_objects, 2, "the untyped object and the number");
+    // The unnamed Node, the UplinkState without a spec, and the `v2` Node.
     let bad: Vec<Kind> = manifest.bad.iter().map(|(kind, _)| *kind).collect();
     assert_eq!(bad, [Kind::Node, Kind::UplinkState, Kind::Node]);
 }

@@ -1,9 +1,12 @@
 //! Selects the bridge port that represents the host on a DPU, based on the configuration and each
 //! interface's eswitch attributes.
+//!
+//! A representor is the DPU's interface for one of the host's PCI functions: a physical (PF),
+//! virtual (VF) or scalable function (SF).
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{Configured, LeadsTo, PortName};
+use super::{ConfiguredRepresentors, PortEndpoint, PortName};
 
 /// A physical port or representor on a NIC's embedded switch (eswitch).
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -15,7 +18,7 @@ pub struct SwitchPort {
 }
 
 /// The result of looking up an interface's eswitch port. `Ok(None)` means it isn't on an eswitch.
-pub type Reading = Result<Option<SwitchPort>, String>;
+pub type PortLookup = Result<Option<SwitchPort>, String>;
 
 impl SwitchPort {
     /// Parses an interface's `phys_switch_id` (`switch`) and `phys_port_name` (`port`). Without a
@@ -23,7 +26,7 @@ impl SwitchPort {
     ///
     /// # Errors
     /// Fails if the interface has a switch ID but its port name is missing or unrecognised.
-    pub fn of(interface: &str, switch: Option<&str>, port: Option<&str>) -> Reading {
+    pub fn parse(interface: &str, switch: Option<&str>, port: Option<&str>) -> PortLookup {
         let Some(switch) = switch else {
             let simulated = PortName::simulated(interface);
             return Ok(simulated.map(|name| Self { switch: None, name }));
@@ -31,7 +34,7 @@ impl SwitchPort {
         let port =
             port.ok_or_else(|| format!("it is a port of switch {switch} without phys_port_name"))?;
         let name = PortName::parse(port)
-            .ok_or_else(|| format!("its phys_port_name {port:?} is of no known form"))?;
+            .ok_or_else(|| format!("its phys_port_name {port:?} has an unknown format"))?;
         let switch = Some(switch.into());
         Ok(Some(Self { switch, name }))
     }
@@ -41,8 +44,8 @@ impl SwitchPort {
 /// `--host-representor`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Representors {
-    configured: Configured,
-    readings: BTreeMap<Arc<str>, Reading>,
+    configured: ConfiguredRepresentors,
+    lookups: BTreeMap<Arc<str>, PortLookup>,
     /// Maps configured names to current names for interfaces that have been renamed.
     renamed: BTreeMap<Arc<str>, Arc<str>>,
 }
@@ -51,7 +54,7 @@ pub struct Representors {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Pf,
-    Function,
+    VfOrSf,
     Simulated,
 }
 
@@ -59,8 +62,9 @@ enum Rank {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate<'a> {
     /// Whether the port is on a different eswitch from the uplink. Such ports sort last.
-    is_foreign: bool,
+    is_on_other_switch: bool,
     rank: Rank,
+    /// Set only for simulated ports, to order them by number.
     simulated_name: Option<PortName>,
     interface: &'a str,
 }
@@ -68,7 +72,7 @@ struct Candidate<'a> {
 impl Representors {
     /// Creates an instance with the given configuration and an empty lookup cache.
     #[must_use]
-    pub fn new(configured: Configured) -> Self {
+    pub fn new(configured: ConfiguredRepresentors) -> Self {
         Self {
             configured,
             ..Self::default()
@@ -77,29 +81,29 @@ impl Representors {
 
     /// The configured representors.
     #[must_use]
-    pub const fn configured(&self) -> &Configured {
+    pub const fn configured(&self) -> &ConfiguredRepresentors {
         &self.configured
     }
 
     /// Returns `true` if a lookup result, successful or not, is cached for `interface`.
     #[must_use]
-    pub fn knows(&self, interface: &str) -> bool {
-        self.readings.contains_key(interface)
+    pub fn is_cached(&self, interface: &str) -> bool {
+        self.lookups.contains_key(interface)
     }
 
     /// Iterates over the cached lookup results, including failures.
-    pub fn readings(&self) -> impl Iterator<Item = (&Arc<str>, &Reading)> {
-        self.readings.iter()
+    pub fn readings(&self) -> impl Iterator<Item = (&Arc<str>, &PortLookup)> {
+        self.lookups.iter()
     }
 
     /// Caches the lookup result for `interface`.
-    pub fn learn(&mut self, interface: &Arc<str>, reading: Reading) {
-        self.readings.insert(Arc::clone(interface), reading);
+    pub fn cache(&mut self, interface: &Arc<str>, lookup: PortLookup) {
+        self.lookups.insert(Arc::clone(interface), lookup);
     }
 
     /// Retains only the cached results for which `is_wanted` returns `true`.
     pub fn retain(&mut self, is_wanted: impl Fn(&Arc<str>) -> bool) {
-        self.readings.retain(|name, _| is_wanted(name));
+        self.lookups.retain(|name, _| is_wanted(name));
     }
 
     /// Records that interface `configured` has been renamed to `new_name`. Passing the same name
@@ -117,8 +121,8 @@ impl Representors {
         self.renamed.get(configured).unwrap_or(configured)
     }
 
-    fn port(&self, interface: &str) -> Option<&SwitchPort> {
-        self.readings.get(interface)?.as_ref().ok()?.as_ref()
+    fn switch_port(&self, interface: &str) -> Option<&SwitchPort> {
+        self.lookups.get(interface)?.as_ref().ok()?.as_ref()
     }
 
     /// Returns `true` if `interface` is configured as a representor or its port name identifies it
@@ -129,7 +133,7 @@ impl Representors {
             .names()
             .any(|name| **self.current_name(name) == *interface)
             || self
-                .port(interface)
+                .switch_port(interface)
                 .is_some_and(|port| port.name.is_representor())
     }
 
@@ -139,13 +143,13 @@ impl Representors {
     /// # Errors
     /// Fails if the configured representor isn't in `ports`, there are no candidates, or several
     /// VFs or SFs are tied. The message lists the candidates and suggests a fix.
-    pub fn host_of<'a>(
+    pub fn choose_host_port<'a>(
         &self,
         bridge: &str,
         is_default: bool,
         ports: &[&'a str],
     ) -> Result<&'a str, String> {
-        if let Some(configured) = self.configured.of(bridge, is_default) {
+        if let Some(configured) = self.configured.for_bridge(bridge, is_default) {
             let name = self.current_name(configured);
             let found = ports.iter().find(|port| **port == &**name);
             return found.copied().ok_or_else(|| {
@@ -157,24 +161,26 @@ impl Representors {
             });
         }
 
-        let uplinks: Vec<_> = ports
+        // Nothing is configured, so rank the representors. Any other eswitch port is an uplink.
+        let uplink_switches: Vec<_> = ports
             .iter()
-            .filter_map(|port| self.port(port))
+            .filter_map(|port| self.switch_port(port))
             .filter(|port| !port.name.is_representor())
             .map(|port| &port.switch)
             .collect();
         let candidates = ports.iter().filter_map(|interface| {
-            let SwitchPort { switch, name } = self.port(interface)?;
-            let is_foreign = !uplinks.is_empty() && !uplinks.contains(&switch);
+            let SwitchPort { switch, name } = self.switch_port(interface)?;
+            let is_on_other_switch =
+                !uplink_switches.is_empty() && !uplink_switches.contains(&switch);
             let (rank, simulated_name) = match name.leads_to {
-                LeadsTo::Outside(_) => return None,
-                LeadsTo::Pf(_) => (Rank::Pf, None),
-                LeadsTo::Vf(..) | LeadsTo::Sf(..) => (Rank::Function, None),
+                PortEndpoint::Outside(_) => return None,
+                PortEndpoint::Pf(_) => (Rank::Pf, None),
+                PortEndpoint::Vf(..) | PortEndpoint::Sf(..) => (Rank::VfOrSf, None),
                 // Sort numerically so that rep0-10 follows rep0-9.
-                LeadsTo::Simulated(..) => (Rank::Simulated, Some(*name)),
+                PortEndpoint::Simulated(..) => (Rank::Simulated, Some(*name)),
             };
             Some(Candidate {
-                is_foreign,
+                is_on_other_switch,
                 rank,
                 simulated_name,
                 interface,
@@ -185,25 +191,25 @@ impl Representors {
         let Some(best) = candidates.first() else {
             return Err(format!(
                 "none of its ports leads to the host ({}): add the host's representor to the \
-                 bridge, or name its port by --host-representor",
+                 bridge, or name its port with --host-representor",
                 format_ports(ports.iter().map(|port| self.describe(port)))
             ));
         };
 
-        let tied = candidates
-            .iter()
-            .take_while(|other| other.is_foreign == best.is_foreign && other.rank == best.rank);
-        if best.rank == Rank::Function && tied.clone().count() > 1 {
+        let tied = candidates.iter().take_while(|other| {
+            other.is_on_other_switch == best.is_on_other_switch && other.rank == best.rank
+        });
+        if best.rank == Rank::VfOrSf && tied.clone().count() > 1 {
             let names = format_ports(tied.map(|candidate| candidate.interface.to_owned()));
             return Err(format!(
-                "the host may be behind any of {names}: name its port by --host-representor"
+                "the host may be behind any of {names}: name its port with --host-representor"
             ));
         }
         Ok(best.interface)
     }
 
     fn describe(&self, interface: &str) -> String {
-        match self.readings.get(interface) {
+        match self.lookups.get(interface) {
             Some(Ok(Some(port))) => format!("{interface}: {}", port.name),
             Some(Ok(None)) | None => format!("{interface}: no phys_switch_id"),
             Some(Err(problem)) => format!("{interface}: {problem}"),

@@ -43,12 +43,12 @@ impl FromStr for HostRepresentor {
 
 /// Configured representors, keyed by bridge. `None` denotes the default network's bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Configured(BTreeMap<Option<Arc<str>>, Arc<str>>);
+pub struct ConfiguredRepresentors(BTreeMap<Option<Arc<str>>, Arc<str>>);
 
-impl Configured {
+impl ConfiguredRepresentors {
     /// Returns the interface name configured for `bridge`, ignoring any later renames.
     #[must_use]
-    pub fn of(&self, bridge: &str, is_default: bool) -> Option<&Arc<str>> {
+    pub fn for_bridge(&self, bridge: &str, is_default: bool) -> Option<&Arc<str>> {
         let explicit = self.0.get(&Some(bridge.into()));
         if explicit.is_none() && is_default {
             return self.0.get(&None);
@@ -67,7 +67,7 @@ impl Configured {
     }
 }
 
-impl FromIterator<HostRepresentor> for Configured {
+impl FromIterator<HostRepresentor> for ConfiguredRepresentors {
     /// If a bridge appears more than once, the last value wins.
     fn from_iter<T: IntoIterator<Item = HostRepresentor>>(iter: T) -> Self {
         Self(

@@ -11,6 +11,9 @@ mod port_name;
 #[cfg(test)]
 mod tests;
 
-pub use choose::{Reading, Representors, SwitchPort};
-pub use configured::{Configured, HostRepresentor, is_interface_name};
-pub use port_name::{LeadsTo, PortName};
+pub use choose::{PortLookup, Representors, SwitchPort};
+pub use configured::{ConfiguredRepresentors, HostRepresentor, is_interface_name};
+pub use port_name::{PortEndpoint, PortName};
+
+#[cfg(not(without_released))]
+pub use crate::released::representor::*;

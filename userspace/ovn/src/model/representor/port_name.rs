@@ -1,4 +1,7 @@
 //! Parses the `phys_port_name` attribute that the kernel assigns to embedded switch ports.
+//!
+//! A representor is the DPU's interface for one of the host's PCI functions: a physical (PF),
+//! virtual (VF) or scalable function (SF).
 
 use std::fmt;
 
@@ -11,13 +14,13 @@ pub struct PortName {
     /// The controller number, from a prefix such as `c1`. Nonzero values refer to the DPU's host.
     pub controller: Option<u32>,
     /// What the port is connected to.
-    pub leads_to: LeadsTo,
+    pub leads_to: PortEndpoint,
 }
 
 /// The endpoint that an embedded switch port is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum LeadsTo {
+pub enum PortEndpoint {
     /// `p0`: an external physical port rather than a representor.
     Outside(u32),
     /// `pf0`, or `pf0hpf` with older BlueField drivers: a host PF.
@@ -44,16 +47,17 @@ impl PortName {
         let leads_to = if let Some(rest) = text.strip_prefix("pf") {
             let (pf, rest) = leading_number(rest)?;
             match (rest, rest.strip_prefix("vf")) {
-                ("" | "hpf", _) => LeadsTo::Pf(pf),
-                (_, Some(vf)) => LeadsTo::Vf(Some(pf), number(vf)?),
-                _ => LeadsTo::Sf(pf, number(rest.strip_prefix("sf")?)?),
+                ("" | "hpf", _) => PortEndpoint::Pf(pf),
+                (_, Some(vf)) => PortEndpoint::Vf(Some(pf), number(vf)?),
+                _ => PortEndpoint::Sf(pf, number(rest.strip_prefix("sf")?)?),
             }
         } else if controller.is_some() {
+            // Only `pf…` names can have a controller prefix.
             return None;
         } else if let Some(port) = text.strip_prefix('p') {
-            LeadsTo::Outside(number(port)?)
+            PortEndpoint::Outside(number(port)?)
         } else if let Some(vf) = number(text) {
-            LeadsTo::Vf(None, vf)
+            PortEndpoint::Vf(None, vf)
         } else {
             return Self::simulated(text);
         };
@@ -69,26 +73,26 @@ impl PortName {
         let (pf, index) = text.strip_prefix("rep")?.split_once('-')?;
         Some(Self {
             controller: None,
-            leads_to: LeadsTo::Simulated(number(pf)?, number(index)?),
+            leads_to: PortEndpoint::Simulated(number(pf)?, number(index)?),
         })
     }
 
     /// Returns `true` if the port connects to the host or one of its guests.
     #[must_use]
     pub const fn is_representor(self) -> bool {
-        !matches!(self.leads_to, LeadsTo::Outside(_))
+        !matches!(self.leads_to, PortEndpoint::Outside(_))
     }
 }
 
 impl fmt::Display for PortName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.leads_to {
-            LeadsTo::Outside(port) => write!(f, "physical port {port}")?,
-            LeadsTo::Pf(pf) => write!(f, "PF {pf}")?,
-            LeadsTo::Vf(Some(pf), vf) => write!(f, "VF {vf} of PF {pf}")?,
-            LeadsTo::Vf(None, vf) => write!(f, "VF {vf}")?,
-            LeadsTo::Sf(pf, sf) => write!(f, "SF {sf} of PF {pf}")?,
-            LeadsTo::Simulated(pf, index) => {
+            PortEndpoint::Outside(port) => write!(f, "physical port {port}")?,
+            PortEndpoint::Pf(pf) => write!(f, "PF {pf}")?,
+            PortEndpoint::Vf(Some(pf), vf) => write!(f, "VF {vf} of PF {pf}")?,
+            PortEndpoint::Vf(None, vf) => write!(f, "VF {vf}")?,
+            PortEndpoint::Sf(pf, sf) => write!(f, "SF {sf} of PF {pf}")?,
+            PortEndpoint::Simulated(pf, index) => {
                 write!(f, "simulated function {index} of PF {pf}")?;
             }
         }
@@ -105,6 +109,7 @@ fn number(text: &str) -> Option<u32> {
     if rest.is_empty() { Some(number) } else { None }
 }
 
+/// Splits `text` into its leading decimal number and the rest.
 fn leading_number(text: &str) -> Option<(u32, &str)> {
     let end = text
         .find(|character: char| !character.is_ascii_digit())

@@ -11,13 +11,13 @@ fn configured_interface_is_tracked_across_renames() {
     let new: Arc<str> = "host0".into();
     representors.rename(&old, &new);
     assert_eq!(
-        representors.host_of("br-ex", true, &["host0", "p0"]),
+        representors.choose_host_port("br-ex", true, &["host0", "p0"]),
         Ok("host0")
     );
     assert!(representors.faces_host("host0") && !representors.faces_host("rep0-0"));
     representors.rename(&old, &old);
     assert_eq!(
-        representors.host_of("br-ex", true, &["p0", "rep0-0"]),
+        representors.choose_host_port("br-ex", true, &["p0", "rep0-0"]),
         Ok("rep0-0")
     );
 }

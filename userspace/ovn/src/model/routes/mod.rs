@@ -5,8 +5,8 @@
 //! | --- | --- | --- |
 //! | [`OnLink`](crate::model::topology::OnLink) | routes through an external port | the mirror and the resolver |
 //! | [`Routing`] | the agent's monitors | the redirect |
-//! | [`NextHops`] | the agent's monitors | incidents and `neighbors` |
-//! | [`Northbound`](crate::model::gateway::Northbound) | a snapshot of the zone | `why` |
+//! | [`NextHops`] | the agent's monitors | incidents and the `neighbors` command |
+//! | [`Northbound`](crate::model::gateway::Northbound) | a snapshot of the zone | the `why` command |
 
 mod next_hops;
 mod route_monitor;
@@ -19,13 +19,14 @@ use std::{collections::BTreeMap, net::IpAddr};
 pub use self::{next_hops::NextHops, route_monitor::Routing};
 pub(crate) use self::{
     next_hops::{NextHop, Outage},
-    route_rows::{Policy, Router, RouterPort, Session, Snat},
+    route_rows::{BfdSession, Policy, Router, RouterPort, Snat},
 };
 use crate::{
     model::{rows::Table, static_route::Route},
     ovsdb::{Row, Uuid},
 };
 
+// Table names.
 pub(crate) const ROUTER: &str = Table::LogicalRouter.name();
 pub(crate) const PORT: &str = Table::LogicalRouterPort.name();
 pub(crate) const ROUTE: &str = Table::StaticRoute.name();
@@ -45,7 +46,7 @@ pub(crate) struct Routes {
     pub(crate) routes: BTreeMap<Uuid, Route>,
     pub(crate) policies: BTreeMap<Uuid, Policy>,
     snat: BTreeMap<Uuid, Snat>,
-    sessions: BTreeMap<Uuid, Session>,
+    sessions: BTreeMap<Uuid, BfdSession>,
     /// Cluster node addresses, keyed by the `Address_Set` or `Encap` row they came from.
     nodes: BTreeMap<Uuid, Vec<IpAddr>>,
 }
@@ -73,7 +74,7 @@ impl Routes {
             ROUTE => put(&mut self.routes, uuid, row.and_then(Route::from_row)),
             POLICY => put(&mut self.policies, uuid, row.map(Policy::from_row)),
             NAT => put(&mut self.snat, uuid, row.and_then(Snat::from_row)),
-            BFD => put(&mut self.sessions, uuid, row.and_then(Session::from_row)),
+            BFD => put(&mut self.sessions, uuid, row.and_then(BfdSession::from_row)),
             ADDRESS_SET => put(
                 &mut self.nodes,
                 uuid,
@@ -114,6 +115,7 @@ impl Routes {
         resolve_refs(&self.snat, &router.nat)
     }
 
+    /// Returns the router's port whose subnet contains `ip`.
     pub(crate) fn port_towards<'a>(
         &'a self,
         router: &'a Router,
@@ -124,7 +126,7 @@ impl Routes {
     }
 
     /// Resolves the egress port and BFD state for a route. Not meaningful for discard routes.
-    pub(crate) fn exit_of_route<'a>(&'a self, router: &'a Router, route: &Route) -> Exit<'a> {
+    pub(crate) fn route_exit<'a>(&'a self, router: &'a Router, route: &Route) -> Exit<'a> {
         let port = match (&route.output_port, route.next_hop) {
             (Some(name), _) => self.ports_of(router).find(|port| port.name == *name),
             (None, Some(hop)) => self.port_towards(router, hop),
@@ -132,11 +134,11 @@ impl Routes {
         };
         let is_down = resolve_refs(&self.sessions, route.bfd.as_slice())
             .any(|session| session.is_down && Some(session.peer) == route.next_hop);
-        exit(port, is_down)
+        exit_through(port, is_down)
     }
 
     /// Resolves the egress port and BFD state for one next hop in a reroute policy.
-    pub(crate) fn exit_of_policy<'a>(
+    pub(crate) fn policy_exit<'a>(
         &'a self,
         router: &'a Router,
         policy: &Policy,
@@ -151,11 +153,11 @@ impl Routes {
                 && session.peer == hop
                 && port.is_some_and(|port| port.name == session.port)
         });
-        exit(port, is_down)
+        exit_through(port, is_down)
     }
 
     /// The BFD session between a router port and a next hop.
-    pub(crate) fn session(&self, port: &str, hop: IpAddr) -> Option<&Session> {
+    pub(crate) fn session(&self, port: &str, hop: IpAddr) -> Option<&BfdSession> {
         self.sessions
             .values()
             .find(|session| *session.port == *port && session.peer == hop)
@@ -167,7 +169,7 @@ impl Routes {
     }
 }
 
-const fn exit(port: Option<&RouterPort>, is_down: bool) -> Exit<'_> {
+const fn exit_through(port: Option<&RouterPort>, is_down: bool) -> Exit<'_> {
     match port {
         None => Exit::NoPort,
         Some(port) if is_down => Exit::BfdDown(port),

@@ -53,6 +53,7 @@ pub struct NextHops {
 
 /// The next hops for a policy or a set of equivalent routes. A group may have just one member.
 struct EcmpGroup<'a> {
+    /// The policy, or the first route, used to describe an outage.
     rule: &'a dyn ToString,
     /// Whether this could be a route to another node's pods. `false` for default and source-based
     /// routes.
@@ -72,14 +73,15 @@ impl NextHops {
     ) {
         let routes = routing.routes();
         let mut nodes: BTreeSet<_> = nodes.into_iter().chain(routes.node_addresses()).collect();
-        let ports: BTreeMap<_, _> = group
+        let external_ports: BTreeMap<_, _> = group
             .routers()
             .map(|router| (&router.name, &router.external_port))
             .collect();
+        // The group's routers, each paired with its external port.
         let routers = routes
             .routers
             .values()
-            .filter_map(|router| Some((router, *ports.get(&router.name)?)));
+            .filter_map(|router| Some((router, *external_ports.get(&router.name)?)));
         nodes.extend(
             routers
                 .clone()
@@ -88,16 +90,16 @@ impl NextHops {
 
         let previous = std::mem::take(self);
         for (router, port) in routers {
-            if router.network.is_some()
-                && router.policies.is_empty()
-                && *port != group.source.external_port
-            {
+            let is_udn = router.network.is_some();
+            if is_udn && router.policies.is_empty() && *port != group.source.external_port {
                 self.without_egress_ip.insert(Arc::clone(port));
             }
             for ecmp in routes.ecmp_groups(router) {
-                self.add(&ecmp, port, &nodes, now);
+                self.classify_group(&ecmp, port, &nodes, now);
             }
         }
+
+        // An ongoing outage keeps its original start time.
         for (hops, outage) in &mut self.outages {
             outage.since = previous
                 .outages
@@ -106,7 +108,9 @@ impl NextHops {
         }
     }
 
-    fn add(
+    /// Classifies the next hops in `ecmp` that are behind the port `external`, and records an
+    /// outage if BFD is down for all of them.
+    fn classify_group(
         &mut self,
         ecmp: &EcmpGroup<'_>,
         external: &Arc<str>,
@@ -176,7 +180,7 @@ impl Routes {
                 may_be_for_pods: !route.is_by_source && prefix.length > 0,
                 exits: Vec::new(),
             });
-            ecmp.exits.push((hop, self.exit_of_route(router, route)));
+            ecmp.exits.push((hop, self.route_exit(router, route)));
         }
         let policies = self.policies_of(router).map(move |policy| EcmpGroup {
             rule: policy,
@@ -184,7 +188,7 @@ impl Routes {
             exits: policy
                 .next_hops
                 .iter()
-                .map(|hop| (*hop, self.exit_of_policy(router, policy, *hop)))
+                .map(|hop| (*hop, self.policy_exit(router, policy, *hop)))
                 .collect(),
         });
         by_prefix.into_values().chain(policies)
@@ -195,10 +199,14 @@ impl Routes {
     /// This also works for link-local next hops.
     fn infer_node_hops<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = IpAddr> {
         let is_pod_subnet = |prefix: Prefix| {
-            self.snat_of(router).map(|rule| rule.inside).any(|subnet| {
-                (1..prefix.length).contains(&subnet.length) && subnet.contains(prefix.address)
-            })
+            self.snat_of(router)
+                .map(|rule| rule.logical_prefix)
+                .any(|subnet| {
+                    let is_wider = (1..prefix.length).contains(&subnet.length);
+                    is_wider && subnet.contains(prefix.address)
+                })
         };
+        // Group the routes by next hop and by the IP family that they carry.
         let mut by_hop = BTreeMap::<(IpAddr, bool), Vec<&Route>>::new();
         for route in self.routes_of(router) {
             if let Some(hop) = route.next_hop {
@@ -213,6 +221,6 @@ impl Routes {
                 };
                 !only.is_by_source && only.prefix.is_some_and(is_pod_subnet)
             })
-            .map(|((hop, _), _)| hop)
+            .map(|((hop, _is_ipv4), _routes)| hop)
     }
 }

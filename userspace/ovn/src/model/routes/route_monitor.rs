@@ -1,5 +1,7 @@
 //! Monitors the gateway routers' routes and exposes the next hop information needed for redirects.
 //!
+//! A redirect rewrites the destination MAC of a router's outgoing packets.
+//!
 //! A bridge group only tracks next hops for routes with an explicit output port. Redirects need to
 //! account for all other off-link traffic too, or they would divert it by accident.
 
@@ -28,6 +30,9 @@ use crate::{
 /// OVN can route through a next hop in the other family.
 pub(crate) type NextHop = (IpAddr, bool);
 
+/// The values of `is_ipv4` for IPv4 and IPv6.
+const BOTH_FAMILIES: [bool; 2] = [true, false];
+
 /// Tracks where the local gateway routers send off-link traffic.
 #[derive(Debug, Default)]
 pub struct Routing {
@@ -38,15 +43,22 @@ pub struct Routing {
     /// All next hops. Hops that BFD reports as down are included because they may recover at any
     /// time.
     next_hops: BTreeSet<NextHop>,
-    /// `(is_ipv4, output_port)` for each route without a next hop. A port of `None` matches any
-    /// port, and is also used for reroute policies that set `output_port`.
-    untraceable: BTreeSet<(bool, Option<Arc<str>>)>,
+    untraceable: BTreeSet<UntraceableRoute>,
+}
+
+/// A rule that may send packets to a MAC the agent does not track: a route without a next hop, or a
+/// reroute policy that sets `output_port`.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct UntraceableRoute {
+    is_ipv4: bool,
+    /// `None` matches any port, and is used for all policies.
+    output_port: Option<Arc<str>>,
 }
 
 impl Routing {
     /// Adds the tables and columns that [`Routing`] needs to a northbound monitor request.
     #[must_use]
-    pub fn monitored(mut request: MonitorRequest) -> MonitorRequest {
+    pub fn add_northbound_tables(mut request: MonitorRequest) -> MonitorRequest {
         let with_optional = |table, columns: &str| {
             columns
                 .split_whitespace()
@@ -70,8 +82,10 @@ impl Routing {
             let ids = Datum::map(ids.map(|(key, value)| (text(key), text(value))));
             Clause::new("external_ids", Function::Includes, ids)
         });
+        // Start with no policies. `update` selects those that the gateway routers refer to.
+        let no_rows = MonitorCondition::AnyOf(Vec::new());
         request
-            .table(policies.filter(MonitorCondition::AnyOf(Vec::new())))
+            .table(policies.filter(no_rows))
             .table(snat.filter(MonitorCondition::AnyOf(vec![Clause::equal("type", "snat")])))
             .table(nodes.filter(MonitorCondition::AnyOf(node_sets.into())))
             .table(TableRequest::new(BFD, ["logical_port", "dst_ip", "status"]))
@@ -80,7 +94,7 @@ impl Routing {
     /// Adds tunnel endpoints to a southbound monitor request, as a source of node addresses.
     #[doc(hidden)]
     #[must_use]
-    pub fn monitored_in_southbound(request: MonitorRequest) -> MonitorRequest {
+    pub fn add_southbound_tables(request: MonitorRequest) -> MonitorRequest {
         request.table(TableRequest::new(ENCAP, ["ip"]))
     }
 
@@ -88,27 +102,27 @@ impl Routing {
     pub fn apply(&mut self, changes: &[Change]) {
         for change in changes {
             // Ignore NAT changes. Any pod can add an SNAT rule, and `update` doesn't use them.
-            let without_nat = |routes: &Routes| {
+            let router_without_nat = |routes: &Routes| {
                 let router = routes.routers.get(&change.uuid).cloned();
                 router.map(|router| Router {
                     nat: Vec::new(),
                     ..router
                 })
             };
-            let before = without_nat(&self.routes);
+            let before = router_without_nat(&self.routes);
             let has_changed = self
                 .routes
                 .apply(&change.table, change.uuid, change.new.as_ref());
             self.has_changed |= match &*change.table {
                 NAT => false,
-                ROUTER => before != without_nat(&self.routes),
+                ROUTER => before != router_without_nat(&self.routes),
                 _ => has_changed,
             };
         }
     }
 
     /// Recomputes the next hops after [`apply`](Self::apply). Returns the northbound monitor
-    /// conditions that must change, by table.
+    /// conditions that must change, by table. `_rows` is unused.
     pub fn update(&mut self, _rows: &Rows) -> Vec<(&'static str, MonitorCondition)> {
         if !mem::take(&mut self.has_changed) {
             return Vec::new();
@@ -120,26 +134,32 @@ impl Routing {
             match route.next_hop {
                 Some(next_hop) => self.next_hops.insert((next_hop, route.is_ipv4)),
                 // Without a next hop, the router resolves each destination directly.
-                None => self
-                    .untraceable
-                    .insert((route.is_ipv4, route.output_port.clone())),
+                None => self.untraceable.insert(UntraceableRoute {
+                    is_ipv4: route.is_ipv4,
+                    output_port: route.output_port.clone(),
+                }),
             };
         }
         for policy in self.routes.policies.values() {
+            // Any next hop could carry either IP family.
             let hops = policy
                 .next_hops
                 .iter()
-                .flat_map(|&hop| [(hop, true), (hop, false)]);
+                .flat_map(|&hop| BOTH_FAMILIES.map(|is_ipv4| (hop, is_ipv4)));
             for (hop, is_ipv4) in hops.filter(|(_, is_ipv4)| policy.may_match(*is_ipv4)) {
                 self.next_hops.insert((hop, is_ipv4));
                 // An explicit port allows an arbitrary next hop, whose rows the mirror doesn't
                 // track.
                 if policy.output_port.is_some() {
-                    self.untraceable.insert((is_ipv4, None));
+                    self.untraceable.insert(UntraceableRoute {
+                        is_ipv4,
+                        output_port: None,
+                    });
                 }
             }
         }
 
+        // Monitor only the routes and policies that the gateway routers refer to.
         let policies = self
             .routes
             .routers
@@ -170,7 +190,7 @@ impl Routing {
             .flat_map(|router| self.routes.ports_of(router))
             .map(|port| &*port.name)
             .collect();
-        let is_covered = |uuid: &Uuid| {
+        let is_selected_by_port = |uuid: &Uuid| {
             self.routes
                 .routes
                 .get(uuid)
@@ -179,8 +199,10 @@ impl Routing {
         };
         let routes = routers.flat_map(|router| &router.routes);
         let by_port = ports.iter().map(|port| Clause::equal("output_port", *port));
-        let by_row = routes.filter(|uuid| !is_covered(uuid)).map(uuid_clause);
-        by_port.chain(by_row).collect()
+        let by_uuid = routes
+            .filter(|uuid| !is_selected_by_port(uuid))
+            .map(uuid_clause);
+        by_port.chain(by_uuid).collect()
     }
 
     pub(crate) const fn routes(&self) -> &Routes {
@@ -215,12 +237,12 @@ impl Routing {
             .values()
             .filter(|router| names.contains(&router.name))
             .flat_map(|router| self.routes.snat_of(router))
-            .map(|rule| rule.outside)
+            .map(|rule| rule.external_ip)
             .collect()
     }
 
     pub(crate) fn is_next_hop(&self, ip: IpAddr) -> bool {
-        [true, false]
+        BOTH_FAMILIES
             .into_iter()
             .any(|is_ipv4| self.next_hops.contains(&(ip, is_ipv4)))
     }
@@ -230,9 +252,9 @@ impl Routing {
     pub(crate) fn has_untraceable_route(&self, group: &BridgeGroup, is_ipv4: bool) -> bool {
         let is_external =
             |port: &Arc<str>| group.routers().any(|router| router.external_port == *port);
-        self.untraceable
-            .iter()
-            .any(|(family, port)| *family == is_ipv4 && port.as_ref().is_none_or(is_external))
+        self.untraceable.iter().any(|route| {
+            route.is_ipv4 == is_ipv4 && route.output_port.as_ref().is_none_or(is_external)
+        })
     }
 }
 

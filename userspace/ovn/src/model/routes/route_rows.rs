@@ -1,5 +1,5 @@
-//! Parses router, port, policy, SNAT and BFD rows. Columns missing from the schema or from a bundle
-//! are treated as empty.
+//! Parses router, port, policy, SNAT and BFD rows. Columns missing from the schema or from a
+//! support bundle are treated as empty.
 
 use std::{fmt, net::IpAddr, str::FromStr, sync::Arc};
 
@@ -8,6 +8,7 @@ use crate::{
     ovsdb::{Row, Uuid},
 };
 
+/// A row in the `Logical_Router` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Router {
     pub(crate) name: Arc<str>,
@@ -21,15 +22,18 @@ pub(crate) struct Router {
     pub(super) nat: Vec<Uuid>,
 }
 
+/// A row in the `Logical_Router_Port` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RouterPort {
     pub(crate) name: Arc<str>,
     pub(crate) networks: Vec<Prefix>,
 }
 
+/// A row in the `Logical_Router_Policy` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Policy {
     pub(crate) priority: i64,
+    /// The match expression.
     pub(crate) matches: Arc<str>,
     pub(crate) action: Arc<str>,
     /// The next hops of a reroute policy; empty for other actions.
@@ -40,16 +44,18 @@ pub(crate) struct Policy {
     pub(super) bfd: Vec<Uuid>,
 }
 
+/// A `NAT` row that rewrites source addresses in `logical_prefix` to `external_ip`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Snat {
-    pub(crate) inside: Prefix,
-    pub(crate) outside: IpAddr,
+    pub(crate) logical_prefix: Prefix,
+    pub(crate) external_ip: IpAddr,
+    /// Whether a match expression restricts the rule to some packets.
     pub(crate) has_match: bool,
 }
 
 /// A row in the `BFD` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Session {
+pub(crate) struct BfdSession {
     pub(super) port: Arc<str>,
     pub(super) peer: IpAddr,
     /// Set for any state other than `init` or `up`. northd omits routes whose session is down.
@@ -137,14 +143,14 @@ impl Snat {
             return None;
         }
         Some(Self {
-            inside: parse_column(row, "logical_ip").pop()?,
-            outside: parse_column(row, "external_ip").pop()?,
+            logical_prefix: parse_column(row, "logical_ip").pop()?,
+            external_ip: parse_column(row, "external_ip").pop()?,
             has_match: !text(row, "match").is_empty(),
         })
     }
 }
 
-impl Session {
+impl BfdSession {
     pub(super) fn from_row(row: &Row) -> Option<Self> {
         Some(Self {
             port: text(row, "logical_port"),
@@ -157,16 +163,18 @@ impl Session {
 /// Returns the addresses in an `Address_Set` row if it is the OVN-Kubernetes node IP set.
 pub(super) fn parse_node_set(row: &Row) -> Option<Vec<IpAddr>> {
     let ids = row.string_map("external_ids").ok()?;
-    let has = |(key, value): &(&str, &str)| ids.get(*key).is_some_and(|found| **found == **value);
+    let has_id =
+        |(key, value): &(&str, &str)| ids.get(*key).is_some_and(|found| **found == **value);
     let is_node_set = NODE_SETS
         .iter()
-        .any(|required_ids| required_ids.iter().all(has));
+        .any(|required_ids| required_ids.iter().all(has_id));
     if !is_node_set {
         return None;
     }
     Some(parse_column(row, "addresses"))
 }
 
+/// Returns the node address in an `Encap` row.
 pub(super) fn parse_tunnel_endpoint(row: &Row) -> Option<Vec<IpAddr>> {
     Some(parse_column(row, "ip")).filter(|addresses| !addresses.is_empty())
 }
@@ -180,6 +188,7 @@ impl fmt::Display for Policy {
     }
 }
 
+/// Reads a string column, or returns an empty string if it is unset.
 fn text(row: &Row, column: &str) -> Arc<str> {
     row.optional_string(column)
         .ok()

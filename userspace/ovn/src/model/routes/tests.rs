@@ -26,6 +26,7 @@ pub(crate) struct Family {
     pub(crate) pod: &'static str,
     /// The pod subnets of two other nodes.
     pub(crate) subnets: [&'static str; 2],
+    /// An off-link address outside the cluster.
     pub(crate) remote: &'static str,
     pub(crate) default_gateway: &'static str,
 }
@@ -46,6 +47,9 @@ pub(crate) const FAMILIES: [Family; 2] = [
         default_gateway: "fd00:172:18::1",
     },
 ];
+
+/// The BFD status of a next hop that has no session.
+const NO_BFD: &str = "";
 
 const EXTERNAL_PORT: &str = "rtoe-GR_node-1";
 
@@ -89,17 +93,18 @@ impl Zone {
             .filter_map(|change| change.new.as_mut())
             .find(|row| row.string("name").as_deref() == Ok("GR_node-1"))
             .unwrap();
-        let all = [router.uuids(column).unwrap_or_default(), vec![row_id]].concat();
+        // Rebuild the router row with the new reference appended to `column`.
+        let row_ids = [router.uuids(column).unwrap_or_default(), vec![row_id]].concat();
         let (names, values): (Vec<_>, _) = router
             .iter()
             .filter(|(name, _)| *name != column)
             .map(|(name, value)| (Arc::from(name), value.clone()))
-            .chain([(column.into(), references(&all))])
+            .chain([(column.into(), references(&row_ids))])
             .unzip();
         *router = Row::new(names.into(), values).unwrap();
     }
 
-    fn session(&mut self, hop: &str, status: &str) -> Uuid {
+    fn add_bfd_session(&mut self, hop: &str, status: &str) -> Uuid {
         let port = ("logical_port", text(EXTERNAL_PORT));
         self.add(
             BFD,
@@ -120,11 +125,11 @@ impl Zone {
     }
 
     /// Builds a zone where the pod uses both next hops as external gateways. `states` holds the BFD
-    /// status for each, with an empty string meaning no session.
+    /// status for each, with [`NO_BFD`] meaning no session.
     pub(crate) fn with_external_gateways(family: Family, states: [&str; 2]) -> Self {
         let mut zone = Self::new();
         for (hop, status) in family.hops.into_iter().zip(states) {
-            let session = (!status.is_empty()).then(|| zone.session(hop, status));
+            let session = (status != NO_BFD).then(|| zone.add_bfd_session(hop, status));
             let columns = [
                 ("ip_prefix", text(family.pod)),
                 ("policy", text("src-ip")),
@@ -142,7 +147,7 @@ impl Zone {
         let sessions: Vec<_> = hops
             .iter()
             .zip(states)
-            .map(|(hop, status)| self.session(hop, status))
+            .map(|(hop, status)| self.add_bfd_session(hop, status))
             .collect();
         let columns = [
             ("priority", number(10)),
@@ -168,6 +173,7 @@ impl Zone {
         routing
     }
 
+    /// Classifies all next hops, given the addresses that Node objects report.
     fn next_hops(&self, nodes: &[&str]) -> NextHops {
         let mut next_hops = NextHops::default();
         let nodes = nodes.iter().copied().map(ip);
@@ -175,7 +181,7 @@ impl Zone {
         next_hops
     }
 
-    fn kind(&self, hop: &str) -> Option<NextHop> {
+    fn classify(&self, hop: &str) -> Option<NextHop> {
         self.next_hops(&[]).get(ip(hop))
     }
 }
@@ -183,7 +189,7 @@ impl Zone {
 #[test]
 fn recorded_node_has_only_default_gateways() {
     let zone = Zone::new();
-    let gateway = Gateway::of(&zone.group).with_routes(&zone.next_hops(&[]));
+    let gateway = Gateway::for_group(&zone.group).with_routes(&zone.next_hops(&[]));
     let expected = FAMILIES.map(|family| ip(family.default_gateway));
     assert_eq!(gateway.next_hops().collect::<Vec<_>>(), expected);
 }
@@ -193,7 +199,7 @@ fn bfd_state_determines_next_hop_kind() {
     use NextHop::{Ecmp, Gateway, Lost, Withdrawn};
     for family in FAMILIES {
         for (states, expected, outages) in [
-            (["", ""], [Ecmp, Ecmp], 0),
+            ([NO_BFD, NO_BFD], [Ecmp, Ecmp], 0),
             (["up", "init"], [Ecmp, Ecmp], 0),
             (["up", "down"], [Gateway, Withdrawn], 0),
             (["admin_down", "up"], [Withdrawn, Gateway], 0),
@@ -202,11 +208,11 @@ fn bfd_state_determines_next_hop_kind() {
             let mut by_policy = Zone::new();
             by_policy.reroute(
                 &family.hops,
-                if states[0].is_empty() { &[] } else { &states },
+                if states[0] == NO_BFD { &[] } else { &states },
             );
             for zone in [Zone::with_external_gateways(family, states), by_policy] {
                 assert_eq!(
-                    family.hops.map(|hop| zone.kind(hop).unwrap()),
+                    family.hops.map(|hop| zone.classify(hop).unwrap()),
                     expected,
                     "{states:?}"
                 );
@@ -221,7 +227,7 @@ fn withdrawn_hop_remains_gateway_for_other_routes() {
     for family in FAMILIES {
         let mut zone = Zone::with_external_gateways(family, ["up", "down"]);
         zone.route_without_port(family.remote, family.hops[1]);
-        assert_eq!(zone.kind(family.hops[1]), Some(NextHop::Gateway));
+        assert_eq!(zone.classify(family.hops[1]), Some(NextHop::Gateway));
     }
 }
 
@@ -233,14 +239,16 @@ fn nodes_are_detected_from_objects_address_sets_and_encaps() {
             zone.route(remote, hops[0]);
             zone
         };
-        assert_eq!(zone_with_route().kind(hops[0]), Some(NextHop::Gateway));
+        assert_eq!(zone_with_route().classify(hops[0]), Some(NextHop::Gateway));
+
+        // Once a Node object reports the hop, it counts as an ordinary neighbour.
         let next_hops = zone_with_route().next_hops(&hops);
-        let gateway = Gateway::of(&zone_with_route().group).with_routes(&next_hops);
+        let gateway = Gateway::for_group(&zone_with_route().group).with_routes(&next_hops);
         assert_eq!(gateway.role(ip(hops[0])), Role::Neighbor);
 
         let mut zone = zone_with_route();
         zone.add(ENCAP, &[("ip", text(hops[0]))]);
-        assert_eq!(zone.kind(hops[0]), Some(NextHop::Node));
+        assert_eq!(zone.classify(hops[0]), Some(NextHop::Node));
 
         for (owner, expected) in [
             ("ClusterNodeIPs", NextHop::Node),
@@ -253,7 +261,7 @@ fn nodes_are_detected_from_objects_address_sets_and_encaps() {
                 ADDRESS_SET,
                 &[("addresses", texts(&hops)), ("external_ids", ids)],
             );
-            assert_eq!(zone.kind(hops[0]), Some(expected), "{owner}");
+            assert_eq!(zone.classify(hops[0]), Some(expected), "{owner}");
         }
     }
 }
@@ -267,9 +275,9 @@ fn pod_subnet_count_distinguishes_nodes_from_routers() {
     for Family { hops, subnets, .. } in FAMILIES.into_iter().chain([link_local]) {
         let mut zone = Zone::new();
         zone.route(subnets[0], hops[0]);
-        assert_eq!(zone.kind(hops[0]), Some(NextHop::Node));
+        assert_eq!(zone.classify(hops[0]), Some(NextHop::Node));
         zone.route(subnets[1], hops[0]);
-        assert_eq!(zone.kind(hops[0]), Some(NextHop::Gateway));
+        assert_eq!(zone.classify(hops[0]), Some(NextHop::Gateway));
     }
 }
 

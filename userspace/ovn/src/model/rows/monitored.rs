@@ -173,12 +173,12 @@ impl Table {
 #[must_use]
 pub fn monitored(database: Database, chassis: &str) -> MonitorRequest {
     let text = |text: &str| Atom::String(Arc::from(text));
-    let names_chassis_in = |key: &str| {
+    let option_is_chassis = |key: &str| {
         let option = Datum::map([(text(key), text(chassis))]);
         Clause::new("options", Function::Includes, option)
     };
     let type_is = |kind: &str| Clause::equal("type", text(kind));
-    let has_port = || Clause::new("output_port", Function::NotEqual, Datum::Set(Vec::new()));
+    let has_output_port = || Clause::new("output_port", Function::NotEqual, Datum::Set(Vec::new()));
     let tables = Table::ALL
         .into_iter()
         .filter(|table| table.database() == database && *table != Table::DatapathBinding);
@@ -191,10 +191,10 @@ pub fn monitored(database: Database, chassis: &str) -> MonitorRequest {
             .into_iter()
             .fold(request, TableRequest::optional_column);
         let clauses = match table {
-            Table::LogicalRouter => vec![names_chassis_in("chassis")],
-            Table::StaticRoute => vec![has_port()],
+            Table::LogicalRouter => vec![option_is_chassis("chassis")],
+            Table::StaticRoute => vec![has_output_port()],
             Table::LogicalSwitchPort => vec![type_is("router"), type_is("localnet")],
-            Table::PortBinding => vec![names_chassis_in("l3gateway-chassis")],
+            Table::PortBinding => vec![option_is_chassis("l3gateway-chassis")],
             _ => return request,
         };
         request.filter(MonitorCondition::AnyOf(clauses))

@@ -69,7 +69,8 @@ fn unassigned_or_reserved_ofport_parses_as_none() {
 
 #[test]
 fn tag_overrides_tag_request_and_zero_means_untagged() {
-    let tag_of = |tag, request| {
+    // The outer `None` means that the row was rejected, the inner one that it is untagged.
+    let parsed_tag = |tag, request| {
         let mut rows = Rows::default();
         let row = row(
             Table::LogicalSwitchPort,
@@ -78,12 +79,12 @@ fn tag_overrides_tag_request_and_zero_means_untagged() {
         rows.apply(Table::LogicalSwitchPort, uuid(1), Some(&row));
         rows.switch_ports.values().next().map(|port| port.tag)
     };
-    let none = || Datum::Set(Vec::new());
-    assert_eq!(tag_of(none(), none()), Some(None));
-    assert_eq!(tag_of(number(5), number(7)), Some(Some(5)));
-    assert_eq!(tag_of(none(), number(7)), Some(Some(7)));
-    assert_eq!(tag_of(none(), number(0)), Some(None));
-    assert_eq!(tag_of(number(-1), none()), None);
+    let unset = || Datum::Set(Vec::new());
+    assert_eq!(parsed_tag(unset(), unset()), Some(None));
+    assert_eq!(parsed_tag(number(5), number(7)), Some(Some(5)));
+    assert_eq!(parsed_tag(unset(), number(7)), Some(Some(7)));
+    assert_eq!(parsed_tag(unset(), number(0)), Some(None));
+    assert_eq!(parsed_tag(number(-1), unset()), None);
 }
 
 #[test]

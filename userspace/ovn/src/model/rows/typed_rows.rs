@@ -277,7 +277,8 @@ pub(super) fn parse_nat_addresses(row: &Row) -> Vec<(Mac, std::net::IpAddr)> {
         .filter_map(|entry| {
             let mut words = entry.split_whitespace();
             let mac: Mac = words.next()?.parse().ok()?;
-            Some(words.filter_map(move |word| Some((mac, word.parse().ok()?))))
+            let ips = words.filter_map(|word| word.parse().ok());
+            Some(ips.map(move |ip| (mac, ip)))
         })
         .flatten()
         .collect()

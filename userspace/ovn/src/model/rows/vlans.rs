@@ -58,7 +58,7 @@ impl PortVlans {
 
     /// Returns the VLAN assigned to an incoming frame with `tag`, or `None` if the frame is dropped
     /// or the mode is unsupported.
-    pub(crate) fn vlan_of(&self, tag: u16) -> Option<u16> {
+    pub(crate) fn ingress_vlan(&self, tag: u16) -> Option<u16> {
         let vlan = match (self.mode, tag) {
             (Mode::Access | Mode::NativeTagged | Mode::NativeUntagged, 0) => self.tag,
             (Mode::Access, _) => return None,
@@ -69,7 +69,7 @@ impl PortVlans {
 
     /// Returns the tag applied to an outgoing frame on `vlan`, or `None` if the port doesn't carry
     /// that VLAN or the mode is unsupported.
-    pub(crate) fn tag_of(&self, vlan: u16) -> Option<u16> {
+    pub(crate) fn egress_tag(&self, vlan: u16) -> Option<u16> {
         let is_untagged =
             matches!(self.mode, Mode::Access | Mode::NativeUntagged) && vlan == self.tag;
         if self.carries(vlan) {

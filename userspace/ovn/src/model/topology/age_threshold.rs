@@ -38,7 +38,7 @@ impl AgeThreshold {
     /// Returns how long a binding for `address` lives without a refresh, or `None` if it never
     /// expires.
     #[must_use]
-    pub fn of(&self, address: IpAddr) -> Option<Duration> {
+    pub fn for_address(&self, address: IpAddr) -> Option<Duration> {
         let covers =
             |prefix: &Option<Prefix>| prefix.is_some_and(|prefix| prefix.contains(address));
         let longest_match = self.entries.iter().find(|(prefix, _)| covers(prefix));

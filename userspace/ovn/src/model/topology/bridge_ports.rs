@@ -59,14 +59,14 @@ impl<'a> BridgeView<'a> {
     /// Finds the patch port that ovn-controller created for `localnet`.
     pub(super) fn patch_port(&self, localnet: &str) -> Result<IngressPort, SkipReason> {
         let names = self.patches_by_localnet.get(localnet).into_iter().flatten();
-        let ports = match names.copied().collect::<Vec<_>>().as_slice() {
+        let ports_found = match names.copied().collect::<Vec<_>>().as_slice() {
             [] => "no patch port".to_owned(),
             [name] => return self.ingress_port(name),
             several => format!("{} ports", several.len()),
         };
         let bridge = &self.bridge.name;
         Err(SkipReason::Other(format!(
-            "bridge {bridge} has {ports} for the localnet port {localnet}"
+            "bridge {bridge} has {ports_found} for the localnet port {localnet}"
         )))
     }
 
@@ -85,7 +85,8 @@ impl<'a> BridgeView<'a> {
                 .filter(|(_, interfaces)| interfaces.len() > 1);
             exactly_one(bonds).map(|(name, _)| *name)
         };
-        let name = self.uplink(|_| false).ok().or_else(only_bond)?;
+        let no_port_faces_host = |_: &str| false;
+        let name = self.uplink(no_port_faces_host).ok().or_else(only_bond)?;
         if !self.is_system(name) {
             return None;
         }
@@ -120,7 +121,7 @@ impl<'a> BridgeView<'a> {
 
     /// Returns all ports except patch and internal ports. This includes the uplink and, on a DPU,
     /// the host representors.
-    pub(super) fn outside_ports(&self) -> Vec<&'a str> {
+    pub(super) fn device_ports(&self) -> Vec<&'a str> {
         let is_internal = |interface: &&Interface| matches!(&*interface.kind, "patch" | "internal");
         self.ports
             .iter()
@@ -133,17 +134,17 @@ impl<'a> BridgeView<'a> {
     /// Returns non-uplink ports for hosts outside OVN, such as VMs and containers. Excludes bonds,
     /// as well as VLAN-tagged ports since they aren't on the gateway routers' network.
     pub(super) fn other_ports(&self, uplink: &str) -> Vec<Arc<str>> {
-        let is_single = |name: &str| {
+        let has_one_interface = |name: &str| {
             self.ports
                 .get(name)
                 .is_some_and(|interfaces| interfaces.len() == 1)
         };
-        self.outside_ports()
+        self.device_ports()
             .into_iter()
             .filter(|name| {
                 *name != uplink
                     && self.is_system(name)
-                    && is_single(name)
+                    && has_one_interface(name)
                     && self.port_rows.get(name).is_some_and(|port| !port.is_tagged)
             })
             .take(MAX_OTHER_PORTS)
@@ -176,20 +177,21 @@ impl<'a> BridgeView<'a> {
             }
         } else {
             let implied_name = self.bridge.name.strip_prefix("br").unwrap_or_default();
-            let outside = self.outside_ports().into_iter();
-            let (host, mut system): (Vec<_>, Vec<_>) = outside.partition(|name| faces_host(name));
-            system.retain(|name| self.is_system(name));
-            match system.as_slice() {
+            let devices = self.device_ports().into_iter();
+            let (host_ports, mut system_ports): (Vec<_>, Vec<_>) =
+                devices.partition(|name| faces_host(name));
+            system_ports.retain(|name| self.is_system(name));
+            match system_ports.as_slice() {
                 [only] => *only,
                 _ if self.ports.contains_key(implied_name) => implied_name,
-                [] if let Some(name) = self.dpdk_uplink(&host) => name,
-                [] if host.is_empty() => {
+                [] if let Some(name) = self.dpdk_uplink(&host_ports) => name,
+                [] if host_ports.is_empty() => {
                     let reason = "it has no uplink: name one in \
                         external_ids:bridge-uplink, or add one port of type system";
                     return no_uplink(reason.to_owned());
                 }
                 [] => {
-                    let host = host.join(", ");
+                    let host = host_ports.join(", ");
                     return no_uplink(format!(
                         "it has no uplink, only host-facing ports ({host}): name the uplink \
                          in external_ids:bridge-uplink, and check --host-representor and \
@@ -209,11 +211,11 @@ impl<'a> BridgeView<'a> {
 
     /// Infers the uplink on a DPDK bridge, since NVIDIA DPF doesn't set `bridge-uplink`. There must
     /// be exactly one DPDK or patch port that isn't connected to the host or OVN.
-    fn dpdk_uplink(&self, host: &[&str]) -> Option<&'a str> {
+    fn dpdk_uplink(&self, host_ports: &[&str]) -> Option<&'a str> {
         // Give up unless the bridge has a DPDK port.
         self.dpdk_ports().next()?;
-        let dpdk = self.dpdk_ports().filter(|name| !host.contains(name));
-        let patches = self.foreign_patches().map(|(name, _)| name);
+        let dpdk = self.dpdk_ports().filter(|name| !host_ports.contains(name));
+        let patches = self.non_ovn_patches().map(|(name, _)| name);
         exactly_one(dpdk.chain(patches))
     }
 
@@ -226,7 +228,7 @@ impl<'a> BridgeView<'a> {
     }
 
     /// Iterates over patch ports that aren't associated with an OVN localnet port.
-    pub(super) fn foreign_patches(&self) -> impl Iterator<Item = (&'a str, &'a Interface)> {
+    pub(super) fn non_ovn_patches(&self) -> impl Iterator<Item = (&'a str, &'a Interface)> {
         self.ports.iter().filter_map(|(name, interfaces)| {
             let patch = interfaces.first().filter(|first| &*first.kind == "patch")?;
             let is_localnet = self
@@ -244,7 +246,7 @@ impl<'a> BridgeView<'a> {
 
     /// Returns `true` if there is a port that an eBPF program could attach to.
     pub(super) fn has_system_port(&self) -> bool {
-        self.outside_ports().iter().any(|name| self.is_system(name))
+        self.device_ports().iter().any(|name| self.is_system(name))
     }
 
     /// Returns `true` if the port has interfaces and they all have a `system` or empty `type`.

@@ -1,5 +1,8 @@
 //! Builds the topology from database rows by following each local gateway router's external port to
 //! its bridge.
+//!
+//! Unusable objects are skipped with a reason, in which "it" is the skipped object.
+//! `SkipReason::NoFollower` means that the northbound configuration rules a router out.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -24,6 +27,8 @@ use crate::{
     ovsdb::Uuid,
 };
 
+/// A router's primary external port name has no extra prefix.
+pub(super) const PRIMARY_PREFIX: &str = "";
 /// Prepended to a router's primary external port name to form its egress-gateway port name.
 pub(super) const EGRESS_GATEWAY_PREFIX: &str = "exgw-";
 
@@ -90,6 +95,10 @@ pub(super) struct Member {
     pub(super) networks: Vec<Prefix>,
 }
 
+/// A southbound port still belongs to a deleted router with the same name.
+pub(super) struct StaleDatapath;
+
+/// Indexes the rows and collects the skipped objects while a topology is built.
 pub(super) struct Builder<'a> {
     pub(super) rows: &'a Rows,
     /// Host information, when running on a DPU.
@@ -158,7 +167,7 @@ impl<'a> Builder<'a> {
         }
         let chassis = chassis(self.rows).cloned();
         let groups = if let Some(chassis) = &chassis {
-            self.read_mappings();
+            self.load_mappings();
             let members = self.collect_members_by_bridge(chassis);
             self.build_groups(members, incumbents)
         } else {
@@ -183,7 +192,7 @@ impl<'a> Builder<'a> {
 
     /// Populates `mappings` and `bridges`. If a physical network is mapped twice, the first entry
     /// wins.
-    pub(super) fn read_mappings(&mut self) {
+    pub(super) fn load_mappings(&mut self) {
         for pair in mappings(self.rows) {
             match pair.split_once(':') {
                 Some((network, bridge)) if !network.is_empty() && !bridge.is_empty() => {
@@ -212,8 +221,8 @@ impl<'a> Builder<'a> {
         let mut routers: Vec<(&Uuid, &LogicalRouter)> = self.rows.routers.iter().collect();
         routers.sort_by(|(_, a), (_, b)| a.name.cmp(&b.name));
         let mut members: BTreeMap<Arc<str>, Vec<Member>> = BTreeMap::new();
-        let mut egress_gateway = Vec::new();
-        for (row, router) in routers {
+        let mut egress_gateway_members = Vec::new();
+        for (router_uuid, router) in routers {
             // Routers without a chassis are distributed routers.
             let Some(router_chassis) = router.options.get("chassis") else {
                 continue;
@@ -223,13 +232,15 @@ impl<'a> Builder<'a> {
                 self.skip(&router.name, reason);
                 continue;
             }
-            egress_gateway.extend(self.build_egress_gateway_member(*row, router));
-            match self.build_member(*row, router, "") {
+            if let Some(entry) = self.build_egress_gateway_member(*router_uuid, router) {
+                egress_gateway_members.push(entry);
+            }
+            match self.build_member(*router_uuid, router, PRIMARY_PREFIX) {
                 Ok((bridge, member)) => members.entry(bridge).or_default().push(member),
                 Err(reason) => {
-                    if router.name.starts_with(GATEWAY_ROUTER_PREFIX)
-                        && !router.external_ids.contains_key(NETWORK_KEY)
-                    {
+                    let is_default_router = router.name.starts_with(GATEWAY_ROUTER_PREFIX)
+                        && !router.external_ids.contains_key(NETWORK_KEY);
+                    if is_default_router {
                         self.skipped_default_router = Some(Arc::clone(&router.name));
                     }
                     self.skip(&router.name, reason);
@@ -238,7 +249,7 @@ impl<'a> Builder<'a> {
         }
 
         let main_bridges: BTreeSet<_> = members.keys().cloned().collect();
-        for (bridge, member) in egress_gateway {
+        for (bridge, member) in egress_gateway_members {
             if main_bridges.contains(&bridge) {
                 let reason =
                     format!("its egress-gateway bridge {bridge} is also a router's main bridge");
@@ -254,14 +265,16 @@ impl<'a> Builder<'a> {
     /// usable one, which is always the case on a DPU.
     fn build_egress_gateway_member(
         &mut self,
-        row: Uuid,
+        router_uuid: Uuid,
         router: &'a LogicalRouter,
     ) -> Option<(Arc<str>, Member)> {
         if self.dpu.is_some() {
             return None;
         }
-        let (_, port) = self.prefixed_port(router, EGRESS_GATEWAY_PREFIX).ok()?;
-        match self.build_member(row, router, EGRESS_GATEWAY_PREFIX) {
+        let (_, port) = self
+            .external_port_with_prefix(router, EGRESS_GATEWAY_PREFIX)
+            .ok()?;
+        match self.build_member(router_uuid, router, EGRESS_GATEWAY_PREFIX) {
             Ok(member) => Some(member),
             Err(reason) => {
                 self.skip(&port.name, reason);
@@ -274,7 +287,7 @@ impl<'a> Builder<'a> {
     /// router as a member of its group.
     fn build_member(
         &mut self,
-        row: Uuid,
+        router_uuid: Uuid,
         router: &'a LogicalRouter,
         prefix: &str,
     ) -> Result<(Arc<str>, Member), SkipReason> {
@@ -293,7 +306,7 @@ impl<'a> Builder<'a> {
             )));
         }
 
-        let (_, external) = self.prefixed_port(router, prefix)?;
+        let (_, external) = self.external_port_with_prefix(router, prefix)?;
         let localnet = self.localnet_port(&external.name)?;
         let Some(physical) = localnet.options.get("network_name") else {
             let localnet = &localnet.name;
@@ -321,7 +334,7 @@ impl<'a> Builder<'a> {
                 network: network.cloned(),
                 external_port: Arc::clone(&external.name),
                 external_mac: crate::ids::Mac::from_column(&external.mac).ok(),
-                datapath: self.datapath(row, &external.name).ok().flatten(),
+                datapath: self.datapath(router_uuid, &external.name).ok().flatten(),
                 patch_port: patch.name,
                 ofport: patch.ofport,
                 mac_binding_age_threshold: AgeThreshold::from_option(
@@ -339,10 +352,11 @@ impl<'a> Builder<'a> {
     /// Returns the southbound datapath for a router port, or `None` if northd hasn't created it
     /// yet. Fails if the port still belongs to a deleted router with the same name that northd has
     /// yet to clean up.
-    pub(super) fn datapath(&self, router: Uuid, port: &str) -> Result<Option<Uuid>, ()> {
+    pub(super) fn datapath(&self, router: Uuid, port: &str) -> Result<Option<Uuid>, StaleDatapath> {
         match self.datapaths.get(port) {
-            Some((_, Some(owner))) if *owner != router => Err(()),
-            known => Ok(known.map(|(datapath, _)| *datapath)),
+            Some((_, Some(owner))) if *owner != router => Err(StaleDatapath),
+            Some((datapath, _)) => Ok(Some(*datapath)),
+            None => Ok(None),
         }
     }
 
@@ -350,10 +364,10 @@ impl<'a> Builder<'a> {
         &self,
         router: &LogicalRouter,
     ) -> Result<(Uuid, &'a LogicalRouterPort), SkipReason> {
-        self.prefixed_port(router, "")
+        self.external_port_with_prefix(router, PRIMARY_PREFIX)
     }
 
-    pub(super) fn prefixed_port(
+    pub(super) fn external_port_with_prefix(
         &self,
         router: &LogicalRouter,
         prefix: &str,

@@ -1,4 +1,7 @@
 //! Assembles each bridge's routers into a group and selects one of them as the source.
+//!
+//! The source is the one router that receives the bridge's ARP and NDP traffic. The others are
+//! followers, which rely on its MAC bindings. An incumbent is a bridge's previous source.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,14 +29,15 @@ impl Builder<'_> {
         let mut default_bridges = BTreeSet::new();
         for (bridge, members) in members {
             let mut members = self.without_shared_ports(members);
+            // The default network's router, if present, is now first.
             let is_default = members.first().is_some_and(Member::is_default);
-            let incumbent = members
+            let incumbent_index = members
                 .iter()
                 .position(|member| incumbents.get(&bridge) == Some(&member.router.name));
             let source_index = if is_default {
                 0
             } else {
-                incumbent.unwrap_or(0)
+                incumbent_index.unwrap_or(0)
             };
             let source = members.remove(source_index);
 
@@ -104,16 +108,21 @@ impl Builder<'_> {
         // changes, and on a DPU they use the host's MAC instead.
         let is_valid_mac = |mac: &Mac| !mac.is_zero() && !mac.is_multicast();
         let no_mac = || SkipReason::Other("its Ethernet address is not known (yet)".to_owned());
-        let mac = source.router.external_mac.filter(is_valid_mac);
+        let router_mac = source.router.external_mac.filter(is_valid_mac);
         let (host, uplink, local_port_mac) = if let Some(dpu) = self.dpu {
             let (host, uplink) = dpu.ports(view, is_default)?;
             (host, uplink, None)
         } else {
-            let own = view.mac().filter(is_valid_mac).ok_or_else(no_mac)?;
-            (HostEndpoint::Local, view.uplink(|_| false)?, Some(own))
+            let no_port_faces_host = |_: &str| false;
+            let local_mac = view.mac().filter(is_valid_mac).ok_or_else(no_mac)?;
+            (
+                HostEndpoint::Local,
+                view.uplink(no_port_faces_host)?,
+                Some(local_mac),
+            )
         };
         let (uplink, uplink_path) = uplink::resolve(self.rows, view, uplink)?;
-        let bridge_mac = mac.or(local_port_mac).ok_or_else(no_mac)?;
+        let bridge_mac = router_mac.or(local_port_mac).ok_or_else(no_mac)?;
         let datapath_type = Arc::clone(&view.bridge.datapath_type);
 
         // Secondary localnet ports only join the default network's group.
@@ -123,8 +132,9 @@ impl Builder<'_> {
                 match view.patch_port(localnet) {
                     Ok(port) => secondary.push(port),
                     Err(reason) => {
-                        let first = names.first().map(|name| Skipped::new(name, reason));
-                        self.skipped.extend(first);
+                        if let Some(name) = names.first() {
+                            self.skipped.insert(Skipped::new(name, reason));
+                        }
                     }
                 }
             }
@@ -141,15 +151,15 @@ impl Builder<'_> {
             let reason = if other.is_default() {
                 let source = &source.router.name;
                 SkipReason::Other(format!(
-                    "router {source} is the default network's gateway router on this bridge already"
+                    "router {source} is already the default network's gateway router on this bridge"
                 ))
             } else if other.vlan != source.vlan {
                 let format_vlan =
                     |id: Option<u16>| id.map_or("no VLAN".into(), |id| format!("VLAN {id}"));
-                let own = format_vlan(other.vlan);
-                let group = format_vlan(source.vlan);
+                let own_vlan = format_vlan(other.vlan);
+                let source_vlan = format_vlan(source.vlan);
                 SkipReason::NoFollower(format!(
-                    "it is in {own}, and its bridge's source in {group}"
+                    "it is in {own_vlan}, but its bridge's source is in {source_vlan}"
                 ))
             } else {
                 followers.push(other.router);
@@ -167,17 +177,20 @@ impl Builder<'_> {
             }
         }
 
-        let ports = std::iter::once(&source.router)
+        let external_ports = std::iter::once(&source.router)
             .chain(&followers)
             .map(|router| &*router.external_port)
             .collect();
-        let on_link = OnLink::from_routes(source.networks.iter().copied(), self.routes(&ports));
+        let on_link = OnLink::from_routes(
+            source.networks.iter().copied(),
+            self.routes_through(&external_ports),
+        );
         let has_ipv6 = source.networks.iter().any(|net| net.address.is_ipv6());
         Ok(BridgeGroup {
             on_link: Arc::new(on_link),
             bridge: Arc::clone(bridge),
             bridge_mac,
-            other_mac: local_port_mac.filter(|own| *own != bridge_mac),
+            other_mac: local_port_mac.filter(|mac| *mac != bridge_mac),
             datapath_type,
             host,
             other_ports,
@@ -195,7 +208,7 @@ impl Builder<'_> {
     }
 
     /// Returns the routes whose output port is in `ports`.
-    fn routes(&self, ports: &BTreeSet<&str>) -> impl Iterator<Item = Route> {
+    fn routes_through(&self, ports: &BTreeSet<&str>) -> impl Iterator<Item = Route> {
         self.rows
             .routes
             .values()
@@ -257,7 +270,7 @@ impl Member {
 /// link-local. The latter covers clouds where the node itself has a host prefix.
 fn node_addresses(source: &Member) -> Vec<IpAddr> {
     let networks = &source.networks;
-    let has_network = |prefix: &Prefix| {
+    let family_has_subnet = |prefix: &Prefix| {
         networks
             .iter()
             .filter(|other| !other.is_host())
@@ -267,7 +280,7 @@ fn node_addresses(source: &Member) -> Vec<IpAddr> {
     let is_masquerade = |network: &Prefix| {
         source.router.network.is_some()
             && network.is_host()
-            && (has_network(network) || is_link_local(network.address))
+            && (family_has_subnet(network) || is_link_local(network.address))
     };
     networks
         .iter()

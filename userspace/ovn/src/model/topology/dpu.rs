@@ -24,10 +24,10 @@ impl Dpu {
         view: &BridgeView<'a>,
         is_default: bool,
     ) -> Result<(HostEndpoint, &'a str), SkipReason> {
-        let candidates = view.outside_ports();
+        let candidates = view.device_ports();
         let name = self
             .representors
-            .host_of(&view.bridge.name, is_default, &candidates)
+            .choose_host_port(&view.bridge.name, is_default, &candidates)
             .map_err(SkipReason::NoRepresentor)?;
         let IngressPort { name, ofport } = view.ingress_port(name)?;
         let uplink = view.uplink(|name| self.representors.faces_host(name))?;

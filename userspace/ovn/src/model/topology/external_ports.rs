@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::build::{Builder, EGRESS_GATEWAY_PREFIX};
+use super::build::{Builder, EGRESS_GATEWAY_PREFIX, PRIMARY_PREFIX};
 use crate::{
     model::{
         constants::{GATEWAY_ROUTER_PREFIX, NETWORK_KEY},
@@ -39,8 +39,8 @@ pub fn external_ports(rows: &Rows) -> Vec<ExternalPort> {
         .iter()
         .filter(|(_, router)| router.name.starts_with(GATEWAY_ROUTER_PREFIX));
     let ports = routers.flat_map(|(row, router)| {
-        ["", EGRESS_GATEWAY_PREFIX].map(|prefix| {
-            let (_, port) = builder.prefixed_port(router, prefix).ok()?;
+        [PRIMARY_PREFIX, EGRESS_GATEWAY_PREFIX].map(|prefix| {
+            let (_, port) = builder.external_port_with_prefix(router, prefix).ok()?;
             let localnet = builder.localnet_port(&port.name).ok()?;
             Some(ExternalPort {
                 router: *row,

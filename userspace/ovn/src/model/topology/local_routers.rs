@@ -37,31 +37,35 @@ pub struct LocalRouter {
 /// Returns the local gateway routers that have an external port, sorted by name.
 #[must_use]
 pub fn local_routers(rows: &Rows) -> Vec<LocalRouter> {
-    let mut builder = Builder::new(rows, None);
+    // Only the builder's lookups are used, and they are the same on a DPU.
+    let dpu = None;
+    let mut builder = Builder::new(rows, dpu);
     let Some(chassis) = build::chassis(rows) else {
         return Vec::new();
     };
-    builder.read_mappings();
+    builder.load_mappings();
     let routers = rows.routers.iter().filter(|(_, router)| {
         router.name.starts_with(GATEWAY_ROUTER_PREFIX)
             && router.options.get("chassis") == Some(chassis)
     });
     let mut local_routers = Vec::new();
-    for (row, router) in routers {
+    for (router_uuid, router) in routers {
         let Ok((port_row, port)) = builder.external_port(router) else {
             continue;
         };
         let localnet = builder.localnet_port(&port.name).ok();
         let physical = localnet.and_then(|localnet| localnet.options.get("network_name"));
         let network = router.external_ids.get(NETWORK_KEY);
+        let has_stale_datapath = builder.datapath(*router_uuid, &port.name).is_err();
         local_routers.push(LocalRouter {
             router: Arc::clone(&router.name),
             network: network.cloned(),
             port: Arc::clone(&port.name),
             port_row,
-            is_former_in_southbound: builder.datapath(*row, &port.name).is_err(),
+            is_former_in_southbound: has_stale_datapath,
             networks: builder.parse_networks(port),
             bridge: physical.and_then(|physical| builder.mappings.get(&**physical).cloned()),
+            // A network with its own uplink shares its name with its physical network.
             has_uplink: physical.is_some() && network == physical,
         });
     }

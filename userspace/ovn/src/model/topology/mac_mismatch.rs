@@ -6,17 +6,17 @@ impl BridgeGroup {
     /// Returns a description and a suggested fix if the local port and the gateway routers use
     /// different MACs.
     #[must_use]
-    pub fn mac_trouble(&self) -> Option<(String, String)> {
-        let other = self.other_mac?;
-        let routers = self.bridge_mac;
+    pub fn describe_mac_mismatch(&self) -> Option<(String, String)> {
+        let local_port_mac = self.other_mac?;
+        let router_mac = self.bridge_mac;
         let description = format!(
-            "its own port has the MAC {other}, its gateway routers still have {routers}: external \
-             hosts learn both for the node's address, but {other} reaches only the host, and \
-             {routers} only the pods"
+            "its own port has the MAC {local_port_mac}, its gateway routers still have \
+             {router_mac}: external hosts learn both for the node's address, but {local_port_mac} \
+             reaches only the host, and {router_mac} only the pods"
         );
         let advice = format!(
             "restart ovnkube-node, which gives the routers the bridge's address, or give the \
-             bridge the MAC {routers} again by setting other_config:hwaddr"
+             bridge the MAC {router_mac} again by setting other_config:hwaddr"
         );
         Some((description, advice))
     }

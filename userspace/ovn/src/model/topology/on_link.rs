@@ -46,15 +46,18 @@ impl OnLink {
     ) -> Self {
         let mut on_link = Self::new(networks, []);
         for route in routes {
-            on_link.next_hops.extend(route.next_hop);
+            if let Some(hop) = route.next_hop {
+                on_link.next_hops.insert(hop);
+            }
             // An ordinary route such as 10.0.0.0/8 via 10.0.0.4 can look like the masquerade route,
             // so rule out next hops in a connected subnet. The exception is a node without an
             // uplink, where the masquerade subnet itself is connected.
             let subnet = route.masquerade.filter(|subnet| {
-                !on_link.networks().any(|network| {
+                let is_ordinary_route = on_link.networks().any(|network| {
                     network.length != subnet.length
                         && route.next_hop.is_some_and(|hop| network.contains(hop))
-                })
+                });
+                !is_ordinary_route
             });
             on_link = on_link.with_masquerade(subnet);
         }

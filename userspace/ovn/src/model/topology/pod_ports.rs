@@ -20,7 +20,7 @@ pub fn apply_row(rows: &mut Rows, table: Table, uuid: Uuid, row: Option<&Row>) -
     let before = relevant_part(rows, table, uuid);
     match rows.apply(table, uuid, row) {
         Applied::Changed
-            if before != Relevant::All && before == relevant_part(rows, table, uuid) =>
+            if before != RelevantPart::All && before == relevant_part(rows, table, uuid) =>
         {
             Applied::Unchanged
         }
@@ -30,7 +30,7 @@ pub fn apply_row(rows: &mut Rows, table: Table, uuid: Uuid, row: Option<&Row>) -
 
 /// The part of a row that the topology may depend on.
 #[derive(PartialEq)]
-enum Relevant {
+enum RelevantPart {
     All,
     Nothing,
     /// A logical switch with only its monitored ports.
@@ -39,7 +39,7 @@ enum Relevant {
     Bridge(Bridge),
 }
 
-fn relevant_part(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
+fn relevant_part(rows: &Rows, table: Table, uuid: Uuid) -> RelevantPart {
     let non_integration_ports = || {
         rows.bridges
             .values()
@@ -59,13 +59,13 @@ fn relevant_part(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
     };
     let is_patch_port = |port: &Uuid| interfaces(port).iter().any(is_patch);
     match table {
-        _ if rows.unreadable.contains_key(&(table, uuid)) => Relevant::All,
+        _ if rows.unreadable.contains_key(&(table, uuid)) => RelevantPart::All,
         Table::LogicalSwitch if let Some(switch) = rows.switches.get(&uuid) => {
             let mut switch = switch.clone();
             switch
                 .ports
                 .retain(|port| rows.switch_ports.contains_key(port));
-            Relevant::Switch(switch)
+            RelevantPart::Switch(switch)
         }
         Table::Bridge
             if let Some(bridge) = rows.bridges.get(&uuid)
@@ -77,20 +77,20 @@ fn relevant_part(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
             bridge
                 .external_ids
                 .retain(|key, _| !key.starts_with("ct-zone-"));
-            Relevant::Bridge(bridge)
+            RelevantPart::Bridge(bridge)
         }
         Table::Port
             if !is_patch_port(&uuid) && non_integration_ports().all(|port| *port != uuid) =>
         {
-            Relevant::Nothing
+            RelevantPart::Nothing
         }
         Table::Interface
             if !is_patch(&uuid)
                 && non_integration_ports().all(|port| !interfaces(port).contains(&uuid)) =>
         {
-            Relevant::Nothing
+            RelevantPart::Nothing
         }
-        _ => Relevant::All,
+        _ => RelevantPart::All,
     }
 }
 

@@ -31,6 +31,7 @@ pub(super) fn resolve(
     name: &str,
 ) -> Result<Uplink, SkipReason> {
     let (uplink, mut path) = match view.port(name) {
+        // A port with two or more interfaces is a bond.
         Some((port, members @ [_, _, ..])) => bond_uplink(port, members)?,
         Some((_, [patch])) if &*patch.kind == "patch" => {
             let path = path_behind_patch(rows, view, patch)?;
@@ -41,7 +42,7 @@ pub(super) fn resolve(
     if let Some((port, members)) = view.port(name)
         && view.dpdk_ports().any(|dpdk| dpdk == name)
     {
-        let path = path.get_or_insert_with(|| UplinkPath::through(port, members));
+        let path = path.get_or_insert_with(|| UplinkPath::from_port(port, members));
         path.is_dpdk = true;
         path.not_counted = Some(UplinkPath::DPDK.to_owned());
     }
@@ -51,10 +52,10 @@ pub(super) fn resolve(
 /// Resolves a bonded uplink. Each member has its own OpenFlow number, and we use the active
 /// member's because `NORMAL` only accepts broadcasts from that one.
 fn bond_uplink(port: &Port, members: &[&Interface]) -> Result<Uplink, SkipReason> {
-    let mut numbered: Vec<_> = members.iter().take(MAX_MEMBERS).collect();
+    let mut candidates: Vec<_> = members.iter().take(MAX_MEMBERS).collect();
     // Put members with a working link first, starting with the active one.
-    numbered.sort_by_key(|member| (member.is_link_down, member.mac_in_use != port.active_member));
-    let mut ports = numbered.into_iter().filter_map(|member| {
+    candidates.sort_by_key(|member| (member.is_link_down, member.mac_in_use != port.active_member));
+    let mut ports = candidates.into_iter().filter_map(|member| {
         let name = Arc::clone(&member.name);
         let ofport = member.ofport?;
         Some(IngressPort { name, ofport })
@@ -67,13 +68,13 @@ fn bond_uplink(port: &Port, members: &[&Interface]) -> Result<Uplink, SkipReason
     })?;
     let path = UplinkPath {
         other_members: ports.collect(),
-        ..UplinkPath::through(port, members)
+        ..UplinkPath::from_port(port, members)
     };
     Ok((active, Some(path)))
 }
 
 /// Finds a patch port's peer on another bridge.
-fn peer_of<'a>(
+fn find_patch_peer<'a>(
     rows: &'a Rows,
     view: &BridgeView<'_>,
     patch: &Interface,
@@ -105,8 +106,8 @@ fn leads_to_dpdk<'a>(rows: &'a Rows, origin: &'a Bridge, first: &'a Bridge) -> b
             return true;
         }
         let peers = view
-            .foreign_patches()
-            .filter_map(|(_, patch)| peer_of(rows, &view, patch));
+            .non_ovn_patches()
+            .filter_map(|(_, patch)| find_patch_peer(rows, &view, patch));
         for (bridge, _) in peers {
             if seen.insert(&bridge.name) {
                 pending.push(bridge);
@@ -116,36 +117,36 @@ fn leads_to_dpdk<'a>(rows: &'a Rows, origin: &'a Bridge, first: &'a Bridge) -> b
     false
 }
 
+/// Follows the uplink `patch` to its peer bridge, and finds the physical port there.
 fn path_behind_patch(
     rows: &Rows,
     view: &BridgeView<'_>,
     patch: &Interface,
 ) -> Result<UplinkPath, SkipReason> {
-    let Some((bridge, peer)) = peer_of(rows, view, patch) else {
+    let Some((bridge, peer)) = find_patch_peer(rows, view, patch) else {
         let name = &patch.name;
         return Err(SkipReason::NoUplink(format!(
-            "its uplink {name} is a patch port whose options:peer is on no other bridge"
+            "its uplink {name} is a patch port whose options:peer is not on another bridge"
         )));
     };
 
-    let origin = view.bridge;
-    let view = BridgeView::new(rows, bridge);
+    let peer_view = BridgeView::new(rows, bridge);
     let name = &bridge.name;
     let not_counted = |reason| UplinkPath {
         not_counted: Some(reason),
         ..UplinkPath::default()
     };
-    let path = match view.physical_port() {
+    let path = match peer_view.physical_port() {
         Some((port, interfaces)) => UplinkPath {
-            inner: peer.vlans.clone(),
-            outer: port.vlans.clone(),
-            ..UplinkPath::through(port, interfaces)
+            peer_patch_vlans: peer.vlans.clone(),
+            physical_port_vlans: port.vlans.clone(),
+            ..UplinkPath::from_port(port, interfaces)
         },
-        None if leads_to_dpdk(rows, origin, bridge) => UplinkPath {
+        None if leads_to_dpdk(rows, view.bridge, bridge) => UplinkPath {
             is_dpdk: true,
             ..not_counted(UplinkPath::DPDK.to_owned())
         },
-        None if view.has_system_port() => not_counted(format!(
+        None if peer_view.has_system_port() => not_counted(format!(
             "the uplink of bridge {name} is not known: name a port of type system in its \
              external_ids:bridge-uplink"
         )),
@@ -169,6 +170,7 @@ pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
         )
     });
 
+    // Maps each interface to the bridge that its frames are counted for.
     let mut owners = BTreeMap::<Arc<str>, Arc<str>>::new();
     for group in groups {
         let conflict = group
@@ -178,9 +180,11 @@ pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
         if let Some(path) = &mut group.uplink_path {
             if let Some((interface, owner)) = conflict {
                 path.not_counted = Some(format!(
-                    "the eBPF program on {interface} counts for bridge {owner}"
+                    "the eBPF program on {interface} already counts frames for bridge {owner}"
                 ));
-            } else if let (None, Some(bridge)) = (path.wire_tag(vlan.unwrap_or(0)), &path.bridge) {
+            } else if path.wire_tag(vlan.unwrap_or(0)).is_none()
+                && let Some(bridge) = &path.bridge
+            {
                 let frames = vlan.map_or("untagged frames".into(), |id| format!("VLAN {id}"));
                 path.not_counted = Some(format!(
                     "a port of bridge {bridge} has vlan_mode dot1q-tunnel, or does not carry \
@@ -292,7 +296,9 @@ impl BridgeGroup {
     #[must_use]
     pub fn vlan_from_wire(&self, vlan: u16) -> Option<u16> {
         match &self.uplink_path {
-            Some(path) => path.inner.tag_of(path.outer.vlan_of(vlan)?),
+            Some(path) => path
+                .peer_patch_vlans
+                .egress_tag(path.physical_port_vlans.ingress_vlan(vlan)?),
             None => Some(vlan),
         }
     }

@@ -31,10 +31,10 @@ pub struct UplinkPath {
     pub(super) other_members: Vec<IngressPort>,
     /// VLAN settings for the peer patch port.
     #[serde(skip)]
-    pub(super) inner: PortVlans,
+    pub(super) peer_patch_vlans: PortVlans,
     /// VLAN settings for the peer bridge's uplink.
     #[serde(skip)]
-    pub(super) outer: PortVlans,
+    pub(super) physical_port_vlans: PortVlans,
 }
 
 /// A network interface backing an uplink.
@@ -66,7 +66,7 @@ impl UplinkPath {
     pub const DPDK: &str = "ports of type dpdk bypass the kernel and its eBPF programs";
 
     /// Creates a path from a port and its interfaces.
-    pub(super) fn through(port: &Port, interfaces: &[&Interface]) -> Self {
+    pub(super) fn from_port(port: &Port, interfaces: &[&Interface]) -> Self {
         let members = interfaces.iter().take(MAX_MEMBERS);
         Self {
             bond: (interfaces.len() > 1).then(|| Arc::clone(&port.name)),
@@ -76,7 +76,7 @@ impl UplinkPath {
     }
 
     /// The names of the interfaces that are missing or have no carrier.
-    pub fn failed(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub fn failed_interfaces(&self) -> impl Iterator<Item = &Arc<str>> {
         self.interfaces
             .iter()
             .filter(|interface| !interface.has_carrier)
@@ -86,6 +86,7 @@ impl UplinkPath {
     /// Translates an outgoing frame's `tag` (0 if untagged) to its on-wire tag. Returns `None` if
     /// the peer bridge drops the frame or uses an unsupported VLAN mode.
     pub(super) fn wire_tag(&self, tag: u16) -> Option<u16> {
-        self.outer.tag_of(self.inner.vlan_of(tag)?)
+        self.physical_port_vlans
+            .egress_tag(self.peer_patch_vlans.ingress_vlan(tag)?)
     }
 }

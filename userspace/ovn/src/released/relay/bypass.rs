@@ -3,6 +3,9 @@
 //!
 //! Without steering, the followers would have learnt the sender's MAC from such a request. With
 //! steering they copy the source's rows, so the agent has to correct the source instead.
+//!
+//! The source is the gateway router that learns neighbours from the wire, and followers are the
+//! bridge's other routers. A row is an OVN `MAC_Binding`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -57,7 +60,7 @@ impl SourceCorrections {
         if bypassed.is_empty() {
             return Vec::new();
         }
-        let gateway = Gateway::of(group);
+        let gateway = Gateway::for_group(group);
         let latest_frames: BTreeMap<_, _> = announcements
             .iter()
             .filter(|frame| frame.is_accepted(group, &gateway))
@@ -94,7 +97,9 @@ impl SourceCorrections {
                     is_contested,
                 },
             );
-            offers.extend(offer(group, ip, mac));
+            if let Some(reply) = reply_to_source(group, ip, mac) {
+                offers.push(reply);
+            }
         }
         offers
     }
@@ -104,20 +109,21 @@ impl SourceCorrections {
     /// it on. Call this about once a second.
     pub fn settle<'a>(
         &mut self,
-        routers: impl Fn(&str) -> Option<(&'a BridgeGroup, &'a Mirror)>,
+        find_bridge: impl Fn(&str) -> Option<(&'a BridgeGroup, &'a Mirror)>,
         now: Millis,
     ) -> Vec<(Arc<str>, Offer)> {
         let expired = self
             .0
             .extract_if(.., |_, correction| now.since(correction.at) >= IN_FLIGHT_MS);
         expired
-            .filter_map(|((bridge, ip), last)| {
-                let (group, mirror) = routers(&bridge)?;
-                let is_needed = last.is_contested && source_disagrees(mirror, ip, last.mac);
+            .filter_map(|((bridge, ip), correction)| {
+                let (group, mirror) = find_bridge(&bridge)?;
+                let is_needed =
+                    correction.is_contested && source_disagrees(mirror, ip, correction.mac);
                 if !is_needed {
                     return None;
                 }
-                Some((bridge, offer(group, ip, last.mac)?))
+                Some((bridge, reply_to_source(group, ip, correction.mac)?))
             })
             .collect()
     }
@@ -127,7 +133,7 @@ fn source_disagrees(mirror: &Mirror, ip: IpAddr, mac: Mac) -> bool {
     mirror.bindings(ip).source.is_some_and(|known| known != mac)
 }
 
-fn offer(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Offer> {
+fn reply_to_source(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Offer> {
     let frame = reply(group, ip, mac)?;
     Some(Offer::Forward(vec![group.source.ofport], frame))
 }

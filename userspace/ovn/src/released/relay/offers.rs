@@ -1,5 +1,9 @@
 //! Checks packet-ins against the mirror's rows to produce frames for followers. These are either
 //! replies synthesised from the source's row, or announcements that correct a follower's stale row.
+//!
+//! The source is the gateway router that learns neighbours from the wire, and followers are the
+//! bridge's other routers. An offer is a frame that may be sent to them, and a claim is the MAC
+//! that a sender reports for its address.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -11,7 +15,7 @@ use crate::{
     base::time::{Millis, Now},
     ids::Mac,
     mirroring::mirror::Mirror,
-    model::{frames::Neighbour, topology::BridgeGroup},
+    model::{frames::NeighbourMessage, topology::BridgeGroup},
     resolving::scans::Scanners,
 };
 
@@ -37,8 +41,9 @@ pub fn serve_requests(
             }
             if let Some(mirror) = &mut mirror
                 && let Some(mac) = mirror.request(&router.external_port, ip, is_probe, now)
+                && let Some(frame) = reply(group, ip, mac)
             {
-                offers.extend(reply(group, ip, mac).map(|frame| Offer::Known(ip, frame)));
+                offers.push(Offer::Known(ip, frame));
             }
         }
     }
@@ -59,7 +64,7 @@ pub fn corrections(
     claims: Claims,
 ) -> impl Iterator<Item = Offer> {
     claims.into_iter().filter_map(|(ip, (mac, frame))| {
-        let stale_ports: BTreeSet<_> = mirror.contradicted(ip, mac).collect();
+        let stale_ports: BTreeSet<_> = mirror.followers_with_other_mac(ip, mac).collect();
         if stale_ports.is_empty() {
             return None;
         }
@@ -84,20 +89,22 @@ pub fn missed_claims<I: Iterator<Item = (Mac, Millis)>>(
     observed_macs: impl Fn(IpAddr) -> I,
     now: Now,
 ) -> Claims {
-    let claims = mirror.unknown_to_source().filter_map(|(ip, timestamp)| {
-        let (mac, at) = observed_macs(ip).max_by_key(|(_, at)| *at)?;
-        // A newer row may have been learnt on a port that the eBPF program does not monitor.
-        if now.wall_ms_of(at) <= timestamp {
-            return None;
-        }
-        Some((ip, (mac, reply(group, ip, mac)?)))
-    });
+    let claims = mirror
+        .unknown_to_source()
+        .filter_map(|(ip, row_timestamp)| {
+            let (mac, at) = observed_macs(ip).max_by_key(|(_, at)| *at)?;
+            // A newer row may have been learnt on a port that the eBPF program does not monitor.
+            if now.wall_ms_of(at) <= row_timestamp {
+                return None;
+            }
+            Some((ip, (mac, reply(group, ip, mac)?)))
+        });
     claims.collect()
 }
 
 /// Builds the reply that a neighbour with this IP and MAC would send.
 pub(super) fn reply(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Frame> {
-    Neighbour::answer(group, ip, mac)
+    NeighbourMessage::answer(group, ip, mac)
         .to_frame()
         .ok()
         .map(Frame::from)

@@ -1,4 +1,7 @@
 //! Handles a bridge's ARP and NDP packet-ins, and decides which packet-outs to send in response.
+//!
+//! The source is the gateway router that learns neighbours from the wire, and followers are the
+//! bridge's other routers. A claim is the MAC that a sender reports for its address.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -7,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_common::{Act, Bytes, Recognised};
+use neighsteer_common::{Bytes, MessageRole, ParsedHeaders};
 
 use super::recipients::{Frame, Relay};
 use crate::{
@@ -73,13 +76,14 @@ impl Inbox {
             return None;
         };
         let bytes = Bytes::from(&*copy.bytes);
-        let ip = Recognised::in_frame(&bytes).target(&bytes)?;
-        let by_port = self.requests.entry(port).or_default();
-        if by_port.len() < MAX_REQUESTS_PER_PORT {
+        let ip = ParsedHeaders::parse(&bytes).target(&bytes)?;
+        let port_requests = self.requests.entry(port).or_default();
+        if port_requests.len() < MAX_REQUESTS_PER_PORT {
             let is_probe = is_unicast(copy);
-            by_port.insert(NeighborRequest { ip, is_probe });
+            port_requests.insert(NeighborRequest { ip, is_probe });
         }
-        Some((vec![port], self.relay.request(port, ip, now)?))
+        let early_reply = self.relay.request(port, ip, now)?;
+        Some((vec![port], early_reply))
     }
 
     /// Queues an external frame for `take_announcements` and `take_claims`. Unless the frame is a
@@ -90,20 +94,24 @@ impl Inbox {
             self.relay.count_unicast(now);
         }
 
-        self.announcements.extend(Announcement::parse(&copy.bytes));
+        if let Some(announcement) = Announcement::parse(&copy.bytes) {
+            self.announcements.push_back(announcement);
+        }
         if self.announcements.len() > MAX_CLAIMS {
             self.announcements.pop_front();
         }
         let bytes = Bytes::from(&*copy.bytes);
-        let sender = Recognised::in_frame(&bytes).sender(&bytes)?;
+        let sender = ParsedHeaders::parse(&bytes).sender(&bytes)?;
         let ip = Ipv6Addr::from(sender.address).to_canonical();
         let frame = Frame::from(copy.bytes);
-        if sender.act != Act::Answers && self.claims.len() < MAX_CLAIMS {
+        let is_reply = sender.act == MessageRole::Answers;
+        if !is_reply && self.claims.len() < MAX_CLAIMS {
             self.claims
                 .insert(ip, (Mac(sender.mac), Arc::clone(&frame)));
         }
 
-        if sender.act == Act::Asks {
+        let is_request = sender.act == MessageRole::Asks;
+        if is_request {
             return None;
         }
         Some((self.relay.reply(ip, &frame, now), frame))
@@ -118,6 +126,7 @@ impl Inbox {
                 Some((self.relay.substitute(ip, &frame, now), frame))
             }
             Offer::Forward(mut ports, frame) => {
+                // Each port counts once against the rate limit.
                 ports.retain(|_| self.relay.may_forward(now));
                 Some((ports, frame))
             }

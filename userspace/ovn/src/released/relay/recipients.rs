@@ -15,19 +15,19 @@ use crate::{
 /// tenant only evicts its own requests.
 const MAX_REQUESTS: usize = 256;
 /// The maximum number of replies relayed per request. One is not enough, because OVN may discard
-/// the first or two hosts may answer.
+/// the first reply, or two hosts may answer.
 const MAX_REPLIES: u8 = 3;
 /// How far ahead of its request a reply can arrive. ovs-vswitchd sends packet-ins from several
 /// threads, so they can be reordered.
 const REORDER_MS: u64 = 50;
 /// The number of recent replies kept in case the matching request arrives late.
-const MAX_RECENT: usize = 64;
+const MAX_RECENT_REPLIES: usize = 64;
 /// The maximum number of announcements forwarded per second across all followers. Each one costs a
 /// pass through a router's pipeline.
 const MAX_FORWARDS: usize = 1_000;
 /// The number of unicast packet-ins per second at which we assume that our meter may be dropping
 /// replies. This is half the meter's rate.
-const HALF_RATE: usize = PACKET_IN_RATE as usize / 2;
+const FLOOD_THRESHOLD: usize = PACKET_IN_RATE as usize / 2;
 
 /// A raw frame, including the Ethernet header.
 pub type Frame = Arc<[u8]>;
@@ -37,7 +37,7 @@ struct Request {
     at: Millis,
     /// The last reply relayed to the port.
     reply: Option<Frame>,
-    replies: u8,
+    reply_count: u8,
 }
 
 #[derive(Debug)]
@@ -55,8 +55,8 @@ pub struct Relay {
     requests: BTreeMap<IpAddr, BTreeMap<OfPort, Request>>,
     /// The addresses that each port has requested, oldest first.
     by_port: BTreeMap<OfPort, VecDeque<IpAddr>>,
-    recent: VecDeque<Reply>,
-    /// Arrival times of the last `HALF_RATE` unicast frames, oldest first.
+    recent_replies: VecDeque<Reply>,
+    /// Arrival times of the last `FLOOD_THRESHOLD` unicast frames, oldest first.
     unicasts: VecDeque<Millis>,
     /// The start of the current one-second rate limit window.
     window_start: Millis,
@@ -72,12 +72,12 @@ impl Relay {
         if now.since(self.last_purge) >= BUFFER_TIMEOUT_MS {
             self.purge(now);
         }
-        let early = self
-            .recent
+        let early_reply = self
+            .recent_replies
             .iter_mut()
             .rev()
             .find(|reply| reply.ip == ip && now.since(reply.at) < REORDER_MS);
-        let early = match early {
+        let early_reply = match early_reply {
             Some(reply) if !reply.sent_to.contains(&port) => {
                 reply.sent_to.push(port);
                 Some(Arc::clone(&reply.frame))
@@ -87,8 +87,8 @@ impl Relay {
 
         let request = Request {
             at: now,
-            reply: early.clone(),
-            replies: 0,
+            reply: early_reply.clone(),
+            reply_count: 0,
         };
         let ips = self.by_port.entry(port).or_default();
         let ports = self.requests.entry(ip).or_default();
@@ -96,6 +96,8 @@ impl Relay {
             ips.retain(|other| *other != ip);
         }
         ips.push_back(ip);
+
+        // Evict the port's oldest request if it has too many.
         if ips.len() > MAX_REQUESTS
             && let Some(oldest) = ips.pop_front()
             && let Some(ports) = self.requests.get_mut(&oldest)
@@ -105,19 +107,19 @@ impl Relay {
                 self.requests.remove(&oldest);
             }
         }
-        early
+        early_reply
     }
 
     /// Handles a reply or announcement for `ip`, and returns the ports to relay it to.
     pub fn reply(&mut self, ip: IpAddr, frame: &Frame, now: Millis) -> Vec<OfPort> {
         let needs_reply = |request: &Request| {
-            request.replies < MAX_REPLIES && request.reply.as_ref() != Some(frame)
+            request.reply_count < MAX_REPLIES && request.reply.as_ref() != Some(frame)
         };
-        let sent_to = self.serve(ip, frame, now, needs_reply);
-        if self.recent.len() >= MAX_RECENT {
-            self.recent.pop_front();
+        let sent_to = self.select_recipients(ip, frame, now, needs_reply);
+        if self.recent_replies.len() >= MAX_RECENT_REPLIES {
+            self.recent_replies.pop_front();
         }
-        self.recent.push_back(Reply {
+        self.recent_replies.push_back(Reply {
             at: now,
             ip,
             frame: Arc::clone(frame),
@@ -129,10 +131,12 @@ impl Relay {
     /// Returns the ports with an unanswered request for `ip`, and records `frame` as their reply.
     /// `frame` is synthesised from the source's row in case the meter dropped the real reply.
     pub fn substitute(&mut self, ip: IpAddr, frame: &Frame, now: Millis) -> Vec<OfPort> {
-        self.serve(ip, frame, now, |request| request.reply.is_none())
+        self.select_recipients(ip, frame, now, |request| request.reply.is_none())
     }
 
-    fn serve(
+    /// Returns the ports with an unexpired request for `ip` that satisfies `needs_reply`, and
+    /// records `frame` as their reply.
+    fn select_recipients(
         &mut self,
         ip: IpAddr,
         frame: &Frame,
@@ -140,15 +144,15 @@ impl Relay {
         needs_reply: impl Fn(&Request) -> bool,
     ) -> Vec<OfPort> {
         let requests = self.requests.get_mut(&ip).into_iter().flatten();
-        let mut served = Vec::new();
+        let mut recipients = Vec::new();
         for (port, request) in requests {
             if now.since(request.at) < BUFFER_TIMEOUT_MS && needs_reply(request) {
                 request.reply = Some(Arc::clone(frame));
-                request.replies += 1;
-                served.push(*port);
+                request.reply_count += 1;
+                recipients.push(*port);
             }
         }
-        served
+        recipients
     }
 
     /// Records an attempt to forward an announcement to a follower, and returns whether the rate
@@ -164,7 +168,7 @@ impl Relay {
 
     /// Records a packet-in for a frame addressed to the shared MAC.
     pub fn count_unicast(&mut self, now: Millis) {
-        if self.unicasts.len() >= HALF_RATE {
+        if self.unicasts.len() >= FLOOD_THRESHOLD {
             self.unicasts.pop_front();
         }
         self.unicasts.push_back(now);
@@ -175,7 +179,7 @@ impl Relay {
     #[must_use]
     pub fn is_flooded(&self, now: Millis) -> bool {
         let oldest = self.unicasts.front();
-        self.unicasts.len() >= HALF_RATE && oldest.is_some_and(|at| now.since(*at) < 1_000)
+        self.unicasts.len() >= FLOOD_THRESHOLD && oldest.is_some_and(|at| now.since(*at) < 1_000)
     }
 
     fn purge(&mut self, now: Millis) {
@@ -266,7 +270,7 @@ mod tests {
             relay.reply(ip(100_000 + number), &frame(1), NOW);
         }
         assert_eq!(relay.requests.len(), MAX_REQUESTS + 1);
-        assert_eq!(relay.recent.len(), MAX_RECENT);
+        assert_eq!(relay.recent_replies.len(), MAX_RECENT_REPLIES);
         assert_eq!(relay.reply(ip(0), &frame(1), NOW), [port(1)]);
         assert_eq!(relay.reply(ip(9_999), &frame(1), NOW), [port(2)]);
     }
@@ -274,6 +278,7 @@ mod tests {
     #[test]
     fn announcements_are_forwarded_at_a_bounded_rate() {
         let mut relay = Relay::default();
+        // Ten attempts per millisecond, for three seconds.
         let forwarded = (0..30_000).filter(|number| relay.may_forward(NOW.after(number / 10)));
         assert_eq!(forwarded.count(), 3 * MAX_FORWARDS);
     }
@@ -281,12 +286,13 @@ mod tests {
     #[test]
     fn flood_is_detected_near_meter_rate_and_then_clears() {
         let mut relay = Relay::default();
-        for (step, is_flood) in [(10, false), (2, true)] {
-            let start = NOW.after(100_000 / step);
+        for (interval_ms, is_flood) in [(10, false), (2, true)] {
+            // Start the second case well after the first has ended.
+            let start = NOW.after(100_000 / interval_ms);
             for number in 0..1_000 {
-                relay.count_unicast(start.after(number * step));
+                relay.count_unicast(start.after(number * interval_ms));
             }
-            let end = start.after(1_000 * step);
+            let end = start.after(1_000 * interval_ms);
             assert_eq!(relay.is_flooded(end), is_flood);
             assert!(!relay.is_flooded(end.after(1_000)));
         }

@@ -1,4 +1,7 @@
 //! Tests how the relay turns packet-ins and mirror rows into replies and corrections.
+//!
+//! A claim is the MAC that a frame's sender reports for its IP address. An offer is a frame that
+//! the relay may send to routers. Hosts are numbered by the end of their IP address.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -12,7 +15,7 @@ use crate::{
     ids::{Mac, OfPort},
     mirroring::mirror::{BindingRow, GroupMembers, Mirror, Settings},
     model::{
-        frames::{Message, Neighbour},
+        frames::{Message, NeighbourMessage},
         gateway::announcement::Announcement,
         topology::{BridgeGroup, GatewayRouter},
     },
@@ -25,8 +28,16 @@ const NOW: Now = Now {
     at: Millis(100_000),
     wall_ms: 1_700_000_000_000,
 };
-const OLD: Mac = Mac([2, 0, 0, 0, 0, 1]);
-const NEW: Mac = Mac([2, 0, 0, 0, 0, 2]);
+const OLD_MAC: Mac = Mac([2, 0, 0, 0, 0, 1]);
+const NEW_MAC: Mac = Mac([2, 0, 0, 0, 0, 2]);
+
+const NODE: u16 = 3;
+/// The host that the routers resolve.
+const NEIGHBOUR: u16 = 9;
+const UNKNOWN_HOST: u16 = 10;
+const FLOODING_HOST: u16 = 77;
+const UPLINK_PORT: i64 = 1;
+const FOLLOWER_PORT: i64 = 5;
 
 fn ip(host: u16) -> IpAddr {
     let [high, low] = host.to_be_bytes();
@@ -46,7 +57,7 @@ fn group() -> BridgeGroup {
         .clone()
 }
 
-/// Builds a mirror in which each given router has a one-second-old row for host 9.
+/// Builds a mirror in which each given router has a one-second-old row for `NEIGHBOUR`.
 fn mirror(group: &BridgeGroup, rows: &[(&GatewayRouter, Mac)]) -> Mirror {
     let mut mirror = Mirror::new(Settings::default());
     for (number, (router, mac)) in (1..).zip(rows) {
@@ -54,24 +65,24 @@ fn mirror(group: &BridgeGroup, rows: &[(&GatewayRouter, Mac)]) -> Mirror {
             uuid: Uuid(uuid::Uuid::from_u128(number)),
             port: Arc::clone(&router.external_port),
             datapath: router.datapath.unwrap(),
-            ip: ip(9),
-            ip_text: ip(9).to_string().into(),
+            ip: ip(NEIGHBOUR),
+            ip_text: ip(NEIGHBOUR).to_string().into(),
             mac: Some(*mac),
             timestamp: NOW.wall_ms - 1_000,
         };
         mirror.upsert(&row, NOW);
     }
-    mirror.set_group(GroupMembers::of(group, Arc::default()), NOW);
-    mirror.synced(NOW);
+    mirror.set_group(GroupMembers::for_group(group, Arc::default()), NOW);
+    mirror.on_synced(NOW);
     mirror
 }
 
 fn packet_in(port: OfPort, message: Message, from: IpAddr, to: IpAddr) -> FrameCopy {
-    let frame = Neighbour {
+    let frame = NeighbourMessage {
         message,
-        mac: NEW,
+        mac: NEW_MAC,
         ip: from,
-        node_mac: OLD,
+        node_mac: OLD_MAC,
         to,
         vlan: None,
     };
@@ -85,23 +96,26 @@ fn port(number: i64) -> OfPort {
     OfPort::from_column(Some(number)).unwrap()
 }
 
-fn request(inbox: &mut Inbox, from: i64, host: u16) {
+fn inject_request(inbox: &mut Inbox, from: i64, host: u16) {
     inbox.request(
-        &packet_in(port(from), Message::ArpRequest, ip(3), ip(host)),
+        &packet_in(port(from), Message::ArpRequest, ip(NODE), ip(host)),
         NOW.at,
     );
 }
 
 /// Injects a frame from an external host and returns the ports it is relayed to.
-fn ingress(inbox: &mut Inbox, message: Message, host: u16) -> Vec<OfPort> {
+fn inject_from_uplink(inbox: &mut Inbox, message: Message, host: u16) -> Vec<OfPort> {
     inbox
-        .ingress(packet_in(port(1), message, ip(host), ip(3)), NOW.at)
+        .ingress(
+            packet_in(port(UPLINK_PORT), message, ip(host), ip(NODE)),
+            NOW.at,
+        )
         .map(|(ports, _)| ports)
         .unwrap_or_default()
 }
 
-fn reply(group: &BridgeGroup, mac: Mac) -> Frame {
-    Neighbour::answer(group, ip(9), mac)
+fn reply_frame(group: &BridgeGroup, mac: Mac) -> Frame {
+    NeighbourMessage::answer(group, ip(NEIGHBOUR), mac)
         .to_frame()
         .unwrap()
         .into()
@@ -110,11 +124,17 @@ fn reply(group: &BridgeGroup, mac: Mac) -> Frame {
 #[test]
 fn external_replies_are_relayed_but_requests_only_recorded() {
     let mut inbox = Inbox::default();
-    request(&mut inbox, 5, 9);
-    assert_eq!(ingress(&mut inbox, Message::ArpRequest, 9), []);
-    let (claimed_mac, _) = inbox.take_claims()[&ip(9)];
-    assert_eq!(claimed_mac, NEW);
-    assert_eq!(ingress(&mut inbox, Message::ArpReply, 9), [port(5)]);
+    inject_request(&mut inbox, FOLLOWER_PORT, NEIGHBOUR);
+    assert_eq!(
+        inject_from_uplink(&mut inbox, Message::ArpRequest, NEIGHBOUR),
+        []
+    );
+    let (claimed_mac, _) = inbox.take_claims()[&ip(NEIGHBOUR)];
+    assert_eq!(claimed_mac, NEW_MAC);
+    assert_eq!(
+        inject_from_uplink(&mut inbox, Message::ArpReply, NEIGHBOUR),
+        [port(FOLLOWER_PORT)]
+    );
     assert_eq!(inbox.take_announcements().len(), 2);
     assert!(inbox.take_requests().is_some() && inbox.is_empty());
 }
@@ -123,15 +143,15 @@ fn external_replies_are_relayed_but_requests_only_recorded() {
 fn scanning_port_does_not_starve_other_ports() {
     let mut inbox = Inbox::default();
     for host in 0..10_000 {
-        request(&mut inbox, 1, host);
+        inject_request(&mut inbox, 1, host);
     }
-    request(&mut inbox, 2, 9);
+    inject_request(&mut inbox, 2, NEIGHBOUR);
     let requests = inbox.take_requests().unwrap();
     assert_eq!(requests[&port(1)].len(), MAX_REQUESTS_PER_PORT);
     assert_eq!(
         requests[&port(2)],
         [NeighborRequest {
-            ip: ip(9),
+            ip: ip(NEIGHBOUR),
             is_probe: false
         }]
         .into()
@@ -142,7 +162,7 @@ fn scanning_port_does_not_starve_other_ports() {
 fn claims_are_bounded_during_broadcast_storm() {
     let mut inbox = Inbox::default();
     for host in 10..10_000 {
-        ingress(&mut inbox, Message::ArpRequest, host);
+        inject_from_uplink(&mut inbox, Message::ArpRequest, host);
     }
     assert_eq!(inbox.take_claims().len(), MAX_CLAIMS);
 }
@@ -150,20 +170,23 @@ fn claims_are_bounded_during_broadcast_storm() {
 #[test]
 fn reply_from_existing_row_is_only_sent_during_flood() {
     let mut inbox = Inbox::default();
-    let frame = reply(&group(), OLD);
-    request(&mut inbox, 5, 9);
-    let known = Offer::Known(ip(9), Arc::clone(&frame));
+    let frame = reply_frame(&group(), OLD_MAC);
+    inject_request(&mut inbox, FOLLOWER_PORT, NEIGHBOUR);
+    let known = Offer::Known(ip(NEIGHBOUR), Arc::clone(&frame));
     assert_eq!(inbox.offer(known.clone(), NOW.at), None);
     for _ in 0..PACKET_IN_RATE {
-        ingress(&mut inbox, Message::ArpReply, 77);
+        inject_from_uplink(&mut inbox, Message::ArpReply, FLOODING_HOST);
     }
-    assert_eq!(inbox.offer(known, NOW.at), Some((vec![port(5)], frame)));
+    assert_eq!(
+        inbox.offer(known, NOW.at),
+        Some((vec![port(FOLLOWER_PORT)], frame))
+    );
 }
 
 #[test]
 fn known_neighbour_is_offered_only_on_first_request() {
     let group = group();
-    let mut mirror = mirror(&group, &[(&group.source, OLD)]);
+    let mut mirror = mirror(&group, &[(&group.source, OLD_MAC)]);
     let mut serve = |router: &GatewayRouter, host, is_probe| {
         let requests = [(
             router.ofport,
@@ -176,21 +199,24 @@ fn known_neighbour_is_offered_only_on_first_request() {
         .into();
         serve_requests(&group, &requests, Some(&mut mirror), None, NOW)
     };
+    let probe = true;
+    let broadcast = false;
     let follower = &group.followers[0];
-    assert_eq!(serve(follower, 9, true), []);
-    assert_eq!(serve(follower, 10, false), []);
-    assert_eq!(serve(&group.source, 9, false), []);
+    assert_eq!(serve(follower, NEIGHBOUR, probe), []);
+    assert_eq!(serve(follower, UNKNOWN_HOST, broadcast), []);
+    assert_eq!(serve(&group.source, NEIGHBOUR, broadcast), []);
     assert_eq!(
-        serve(follower, 9, false),
-        [Offer::Known(ip(9), reply(&group, OLD))]
+        serve(follower, NEIGHBOUR, broadcast),
+        [Offer::Known(ip(NEIGHBOUR), reply_frame(&group, OLD_MAC))]
     );
-    assert_eq!(serve(follower, 9, false), []);
+    assert_eq!(serve(follower, NEIGHBOUR, broadcast), []);
 }
 
 #[test]
 fn scan_detection_counts_broadcasts_but_not_probes() {
     let group = group();
-    for (is_probe, limited) in [(false, 1), (true, 0)] {
+    let never_resolved = |_| false;
+    for (is_probe, limited_routers) in [(false, 1), (true, 0)] {
         let scan = (100..130).map(|host| NeighborRequest {
             ip: ip(host),
             is_probe,
@@ -199,9 +225,9 @@ fn scan_detection_counts_broadcasts_but_not_probes() {
         let mut scanners = Scanners::default();
         for _ in 0..10 {
             serve_requests(&group, &requests, None, Some(&mut scanners), NOW);
-            scanners.tick(|_| false);
+            scanners.tick(never_resolved);
         }
-        assert_eq!(scanners.tick(|_| false).len(), limited);
+        assert_eq!(scanners.tick(never_resolved).len(), limited_routers);
     }
 }
 
@@ -210,31 +236,38 @@ fn announcement_corrects_stale_followers_unless_source_has_row() {
     let group = group();
     let stale_router = &group.followers[0];
     let current_router = &group.followers[1];
-    let frame = reply(&group, NEW);
+    let frame = reply_frame(&group, NEW_MAC);
     let offers = |rows: &[_]| {
-        let claims = [(ip(9), (NEW, Arc::clone(&frame)))].into();
+        let claims = [(ip(NEIGHBOUR), (NEW_MAC, Arc::clone(&frame)))].into();
         corrections(&group, &mirror(&group, rows), claims).collect::<Vec<_>>()
     };
     assert_eq!(
-        offers(&[(stale_router, OLD), (current_router, NEW)]),
+        offers(&[(stale_router, OLD_MAC), (current_router, NEW_MAC)]),
         [Offer::Forward(
             vec![stale_router.ofport],
             Arc::clone(&frame)
         )]
     );
-    assert_eq!(offers(&[(current_router, NEW)]), []);
-    assert_eq!(offers(&[(stale_router, OLD), (&group.source, OLD)]), []);
+    assert_eq!(offers(&[(current_router, NEW_MAC)]), []);
+    assert_eq!(
+        offers(&[(stale_router, OLD_MAC), (&group.source, OLD_MAC)]),
+        []
+    );
 }
 
 #[test]
 fn observed_mac_is_claimed_only_if_newer_than_rows() {
     let group = group();
-    let mirror = mirror(&group, &[(&group.followers[0], OLD)]);
-    let claims = |ago: u64| {
-        let observed_macs = |_| [(NEW, Millis(NOW.at.0 - ago)), (OLD, Millis(1))].into_iter();
+    let mirror = mirror(&group, &[(&group.followers[0], OLD_MAC)]);
+    let claims = |age_ms: u64| {
+        let observed_macs =
+            |_| [(NEW_MAC, Millis(NOW.at.0 - age_ms)), (OLD_MAC, Millis(1))].into_iter();
         missed_claims(&group, &mirror, observed_macs, NOW)
     };
-    assert_eq!(claims(500), [(ip(9), (NEW, reply(&group, NEW)))].into());
+    assert_eq!(
+        claims(500),
+        [(ip(NEIGHBOUR), (NEW_MAC, reply_frame(&group, NEW_MAC)))].into()
+    );
     assert_eq!(claims(1_500), Claims::new());
 }
 
@@ -244,10 +277,10 @@ fn bypassed_request_corrects_source_unless_superseded() {
     let service = ip(50);
     let other = ip(51);
     let request = |mac, to| {
-        let request = Neighbour {
+        let request = NeighbourMessage {
             message: Message::ArpRequest,
             to,
-            ..Neighbour::answer(&group, ip(9), mac)
+            ..NeighbourMessage::answer(&group, ip(NEIGHBOUR), mac)
         };
         Announcement::parse(&request.to_frame().unwrap()).unwrap()
     };
@@ -259,30 +292,36 @@ fn bypassed_request_corrects_source_unless_superseded() {
             NOW.at,
         )
     };
-    let stale = [(&group.source, OLD)];
+
+    // Only the latest request counts, and only if it is for a service and contradicts a row.
+    let stale = [(&group.source, OLD_MAC)];
     assert_eq!(
-        offers(&stale, &[request(NEW, service)]),
+        offers(&stale, &[request(NEW_MAC, service)]),
         [Offer::Forward(
             vec![group.source.ofport],
-            reply(&group, NEW)
+            reply_frame(&group, NEW_MAC)
         )]
     );
-    assert_eq!(offers(&stale, &[request(OLD, service)]), []);
-    assert_eq!(offers(&stale, &[request(NEW, other)]), []);
+    assert_eq!(offers(&stale, &[request(OLD_MAC, service)]), []);
+    assert_eq!(offers(&stale, &[request(NEW_MAC, other)]), []);
     assert_eq!(
-        offers(&stale, &[request(NEW, service), request(OLD, other)]),
+        offers(
+            &stale,
+            &[request(NEW_MAC, service), request(OLD_MAC, other)]
+        ),
         []
     );
-    assert_eq!(offers(&[], &[request(NEW, service)]), []);
+    assert_eq!(offers(&[], &[request(NEW_MAC, service)]), []);
 
+    // A correction is sent once, and is reversed if the neighbour returns to its old MAC.
     let mut corrections = SourceCorrections::default();
-    let expected = |mac| Offer::Forward(vec![group.source.ofport], reply(&group, mac));
+    let expected = |mac| Offer::Forward(vec![group.source.ofport], reply_frame(&group, mac));
     let before = mirror(&group, &stale);
-    let after = mirror(&group, &[(&group.source, NEW)]);
+    let after = mirror(&group, &[(&group.source, NEW_MAC)]);
     for (mac, target, is_sent) in [
-        (NEW, service, true),
-        (NEW, service, false),
-        (OLD, other, true),
+        (NEW_MAC, service, true),
+        (NEW_MAC, service, false),
+        (OLD_MAC, other, true),
     ] {
         let frames = [request(mac, target)];
         let offers = corrections.offers((&group, &before), &[service].into(), &frames, Millis(0));
@@ -292,8 +331,13 @@ fn bypassed_request_corrects_source_unless_superseded() {
             assert_eq!(offers, []);
         }
     }
+
+    // The row ended up with the superseded MAC, so the reversal is resent once, after it expires.
     let mut settle = |ms| corrections.settle(|_| Some((&group, &after)), Millis(ms));
     assert_eq!(settle(100), []);
-    assert_eq!(settle(1_000), [(Arc::clone(&group.bridge), expected(OLD))]);
+    assert_eq!(
+        settle(1_000),
+        [(Arc::clone(&group.bridge), expected(OLD_MAC))]
+    );
     assert_eq!(settle(2_000), []);
 }

@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use crate::{
     base::time::{Millis, Now},
     mirroring::mirror::{
-        BindingRow, ClockState, Compared, GroupMembers, Settings, compare_rows, plausible_timestamp,
+        BindingRow, ClockState, GroupMembers, RowComparison, Settings, compare_rows,
+        plausible_timestamp,
     },
 };
 
@@ -33,7 +34,7 @@ pub struct ServerClock {
     previous: Window,
     rotated_at: Millis,
     /// Whether a row was ever seen just after it was written.
-    live: bool,
+    has_seen_fresh_row: bool,
 }
 
 /// The timestamps seen during one window, as offsets: timestamp − monotonic instant.
@@ -41,7 +42,7 @@ pub struct ServerClock {
 struct Window {
     /// The highest offset among timestamps that were at most `TOLERANCE_MS` ahead of the node's
     /// clock.
-    plausible: Option<i64>,
+    not_ahead: Option<i64>,
     /// The two highest readings that were more than [`TOLERANCE_MS`] ahead of the node's clock, in
     /// descending order of offset. Timestamps are deduplicated so that a repeated or copied row
     /// cannot confirm itself.
@@ -55,6 +56,7 @@ struct Reading {
 }
 
 impl Window {
+    /// Keeps `reading` if its timestamp is new and its offset is one of the two highest.
     fn add_ahead(&mut self, reading: Reading) {
         let mut known = self.ahead.iter().flatten();
         if known.any(|other| other.timestamp == reading.timestamp) {
@@ -70,7 +72,7 @@ impl Window {
 
     /// Merges two windows.
     fn merge(mut self, later: Self) -> Self {
-        self.plausible = self.plausible.max(later.plausible);
+        self.not_ahead = self.not_ahead.max(later.not_ahead);
         for reading in later.ahead.into_iter().flatten() {
             self.add_ahead(reading);
         }
@@ -79,32 +81,35 @@ impl Window {
 }
 
 impl ServerClock {
-    /// Adds a row's timestamp to the estimate. Set `live` for a source row that was just written,
-    /// as opposed to one loaded from a snapshot.
-    pub fn observe(&mut self, timestamp: i64, live: bool, now: Now) {
+    /// Adds a row's timestamp to the estimate. Set `is_fresh` for a source row that was just
+    /// written, as opposed to one loaded from a snapshot.
+    pub fn observe(&mut self, timestamp: i64, is_fresh: bool, now: Now) {
+        // `plausible_timestamp` returns 0 for a value that cannot be a real time.
         if plausible_timestamp(timestamp, now) == 0 {
             return;
         }
-        if live && now.at.since(self.rotated_at) >= WINDOW_MS {
+        if is_fresh && now.at.since(self.rotated_at) >= WINDOW_MS {
             self.previous = std::mem::take(&mut self.current);
             self.rotated_at = now.at;
         }
         let offset = timestamp.saturating_sub(now.at.signed());
         if timestamp.saturating_sub(now.wall_ms) <= TOLERANCE_MS {
-            self.live |= live;
-            self.current.plausible = self.current.plausible.max(Some(offset));
-        } else if live {
+            self.has_seen_fresh_row |= is_fresh;
+            self.current.not_ahead = self.current.not_ahead.max(Some(offset));
+        } else if is_fresh {
             self.current.add_ahead(Reading { timestamp, offset });
         }
     }
 
+    /// The estimated server time in milliseconds since the epoch, or `None` without usable
+    /// timestamps.
     fn estimate(&self, now: Now) -> Option<i64> {
         let window = self.previous.merge(self.current);
         // Use the second-highest reading, so that a timestamp ahead of the node's clock needs
         // confirmation.
         let [_, confirmed] = window.ahead;
         let offset = window
-            .plausible
+            .not_ahead
             .max(confirmed.map(|reading| reading.offset))?;
         Some(offset.saturating_add(now.at.signed()))
     }
@@ -144,7 +149,7 @@ impl ServerClock {
         let ahead = now.wall_ms.saturating_sub(estimate);
         if ahead < -TOLERANCE_MS {
             ClockState::Behind(ahead.saturating_neg())
-        } else if !self.live {
+        } else if !self.has_seen_fresh_row {
             // The newest timestamp may simply be old.
             ClockState::Unknown
         } else if ahead > TOLERANCE_MS {
@@ -153,9 +158,7 @@ impl ServerClock {
             ClockState::Agrees
         }
     }
-}
 
-impl ServerClock {
     /// Estimates the southbound server's clock from source and follower row timestamps.
     #[must_use]
     pub fn from_rows(rows: &[&BindingRow], members: &GroupMembers, now: Now) -> Self {
@@ -168,7 +171,8 @@ impl ServerClock {
             .collect();
         for row in rows {
             if ports.contains(&*row.port) {
-                clock.observe(row.timestamp, false, now);
+                let is_fresh = false;
+                clock.observe(row.timestamp, is_fresh, now);
             }
         }
         clock
@@ -184,6 +188,6 @@ pub fn compare<'a>(
     settings: &Settings,
     _clock: &ServerClock,
     now: Now,
-) -> Vec<Compared<'a>> {
+) -> Vec<RowComparison<'a>> {
     compare_rows(rows, members, settings, now)
 }

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use neighsteer_common::Act;
+use neighsteer_common::MessageRole;
 
 use crate::{base::time::Millis, ids::Mac};
 
@@ -29,18 +29,18 @@ pub(super) enum Origin {
     /// A packet-in for an announcement.
     Announcement,
     /// The eBPF program on the uplink.
-    Program,
+    Ebpf,
     /// A packet-in from a port without an eBPF program. These are always accepted, in arrival
     /// order.
     OtherPort,
 }
 
-impl From<Act> for Origin {
-    fn from(act: Act) -> Self {
-        match act {
-            Act::Asks => Self::Request,
-            Act::Answers => Self::Reply,
-            Act::Announces => Self::Announcement,
+impl From<MessageRole> for Origin {
+    fn from(role: MessageRole) -> Self {
+        match role {
+            MessageRole::Asks => Self::Request,
+            MessageRole::Answers => Self::Reply,
+            MessageRole::Announces => Self::Announcement,
         }
     }
 }
@@ -49,37 +49,48 @@ impl From<Act> for Origin {
 struct LastFrame {
     mac: Mac,
     origin: Origin,
-    until: Millis,
+    /// When this frame stops overriding frames of lower precedence.
+    expires_at: Millis,
 }
 
 /// Remembers the last accepted MAC for each IP address in order to reject stale, reordered
 /// packet-ins.
 #[derive(Debug, Default)]
-pub(super) struct Order(BTreeMap<IpAddr, LastFrame>);
+pub(super) struct FrameOrder {
+    last_frames: BTreeMap<IpAddr, LastFrame>,
+}
 
-impl Order {
+impl FrameOrder {
     /// Records a frame's sender. Returns `false` if its MAC conflicts with a frame that is probably
     /// newer.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, origin: Origin, now: Millis) -> bool {
-        if let Some(last) = self.0.get(&ip)
+        if let Some(last) = self.last_frames.get(&ip)
             && last.origin > origin
-            && now < last.until
+            && now < last.expires_at
         {
             return last.mac == mac;
         }
-        let until = now.after(match origin {
+        let expires_at = now.after(match origin {
+            // Expires at once, so it never overrides a later frame.
             Origin::OtherPort => 0,
-            Origin::Program => STALL_MS,
+            Origin::Ebpf => STALL_MS,
             Origin::Request | Origin::Reply | Origin::Announcement => REORDER_MS,
         });
-        if self.0.len() < MAX_ADDRESSES || self.0.contains_key(&ip) {
-            self.0.insert(ip, LastFrame { mac, origin, until });
+        if self.last_frames.len() < MAX_ADDRESSES || self.last_frames.contains_key(&ip) {
+            self.last_frames.insert(
+                ip,
+                LastFrame {
+                    mac,
+                    origin,
+                    expires_at,
+                },
+            );
         }
         true
     }
 
     /// Removes entries whose reordering window has passed.
     pub(super) fn purge(&mut self, now: Millis) {
-        self.0.retain(|_, last| now < last.until);
+        self.last_frames.retain(|_, last| now < last.expires_at);
     }
 }

@@ -1,11 +1,15 @@
 //! Resolves neighbours on behalf of a bridge's followers. Duplicate requests are merged into one on
 //! the wire, and the reply is relayed to every waiting follower.
 //!
+//! The source is the gateway router that learns neighbours from the wire, and followers are the
+//! bridge's other routers.
+//!
 //! OVN sends a request for every buffered packet, but only learns from 25 ARP frames per second
 //! across all routers on a node. Each router must therefore receive the reply just once, no matter
 //! how many requests it sent.
 //!
-//! Each address follows this state machine:
+//! A probe is a unicast request with which OVN checks an existing `MAC_Binding` row. Each address
+//! is idle, pending (followers are waiting for a reply) or fresh (a recent reply is cached):
 //!
 //! | state | event | packet-out | next state |
 //! | --- | --- | --- | --- |
@@ -28,8 +32,9 @@
 //! A reply answers at most one probe per router, so OVN's probes only keep a row alive while the
 //! neighbour is really responding.
 //!
-//! When the agent's lease is absent, the bridge forwards requests directly. The resolver tracks the
-//! same states but does not send requests itself.
+//! Requests are diverted to the agent by its lease, a flow that expires unless the agent renews it.
+//! Without the lease, the bridge forwards requests directly. The resolver then tracks the same
+//! states but does not send requests itself.
 //!
 //! The resolver serves requests without access to any rows. It passes requests and sender MACs in a
 //! [`Report`] to the mirror, which corrects the rows.

@@ -21,9 +21,11 @@ const MAX_REQUEST_BYTES: usize = 128;
 /// The per-request limit on relaying replies that OVN might discard.
 const MAX_DOUBTFUL_REPLIES: u8 = 3;
 
+/// A follower that is waiting for a reply.
 #[derive(Debug)]
 struct Waiter {
     last_request: Millis,
+    /// How many replies that OVN might discard, e.g. from another VLAN, arrived since the request.
     doubtful_replies: u8,
 }
 
@@ -33,8 +35,9 @@ impl Waiter {
     }
 }
 
+/// A request that went out on the wire, kept so that duplicates can be merged with it.
 #[derive(Debug)]
-struct Sent {
+struct SentRequest {
     frame: Frame,
     at: Millis,
     /// The last port whose request was merged with this one since `at`; `None` if no resend is
@@ -43,22 +46,22 @@ struct Sent {
 }
 
 #[derive(Debug, Default)]
-struct Address {
+struct PendingAddress {
     waiters: BTreeMap<OfPort, Waiter>,
-    sent: Vec<Sent>,
+    sent: Vec<SentRequest>,
 }
 
 /// A bridge's unresolved addresses, along with their waiting followers and sent requests.
 #[derive(Debug, Default)]
-pub(super) struct Pending {
-    addresses: BTreeMap<IpAddr, Address>,
+pub(super) struct PendingRequests {
+    addresses: BTreeMap<IpAddr, PendingAddress>,
     /// The addresses that each port has requested, oldest first.
     by_port: BTreeMap<OfPort, VecDeque<IpAddr>>,
     /// Retransmission deadlines for merged requests.
     resends: BTreeSet<(Millis, IpAddr)>,
 }
 
-impl Pending {
+impl PendingRequests {
     /// Registers `port` as waiting for `ip`. Returns `true` if this evicted another of the port's
     /// pending addresses.
     pub(super) fn add_waiter(&mut self, port: OfPort, ip: IpAddr, now: Millis) -> bool {
@@ -72,15 +75,17 @@ impl Pending {
         let requested = self.by_port.entry(port).or_default();
         requested.retain(|other| *other != ip);
         requested.push_back(ip);
+
+        // Evict the port's oldest request if it has too many.
         if requested.len() > MAX_PER_PORT
             && let Some(oldest) = requested.pop_front()
             && let Some(address) = self.addresses.get_mut(&oldest)
         {
-            let displaced = address.waiters.remove(&port);
+            let evicted = address.waiters.remove(&port);
             if address.waiters.is_empty() {
                 self.addresses.remove(&oldest);
             }
-            return displaced.is_some_and(|waiter| waiter.is_waiting(now));
+            return evicted.is_some_and(|waiter| waiter.is_waiting(now));
         }
         false
     }
@@ -97,17 +102,18 @@ impl Pending {
         frame: &Frame,
         now: Millis,
     ) -> bool {
-        let Some(Address { sent, .. }) = self.addresses.get_mut(&ip) else {
+        let Some(PendingAddress { sent, .. }) = self.addresses.get_mut(&ip) else {
             return false;
         };
-        sent.retain(|sent| sent.merged_port.is_some() || now.since(sent.at) < RETRY_MS);
-        if let Some(duplicate) = sent.iter_mut().find(|sent| sent.frame == *frame) {
+        // Forget requests that are too old to merge with, unless they await a resend.
+        sent.retain(|request| request.merged_port.is_some() || now.since(request.at) < RETRY_MS);
+        if let Some(duplicate) = sent.iter_mut().find(|request| request.frame == *frame) {
             duplicate.merged_port = Some(port);
             self.resends.insert((duplicate.at.after(RETRY_MS), ip));
             return true;
         }
         if sent.len() < MAX_DISTINCT_REQUESTS && frame.len() <= MAX_REQUEST_BYTES {
-            sent.push(Sent {
+            sent.push(SentRequest {
                 frame: Arc::clone(frame),
                 at: now,
                 merged_port: None,
@@ -177,7 +183,7 @@ impl Pending {
             !address.waiters.is_empty()
         });
         self.by_port.retain(|port, requested| {
-            let is_waiting = |address: &Address| address.waiters.contains_key(port);
+            let is_waiting = |address: &PendingAddress| address.waiters.contains_key(port);
             requested.retain(|ip| self.addresses.get(ip).is_some_and(is_waiting));
             !requested.is_empty()
         });

@@ -1,5 +1,8 @@
 //! Collects the requests and sender MACs that the resolver sees, and hands them to the mirror and
 //! the scan detector in batches.
+//!
+//! A claim is a frame whose sender IP and MAC every router would have learnt without steering. A
+//! stray is a request that would not have reached the followers anyway.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -20,13 +23,13 @@ pub(super) const MAX_CLAIMS: usize = 16_384;
 #[derive(Debug, Default)]
 pub struct Report {
     /// The addresses requested by each port. The flag is `true` if every request for the address
-    /// was unicast.
+    /// was a unicast probe.
     requests: BTreeMap<OfPort, BTreeMap<IpAddr, bool>>,
     /// The latest frame from each sender that OVN would learn from.
     claims: BTreeMap<IpAddr, Announcement>,
     /// Senders of multicast NS, which only the source can have learnt from. These are newer than
     /// any matching entry in `claims`.
-    solicitors: BTreeMap<IpAddr, Mac>,
+    ns_senders: BTreeMap<IpAddr, Mac>,
     /// Senders of requests that would not reach a follower even without steering. These are newer
     /// than any matching entry in `claims`.
     strays: BTreeMap<IpAddr, (Mac, Stray)>,
@@ -38,7 +41,7 @@ impl Report {
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
             && self.claims.is_empty()
-            && self.solicitors.is_empty()
+            && self.ns_senders.is_empty()
             && self.strays.is_empty()
     }
 
@@ -48,7 +51,8 @@ impl Report {
         let requests = self.requests.entry(port).or_default();
         let has_room = requests.len() < MAX_REQUESTS_PER_PORT || requests.contains_key(&ip);
         if has_room {
-            *requests.entry(ip).or_insert(true) &= is_unicast;
+            let only_unicast = requests.entry(ip).or_insert(true);
+            *only_unicast &= is_unicast;
         }
         has_room
     }
@@ -60,28 +64,28 @@ impl Report {
         let has_room = self.claims.len() < MAX_CLAIMS || self.claims.contains_key(&ip);
         if has_room {
             self.claims.insert(ip, claim);
-            self.solicitors.remove(&ip);
+            self.ns_senders.remove(&ip);
             self.strays.remove(&ip);
         }
         has_room
     }
 
-    /// Records the sender of a multicast NS. Returns `false` if it was dropped because `solicitors`
+    /// Records the sender of a multicast NS. Returns `false` if it was dropped because `ns_senders`
     /// is full.
-    pub(super) fn add_solicitor(&mut self, ip: IpAddr, mac: Mac) -> bool {
-        let has_room = self.solicitors.len() < MAX_CLAIMS;
+    pub(super) fn add_ns_sender(&mut self, ip: IpAddr, mac: Mac) -> bool {
+        let has_room = self.ns_senders.len() < MAX_CLAIMS;
         if has_room {
-            self.solicitors.insert(ip, mac);
+            self.ns_senders.insert(ip, mac);
         }
         has_room
     }
 
-    /// Like [`add_solicitor`](Self::add_solicitor), but records a request that would not reach a
+    /// Like [`add_ns_sender`](Self::add_ns_sender), but records a request that would not reach a
     /// follower even without steering.
-    pub(super) fn add_stray(&mut self, ip: IpAddr, mac: Mac, frame: Stray) -> bool {
+    pub(super) fn add_stray(&mut self, ip: IpAddr, mac: Mac, kind: Stray) -> bool {
         let has_room = self.strays.len() < MAX_CLAIMS;
         if has_room {
-            self.strays.insert(ip, (mac, frame));
+            self.strays.insert(ip, (mac, kind));
         }
         has_room
     }
@@ -123,17 +127,13 @@ impl Report {
         mut scanners: Option<&mut Scanners>,
         now: Now,
     ) -> Vec<(IpAddr, Mac)> {
-        let requests: Vec<_> = group
-            .followers
-            .iter()
-            .flat_map(|router| {
-                self.requests
-                    .get(&router.ofport)
-                    .into_iter()
-                    .flatten()
-                    .map(move |(ip, is_probe)| (router, *ip, *is_probe))
-            })
-            .collect();
+        // Register the requests first, because their replies may be in this same report.
+        let mut requests = Vec::new();
+        for router in &group.followers {
+            for (ip, is_probe) in self.requests.get(&router.ofport).into_iter().flatten() {
+                requests.push((router, *ip, *is_probe));
+            }
+        }
         for (router, ip, _) in &requests {
             mirror.expect_replies(&router.external_port, *ip, now);
         }
@@ -146,14 +146,15 @@ impl Report {
                 mirror.on_mac_event(ip, MacEvent::Claim(mac), now);
             }
         }
-        for (ip, (mac, frame)) in &self.strays {
-            mirror.on_mac_event(*ip, MacEvent::Stray(*mac, *frame), now);
+        for (ip, (mac, kind)) in &self.strays {
+            mirror.on_mac_event(*ip, MacEvent::Stray(*mac, *kind), now);
         }
-        for (ip, mac) in &self.solicitors {
+        for (ip, mac) in &self.ns_senders {
             mirror.on_mac_event(*ip, MacEvent::Solicitation(*mac), now);
         }
 
-        let mut known = Vec::new();
+        // Now that the mirror has the new MACs, look up each requested address.
+        let mut source_bindings = Vec::new();
         for (router, ip, is_probe) in requests {
             // Don't penalise a tenant for an unreachable next hop.
             if let Some(scanners) = &mut scanners
@@ -163,9 +164,9 @@ impl Report {
                 scanners.request(&router.name, ip);
             }
             if let Some(mac) = mirror.request(&router.external_port, ip, is_probe, now) {
-                known.push((ip, mac));
+                source_bindings.push((ip, mac));
             }
         }
-        known
+        source_bindings
     }
 }

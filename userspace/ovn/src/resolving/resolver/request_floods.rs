@@ -1,8 +1,8 @@
 //! Detects a follower that floods the agent with NS, which OVN does not meter.
 //!
-//! While the lease is held, requests from all followers share one queue in ovs-vswitchd, so a
-//! follower that fills it causes drops for the others. The agent prevents this by installing a flow
-//! that routes the flooding follower around the queue.
+//! While the agent holds the resolver lease, requests from all followers share one queue in
+//! ovs-vswitchd, so a follower that fills it causes drops for the others. The agent prevents this
+//! by installing a flow that routes the flooding follower around the queue.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,14 @@ const HOLD_MS: u64 = 5_000;
 
 /// A leaky bucket for each port.
 #[derive(Debug, Default)]
-pub(super) struct Floods {
+pub(super) struct FloodDetector {
+    /// When each port's bucket will have drained. Every NS adds `INTERVAL_MS`.
     empty_at: BTreeMap<OfPort, Millis>,
     /// The port that most recently exceeded the limit, and when.
     last_overflow: Option<(OfPort, Millis)>,
 }
 
-impl Floods {
+impl FloodDetector {
     pub(super) fn record_request(&mut self, port: OfPort, now: Millis) {
         let empty_at = self.empty_at.entry(port).or_default();
         if *empty_at < now.after(BURST * INTERVAL_MS) {

@@ -1,4 +1,8 @@
 //! Tests how the resolver merges requests, and caches and relays replies.
+//!
+//! A claim is a sender's MAC that the resolver reports to the mirror. A doubtful reply is one that
+//! OVN may discard. The lease is the flow that diverts requests to the agent; without it, the agent
+//! only receives copies.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -10,26 +14,38 @@ use super::{
     PacketOut::{self, Reply, Request},
     RETRY_MS, Resolver, RowEvent,
     pending_requests::MAX_PER_PORT,
-    transitions::{FRESH_MS, MAX_FRESH, REPEAT_MS},
+    transitions::{CACHE_TTL_MS, MAX_CACHED_REPLIES, REPEAT_MS},
 };
 use crate::{
     base::time::Millis,
-    fixtures::Node,
+    fixtures::{Network, Node},
     ids::{Mac, OfPort},
     model::{
         constants::BUFFER_TIMEOUT_MS,
-        frames::{Message, Neighbour},
+        frames::{Message, NeighbourMessage},
         topology::BridgeGroup,
     },
 };
 
-const NOW: Millis = Millis(100_000);
+const START: Millis = Millis(100_000);
 const IPV4: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 0, 9));
-const A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
-const B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
+const MAC_A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
+const MAC_B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
+
+// OpenFlow port numbers.
+const UPLINK: u16 = 1;
+const ROUTER_1: u16 = 3;
+const ROUTER_2: u16 = 4;
+const ROUTER_3: u16 = 5;
+const ROUTER_4: u16 = 6;
+const LOCALNET: u16 = 7;
 
 fn group() -> BridgeGroup {
-    Node::with_two_followers(|_| {}, [7]).topology().groups[0].clone()
+    let keep_defaults = |_: &mut Network| {};
+    Node::with_two_followers(keep_defaults, [i64::from(LOCALNET)])
+        .topology()
+        .groups[0]
+        .clone()
 }
 
 struct Rig {
@@ -43,24 +59,30 @@ fn rig() -> Rig {
     Rig { group, resolver }
 }
 
-fn port(number: i64) -> OfPort {
-    OfPort::from_column(Some(number)).unwrap()
+/// The instant `ms` milliseconds into the test.
+fn at_ms(ms: u64) -> Millis {
+    START.after(ms)
+}
+
+fn port(number: u16) -> OfPort {
+    OfPort::from_column(Some(number.into())).unwrap()
 }
 
 fn scan_target(number: u32) -> IpAddr {
-    Ipv4Addr::from_bits(0xac12_0100 + number).into()
+    Ipv4Addr::from_bits(Ipv4Addr::new(172, 18, 1, 0).to_bits() + number).into()
 }
 
 impl Rig {
-    fn request_frame(&self, (ip, mac): (IpAddr, Mac), to: IpAddr) -> Frame {
+    /// Builds a request for `to` from the host at `ip` and `mac`.
+    fn request_frame(&self, ip: IpAddr, mac: Mac, to: IpAddr) -> Frame {
         let message = match to {
             IpAddr::V4(_) => Message::ArpRequest,
             IpAddr::V6(_) => Message::NeighborSolicitation,
         };
-        let request = Neighbour {
+        let request = NeighbourMessage {
             message,
             to,
-            ..Neighbour::answer(&self.group, ip, mac)
+            ..NeighbourMessage::answer(&self.group, ip, mac)
         };
         request.to_frame().unwrap().into()
     }
@@ -72,27 +94,29 @@ impl Rig {
             .iter()
             .copied()
             .find(|own| own.is_ipv4() == ip.is_ipv4());
-        self.request_frame((own.unwrap(), self.group.bridge_mac), ip)
+        self.request_frame(own.unwrap(), self.group.bridge_mac, ip)
     }
 
     fn reply_frame(&self, ip: IpAddr, mac: Mac) -> Frame {
-        let reply = Neighbour::answer(&self.group, ip, mac);
+        let reply = NeighbourMessage::answer(&self.group, ip, mac);
         reply.to_frame().unwrap().into()
     }
 
-    fn request(&mut self, number: i64, ip: IpAddr, ms: u64) -> Option<PacketOut> {
+    /// Injects a request for `ip` from the router on port `number`.
+    fn request(&mut self, number: u16, ip: IpAddr, now: Millis) -> Option<PacketOut> {
         let frame = self.router_request(ip);
-        self.resolver.request(port(number), frame, NOW.after(ms))
+        self.resolver.on_request(port(number), frame, now)
     }
 
-    fn is_sent(&mut self, number: i64, ip: IpAddr, ms: u64) -> bool {
-        self.request(number, ip, ms) == Some(Request(port(number), self.router_request(ip)))
+    /// Injects a request and returns whether the resolver sends it on to the wire.
+    fn forwards_request(&mut self, number: u16, ip: IpAddr, now: Millis) -> bool {
+        self.request(number, ip, now) == Some(Request(port(number), self.router_request(ip)))
     }
 
     /// Injects a reply on the uplink and returns the ports it is relayed to.
-    fn reply(&mut self, ip: IpAddr, mac: Mac, ms: u64) -> Vec<u16> {
+    fn reply(&mut self, ip: IpAddr, mac: Mac, now: Millis) -> Vec<u16> {
         let frame = self.reply_frame(ip, mac);
-        ports(self.resolver.ingress(port(1).into(), frame, NOW.after(ms)))
+        reply_ports(self.resolver.on_ingress(port(UPLINK).into(), frame, now))
     }
 
     fn take_claimed_macs(&mut self) -> Vec<Mac> {
@@ -106,7 +130,7 @@ impl Rig {
     }
 }
 
-fn ports(replies: Vec<PacketOut>) -> Vec<u16> {
+fn reply_ports(replies: Vec<PacketOut>) -> Vec<u16> {
     replies
         .into_iter()
         .map(|reply| match reply {
@@ -120,18 +144,24 @@ fn ports(replies: Vec<PacketOut>) -> Vec<u16> {
 fn requests_are_merged_and_reply_is_relayed_once_per_router() {
     for ip in [IPV4, "fd00::9".parse().unwrap()] {
         let mut rig = rig();
-        assert!(rig.is_sent(3, ip, 0));
-        for number in [3, 4, 4, 5] {
-            assert_eq!(rig.request(number, ip, 1), None);
+        assert!(rig.forwards_request(ROUTER_1, ip, START));
+        for number in [ROUTER_1, ROUTER_2, ROUTER_2, ROUTER_3] {
+            assert_eq!(rig.request(number, ip, at_ms(1)), None);
         }
-        assert_eq!(rig.reply(ip, A, 2), [3, 4, 5]);
+        assert_eq!(
+            rig.reply(ip, MAC_A, at_ms(2)),
+            [ROUTER_1, ROUTER_2, ROUTER_3]
+        );
         // A second reply arrives in response to the source's own request.
-        assert_eq!(rig.reply(ip, A, 3), Vec::<u16>::new());
-        assert_eq!(rig.request(5, ip, 4), None);
-        let reply = rig.reply_frame(ip, A);
-        assert_eq!(rig.request(6, ip, 4), Some(Reply(port(6), reply)));
-        assert_eq!(rig.request(6, ip, 5), None);
-        assert_eq!(rig.resolver.resend(NOW.after(RETRY_MS + 1)), []);
+        assert_eq!(rig.reply(ip, MAC_A, at_ms(3)), Vec::<u16>::new());
+        assert_eq!(rig.request(ROUTER_3, ip, at_ms(4)), None);
+        let reply = rig.reply_frame(ip, MAC_A);
+        assert_eq!(
+            rig.request(ROUTER_4, ip, at_ms(4)),
+            Some(Reply(port(ROUTER_4), reply))
+        );
+        assert_eq!(rig.request(ROUTER_4, ip, at_ms(5)), None);
+        assert_eq!(rig.resolver.resend(at_ms(RETRY_MS + 1)), []);
         let counters = rig.resolver.counters();
         assert_eq!(counters.sent, 1);
         assert_eq!(counters.merged, 4);
@@ -143,59 +173,65 @@ fn requests_are_merged_and_reply_is_relayed_once_per_router() {
 #[test]
 fn merged_request_is_resent_if_unanswered() {
     let mut rig = rig();
-    assert!(rig.is_sent(3, IPV4, 0));
+    assert!(rig.forwards_request(ROUTER_1, IPV4, START));
     assert_eq!(rig.resolver.next_deadline(), None);
-    assert_eq!(rig.request(4, IPV4, 10), None);
-    let due = NOW.after(RETRY_MS);
+    assert_eq!(rig.request(ROUTER_2, IPV4, at_ms(10)), None);
+    let due = at_ms(RETRY_MS);
     assert_eq!(rig.resolver.next_deadline(), Some(due));
-    let request = Request(port(4), rig.router_request(IPV4));
+    let request = Request(port(ROUTER_2), rig.router_request(IPV4));
     assert_eq!(rig.resolver.resend(due), [request]);
     assert_eq!(rig.resolver.next_deadline(), None);
-    assert!(rig.is_sent(3, IPV4, 1_000));
+    assert!(rig.forwards_request(ROUTER_1, IPV4, at_ms(1_000)));
 }
 
 #[test]
 fn cached_reply_refreshes_row_once_and_expires() {
     let mut rig = rig();
-    rig.request(3, IPV4, 0);
-    rig.reply(IPV4, A, 0);
-    assert!(rig.is_sent(3, IPV4, REPEAT_MS));
-    assert_eq!(rig.reply(IPV4, A, 600), [3]);
-    assert!(rig.is_sent(4, IPV4, 600 + FRESH_MS));
+    rig.request(ROUTER_1, IPV4, START);
+    rig.reply(IPV4, MAC_A, START);
+    assert!(rig.forwards_request(ROUTER_1, IPV4, at_ms(REPEAT_MS)));
+    assert_eq!(rig.reply(IPV4, MAC_A, at_ms(600)), [ROUTER_1]);
+    assert!(rig.forwards_request(ROUTER_2, IPV4, at_ms(600 + CACHE_TTL_MS)));
 }
 
 #[test]
 fn stale_mac_probe_skips_cache_and_is_not_merged_with_broadcast() {
     let mut rig = rig();
-    rig.reply(IPV4, B, 0);
-    let probe: Frame = [&A.0, &rig.router_request(IPV4)[6..]].concat().into();
-    let sent = rig.resolver.request(port(3), probe.clone(), NOW);
-    assert_eq!(sent, Some(Request(port(3), probe.clone())));
-    assert_eq!(rig.resolver.request(port(4), probe, NOW), None);
-    assert!(rig.is_sent(5, IPV4, 1));
+    rig.reply(IPV4, MAC_B, START);
+    // Replace the broadcast destination with the stale MAC.
+    let probe: Frame = [&MAC_A.0, &rig.router_request(IPV4)[6..]].concat().into();
+    let sent = rig
+        .resolver
+        .on_request(port(ROUTER_1), probe.clone(), START);
+    assert_eq!(sent, Some(Request(port(ROUTER_1), probe.clone())));
+    assert_eq!(rig.resolver.on_request(port(ROUTER_2), probe, START), None);
+    assert!(rig.forwards_request(ROUTER_3, IPV4, at_ms(1)));
 }
 
 #[test]
 fn mac_change_or_row_deletion_invalidates_cached_reply() {
     let mut rig = rig();
-    rig.reply(IPV4, A, 0);
-    let announcement = rig.request_frame((IPV4, B), IPV4);
-    rig.resolver.mac_change(&announcement, NOW.after(20));
-    assert!(rig.is_sent(3, IPV4, 40));
-    assert_eq!(rig.reply(IPV4, B, 41), [3]);
+    rig.reply(IPV4, MAC_A, START);
+    let announcement = rig.request_frame(IPV4, MAC_B, IPV4);
+    rig.resolver.on_mac_change(&announcement, at_ms(20));
+    assert!(rig.forwards_request(ROUTER_1, IPV4, at_ms(40)));
+    assert_eq!(rig.reply(IPV4, MAC_B, at_ms(41)), [ROUTER_1]);
     rig.resolver
-        .row_event(RowEvent::Deleted(IPV4), NOW.after(42));
-    assert!(rig.is_sent(3, IPV4, 43));
+        .on_row_event(RowEvent::Deleted(IPV4), at_ms(42));
+    assert!(rig.forwards_request(ROUTER_1, IPV4, at_ms(43)));
 }
 
 #[test]
 fn announcements_and_malformed_frames_are_forwarded_unchanged() {
     let mut rig = rig();
+    // A request for the router's own address is an announcement.
     let own = rig.group.own_address(IPV4).unwrap();
     for frame in [rig.router_request(own), Frame::from([0xff; 20])] {
         for _ in 0..2 {
-            let sent = rig.resolver.request(port(3), frame.clone(), NOW);
-            assert_eq!(sent, Some(Request(port(3), frame.clone())));
+            let sent = rig
+                .resolver
+                .on_request(port(ROUTER_1), frame.clone(), START);
+            assert_eq!(sent, Some(Request(port(ROUTER_1), frame.clone())));
         }
     }
 }
@@ -204,101 +240,114 @@ fn announcements_and_malformed_frames_are_forwarded_unchanged() {
 fn resolver_only_relays_replies_without_lease() {
     let mut rig = rig();
     let request = rig.router_request(IPV4);
-    for number in [3, 4] {
-        assert_eq!(rig.resolver.request_copy(port(number), &request, NOW), None);
+    for number in [ROUTER_1, ROUTER_2] {
+        assert_eq!(
+            rig.resolver.on_request_copy(port(number), &request, START),
+            None
+        );
     }
     assert_eq!(rig.resolver.next_deadline(), None);
-    assert_eq!(rig.reply(IPV4, A, 1), [3, 4]);
+    assert_eq!(rig.reply(IPV4, MAC_A, at_ms(1)), [ROUTER_1, ROUTER_2]);
 }
 
 #[test]
 fn doubtful_replies_are_capped_and_do_not_block_valid_reply() {
     let mut rig = rig();
-    rig.request(3, IPV4, 0);
-    let other_vlan = Neighbour {
+    rig.request(ROUTER_1, IPV4, START);
+    let other_vlan = NeighbourMessage {
         vlan: Some(7),
-        ..Neighbour::answer(&rig.group, IPV4, B)
+        ..NeighbourMessage::answer(&rig.group, IPV4, MAC_B)
     };
     let other_vlan: Frame = other_vlan.to_frame().unwrap().into();
     let relayed = (0..100).flat_map(|_| {
         rig.resolver
-            .ingress(port(1).into(), other_vlan.clone(), NOW)
+            .on_ingress(port(UPLINK).into(), other_vlan.clone(), START)
     });
     assert_eq!(relayed.count(), 3);
     assert_eq!(rig.take_claimed_macs(), []);
-    assert_eq!(rig.reply(IPV4, A, 1), [3]);
+    assert_eq!(rig.reply(IPV4, MAC_A, at_ms(1)), [ROUTER_1]);
 }
 
 #[test]
 fn requests_expire_after_ovn_buffer_timeout() {
     let mut rig = rig();
-    rig.request(3, IPV4, 0);
-    assert_eq!(rig.reply(IPV4, A, BUFFER_TIMEOUT_MS), Vec::<u16>::new());
+    rig.request(ROUTER_1, IPV4, START);
+    assert_eq!(
+        rig.reply(IPV4, MAC_A, at_ms(BUFFER_TIMEOUT_MS)),
+        Vec::<u16>::new()
+    );
 }
 
 #[test]
 fn scan_only_evicts_own_requests_and_reply_cache_is_bounded() {
     let mut rig = rig();
-    rig.request(3, IPV4, 0);
+    rig.request(ROUTER_1, IPV4, START);
     for number in 0..10_000 {
-        assert!(rig.is_sent(4, scan_target(number), 0));
-        rig.reply(scan_target(20_000 + number), B, 0);
+        assert!(rig.forwards_request(ROUTER_2, scan_target(number), START));
+        rig.reply(scan_target(20_000 + number), MAC_B, START);
     }
-    assert_eq!(rig.resolver.sizes(), (MAX_PER_PORT + 1, MAX_FRESH));
+    assert_eq!(rig.resolver.pending_count(), MAX_PER_PORT + 1);
+    assert_eq!(rig.resolver.cached_reply_count(), MAX_CACHED_REPLIES);
     let displaced = rig.resolver.counters().displaced;
     assert_eq!(displaced, 10_000 - MAX_PER_PORT as u64);
-    assert_eq!(rig.reply(IPV4, A, 1), [3]);
-    assert_eq!(rig.reply(scan_target(9_999), A, 1), [4]);
-    rig.request(3, IPV4, 1 + BUFFER_TIMEOUT_MS);
-    assert_eq!(rig.resolver.sizes(), (1, 0));
+    assert_eq!(rig.reply(IPV4, MAC_A, at_ms(1)), [ROUTER_1]);
+    assert_eq!(rig.reply(scan_target(9_999), MAC_A, at_ms(1)), [ROUTER_2]);
+    rig.request(ROUTER_1, IPV4, at_ms(1 + BUFFER_TIMEOUT_MS));
+    assert_eq!(rig.resolver.pending_count(), 1);
+    assert_eq!(rig.resolver.cached_reply_count(), 0);
 }
 
 #[test]
 fn existing_source_row_answers_requests_only_during_flood() {
     let mut rig = rig();
-    let known = RowEvent::Known(IPV4, A);
-    rig.request(3, IPV4, 0);
-    assert_eq!(rig.resolver.row_event(known, NOW), []);
+    let known = RowEvent::Known(IPV4, MAC_A);
+    rig.request(ROUTER_1, IPV4, START);
+    assert_eq!(rig.resolver.on_row_event(known, START), []);
+    // Flood the agent with replies, so that its meter may be dropping some.
     for _ in 0..300 {
-        rig.reply(scan_target(1), B, 0);
+        rig.reply(scan_target(1), MAC_B, START);
     }
-    assert_eq!(ports(rig.resolver.row_event(known, NOW)), [3]);
-    rig.request(3, IPV4, 3_000);
-    assert_eq!(rig.resolver.row_event(known, NOW.after(3_000)), []);
+    assert_eq!(
+        reply_ports(rig.resolver.on_row_event(known, START)),
+        [ROUTER_1]
+    );
+    rig.request(ROUTER_1, IPV4, at_ms(3_000));
+    assert_eq!(rig.resolver.on_row_event(known, at_ms(3_000)), []);
     let learnt = rig
         .resolver
-        .row_event(RowEvent::Learnt(IPV4, A), NOW.after(3_000));
-    assert_eq!(ports(learnt), [3]);
+        .on_row_event(RowEvent::Learnt(IPV4, MAC_A), at_ms(3_000));
+    assert_eq!(reply_ports(learnt), [ROUTER_1]);
 }
 
 #[test]
 fn racing_packet_ins_prefer_announcement_then_reply_then_request() {
     let mut rig = rig();
-    rig.reply(IPV4, B, 0);
-    let request = rig.request_frame((IPV4, A), scan_target(1));
-    rig.resolver.ingress(port(1).into(), request, NOW.after(1));
-    assert_eq!(rig.take_claimed_macs(), [B]);
-    let announcement = rig.request_frame((IPV4, A), IPV4);
+    rig.reply(IPV4, MAC_B, START);
+    let request = rig.request_frame(IPV4, MAC_A, scan_target(1));
     rig.resolver
-        .ingress(port(1).into(), announcement, NOW.after(2));
-    rig.reply(IPV4, B, 3);
-    assert_eq!(rig.take_claimed_macs(), [A]);
-    rig.reply(IPV4, B, 20);
-    assert_eq!(rig.take_claimed_macs(), [B]);
+        .on_ingress(port(UPLINK).into(), request, at_ms(1));
+    assert_eq!(rig.take_claimed_macs(), [MAC_B]);
+    let announcement = rig.request_frame(IPV4, MAC_A, IPV4);
+    rig.resolver
+        .on_ingress(port(UPLINK).into(), announcement, at_ms(2));
+    rig.reply(IPV4, MAC_B, at_ms(3));
+    assert_eq!(rig.take_claimed_macs(), [MAC_A]);
+    rig.reply(IPV4, MAC_B, at_ms(20));
+    assert_eq!(rig.take_claimed_macs(), [MAC_B]);
 }
 
 #[test]
 fn late_uplink_packet_in_does_not_override_ebpf_report() {
     let mut rig = rig();
     rig.resolver
-        .mac_change(&rig.request_frame((IPV4, B), IPV4), NOW);
-    rig.reply(IPV4, A, 2_000);
-    assert_eq!(rig.take_claimed_macs(), [B]);
-    assert!(rig.is_sent(3, IPV4, 2_001));
-    let from_localnet = rig.reply_frame(IPV4, A);
+        .on_mac_change(&rig.request_frame(IPV4, MAC_B, IPV4), START);
+    rig.reply(IPV4, MAC_A, at_ms(2_000));
+    assert_eq!(rig.take_claimed_macs(), [MAC_B]);
+    assert!(rig.forwards_request(ROUTER_1, IPV4, at_ms(2_001)));
+    let from_localnet = rig.reply_frame(IPV4, MAC_A);
     rig.resolver
-        .ingress(port(7).into(), from_localnet, NOW.after(2_002));
-    assert_eq!(rig.take_claimed_macs(), [A]);
+        .on_ingress(port(LOCALNET).into(), from_localnet, at_ms(2_002));
+    assert_eq!(rig.take_claimed_macs(), [MAC_A]);
 }
 
 #[test]
@@ -306,45 +355,55 @@ fn multicast_ns_for_other_host_creates_claim_only_via_packet_in() {
     let mut rig = rig();
     let sender = "fd00::9".parse().unwrap();
     let target = "fd00::1".parse().unwrap();
-    let solicitation = rig.request_frame((sender, B), target);
-    rig.resolver.mac_change(&solicitation, NOW);
+    let solicitation = rig.request_frame(sender, MAC_B, target);
+    rig.resolver.on_mac_change(&solicitation, START);
     assert_eq!(rig.take_claimed_macs(), []);
-    rig.resolver.ingress(port(1).into(), solicitation, NOW);
-    assert_eq!(rig.take_claimed_macs(), [B]);
+    rig.resolver
+        .on_ingress(port(UPLINK).into(), solicitation, START);
+    assert_eq!(rig.take_claimed_macs(), [MAC_B]);
 }
 
 #[test]
 fn reply_is_repeated_when_router_retries() {
     let mut rig = rig();
-    rig.request(3, IPV4, 0);
-    rig.reply(IPV4, A, 0);
-    assert_eq!(rig.request(3, IPV4, RETRY_MS - 1), None);
-    let reply = Reply(port(3), rig.reply_frame(IPV4, A));
-    assert_eq!(rig.request(3, IPV4, RETRY_MS), Some(reply));
+    rig.request(ROUTER_1, IPV4, START);
+    rig.reply(IPV4, MAC_A, START);
+    assert_eq!(rig.request(ROUTER_1, IPV4, at_ms(RETRY_MS - 1)), None);
+    let reply = Reply(port(ROUTER_1), rig.reply_frame(IPV4, MAC_A));
+    assert_eq!(rig.request(ROUTER_1, IPV4, at_ms(RETRY_MS)), Some(reply));
 }
 
 #[test]
 fn port_exceeding_ns_rate_is_flagged_for_five_seconds() {
     let mut rig = rig();
     let ip = "fd00:18::9".parse().unwrap();
-    for number in 0..2_000 {
-        rig.request(3 + number % 2, ip, number.cast_unsigned());
+    // Two routers take turns, so each stays at the limit of one NS every 2 ms.
+    for ms in 0..2_000 {
+        let router = if ms % 2 == 0 { ROUTER_1 } else { ROUTER_2 };
+        rig.request(router, ip, at_ms(ms));
     }
-    assert_eq!(rig.resolver.flooding_port(NOW.after(2_000)), None);
+    assert_eq!(rig.resolver.flooding_port(at_ms(2_000)), None);
+
+    // A burst from one router exceeds the limit.
     for _ in 0..=300 {
-        rig.request(4, ip, 2_000);
+        rig.request(ROUTER_2, ip, at_ms(2_000));
     }
-    assert_eq!(rig.resolver.flooding_port(NOW.after(6_999)), Some(port(4)));
-    assert_eq!(rig.resolver.flooding_port(NOW.after(7_000)), None);
+    assert_eq!(
+        rig.resolver.flooding_port(at_ms(6_999)),
+        Some(port(ROUTER_2))
+    );
+    assert_eq!(rig.resolver.flooding_port(at_ms(7_000)), None);
 }
 
 #[test]
 fn row_learnt_before_reply_does_not_trigger_second_request() {
     let mut rig = rig();
-    assert!(rig.is_sent(3, IPV4, 0));
-    let learnt = rig.resolver.row_event(RowEvent::Learnt(IPV4, A), NOW);
-    assert_eq!(ports(learnt), [3]);
-    assert_eq!(rig.request(3, IPV4, 1), None);
-    let reply = Reply(port(4), rig.reply_frame(IPV4, A));
-    assert_eq!(rig.request(4, IPV4, 1), Some(reply));
+    assert!(rig.forwards_request(ROUTER_1, IPV4, START));
+    let learnt = rig
+        .resolver
+        .on_row_event(RowEvent::Learnt(IPV4, MAC_A), START);
+    assert_eq!(reply_ports(learnt), [ROUTER_1]);
+    assert_eq!(rig.request(ROUTER_1, IPV4, at_ms(1)), None);
+    let reply = Reply(port(ROUTER_2), rig.reply_frame(IPV4, MAC_A));
+    assert_eq!(rig.request(ROUTER_2, IPV4, at_ms(1)), Some(reply));
 }

@@ -1,5 +1,9 @@
 //! Implements the resolver state machine described in the parent module. It consumes packet-ins,
 //! row events and timer ticks, and returns the frames to send.
+//!
+//! A claim is the MAC that a frame's sender reports for its IP address. It is parsed as an
+//! `Announcement`, even from an ordinary request or reply. A stray is a request that would not
+//! reach the followers even without steering.
 
 use std::{
     collections::BTreeMap,
@@ -8,22 +12,22 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_common::{Act, Bytes, Recognised};
+use neighsteer_common::{Bytes, MessageRole, ParsedHeaders};
 use serde::Serialize;
 
 use super::{
     Frame, RETRY_MS,
-    frame_order::{Order, Origin},
-    pending_requests::Pending,
+    frame_order::{FrameOrder, Origin},
+    pending_requests::PendingRequests,
     report_to_mirror::Report,
-    request_floods::Floods,
+    request_floods::FloodDetector,
 };
 use crate::{
     base::time::Millis,
     ids::{Mac, OfPort},
     mirroring::mirror::Stray,
     model::{
-        frames::Neighbour,
+        frames::NeighbourMessage,
         gateway::{Gateway, announcement::Announcement},
         topology::BridgeGroup,
     },
@@ -31,13 +35,13 @@ use crate::{
 };
 
 /// How long a cached reply can be used to answer requests.
-pub(super) const FRESH_MS: u64 = 5_000;
+pub(super) const CACHE_TTL_MS: u64 = 5_000;
 /// How long after its arrival a cached reply may be resent to the same router. This is shorter than
 /// OVN's probe interval, so every probe reaches the wire.
 pub(super) const REPEAT_MS: u64 = 500;
 /// The capacity of the reply cache. This exceeds what our packet-in meters allow within
-/// [`FRESH_MS`].
-pub(super) const MAX_FRESH: usize = 8_192;
+/// [`CACHE_TTL_MS`].
+pub(super) const MAX_CACHED_REPLIES: usize = 8_192;
 const SECOND_MS: u64 = 1_000;
 
 /// A frame to send on the bridge.
@@ -85,14 +89,14 @@ pub struct Counters {
 }
 
 /// A neighbour's cached reply, which answers further requests for that neighbour for up to
-/// `FRESH_MS`.
+/// `CACHE_TTL_MS`.
 #[derive(Debug)]
 struct CachedReply {
     frame: Frame,
     mac: Mac,
     at: Millis,
     /// When each port was last sent a reply with this MAC.
-    served: BTreeMap<OfPort, Millis>,
+    answered_at: BTreeMap<OfPort, Millis>,
 }
 
 /// The result of a reply cache lookup.
@@ -114,10 +118,10 @@ pub struct Resolver {
     /// Whether ovnkube-node stops floods and requests for node addresses from reaching the
     /// followers, as releases after v1.3 do.
     filters_requests: bool,
-    pending: Pending,
+    pending: PendingRequests,
     reply_cache: BTreeMap<IpAddr, CachedReply>,
-    order: Order,
-    floods: Floods,
+    frame_order: FrameOrder,
+    floods: FloodDetector,
     report: Report,
     /// Unicast packet-ins in the previous one-second window.
     previous_unicasts: u32,
@@ -132,13 +136,13 @@ impl Resolver {
     #[must_use]
     pub fn new(group: Arc<BridgeGroup>) -> Self {
         Self {
-            gateway: Gateway::of(&group),
+            gateway: Gateway::for_group(&group),
             group,
             filters_requests: false,
-            pending: Pending::default(),
+            pending: PendingRequests::default(),
             reply_cache: BTreeMap::new(),
-            order: Order::default(),
-            floods: Floods::default(),
+            frame_order: FrameOrder::default(),
+            floods: FloodDetector::default(),
             report: Report::default(),
             previous_unicasts: 0,
             unicasts: 0,
@@ -153,7 +157,7 @@ impl Resolver {
         if identity(&group) != identity(&self.group) {
             self.reply_cache.clear();
         }
-        self.gateway = Gateway::of(&group);
+        self.gateway = Gateway::for_group(&group);
         self.group = group;
     }
 
@@ -167,10 +171,10 @@ impl Resolver {
     ///
     /// Returns either a cached reply or the request to forward. Returns `None` if the request was
     /// merged with an identical one, or if `port` has just been sent the reply.
-    pub fn request(&mut self, port: OfPort, frame: Frame, now: Millis) -> Option<PacketOut> {
+    pub fn on_request(&mut self, port: OfPort, frame: Frame, now: Millis) -> Option<PacketOut> {
         // Announcements and malformed frames are forwarded unchanged.
         if let Some(ip) = self.report_request(port, &frame) {
-            match self.serve(port, ip, &frame, now) {
+            match self.answer_or_enqueue(port, ip, &frame, now) {
                 CacheLookup::Hit(reply) => {
                     self.counters.answered += 1;
                     return Some(PacketOut::Reply(port, reply));
@@ -192,10 +196,15 @@ impl Resolver {
 
     /// Handles a copy of a follower's ARP request or NS that the bridge has already forwarded, as
     /// happens when the lease is not held. May return a cached reply, but never the request itself.
-    pub fn request_copy(&mut self, port: OfPort, frame: &[u8], now: Millis) -> Option<PacketOut> {
+    pub fn on_request_copy(
+        &mut self,
+        port: OfPort,
+        frame: &[u8],
+        now: Millis,
+    ) -> Option<PacketOut> {
         self.counters.bypassed += 1;
         let ip = self.report_request(port, frame)?;
-        match self.serve(port, ip, frame, now) {
+        match self.answer_or_enqueue(port, ip, frame, now) {
             CacheLookup::Hit(reply) => Some(PacketOut::Reply(port, reply)),
             CacheLookup::AlreadyAnswered | CacheLookup::Miss => None,
         }
@@ -204,7 +213,7 @@ impl Resolver {
     /// Returns a request's target address, and adds the request to the report.
     fn report_request(&mut self, port: OfPort, frame: &[u8]) -> Option<IpAddr> {
         let bytes = Bytes::from(frame);
-        let ip = Recognised::in_frame(&bytes).target(&bytes)?;
+        let ip = ParsedHeaders::parse(&bytes).target(&bytes)?;
         let has_room = self
             .report
             .add_request(port, ip, unicast_destination(frame).is_some());
@@ -216,27 +225,34 @@ impl Resolver {
 
     /// Tries to answer a request from the cache. On a miss, evicts any cached reply for `ip` and
     /// registers the port as waiting.
-    fn serve(&mut self, port: OfPort, ip: IpAddr, request: &[u8], now: Millis) -> CacheLookup {
+    fn answer_or_enqueue(
+        &mut self,
+        port: OfPort,
+        ip: IpAddr,
+        request: &[u8],
+        now: Millis,
+    ) -> CacheLookup {
         self.purge(now);
         if ip.is_ipv6() {
             self.floods.record_request(port, now);
         }
         if let Some(cached) = self.reply_cache.get_mut(&ip)
-            && now.since(cached.at) < FRESH_MS
+            && now.since(cached.at) < CACHE_TTL_MS
             && unicast_destination(request).is_none_or(|mac| mac == cached.mac)
         {
-            let served = cached.served.get(&port);
-            if served.is_some_and(|served| now.since(*served) < RETRY_MS) {
+            let answered_at = cached.answered_at.get(&port);
+            if answered_at.is_some_and(|answered_at| now.since(*answered_at) < RETRY_MS) {
                 return CacheLookup::AlreadyAnswered;
             }
-            if served.is_none() || now.since(cached.at) < REPEAT_MS {
-                cached.served.insert(port, now);
+            // Repeat the reply to the same port only while it is recent.
+            if answered_at.is_none() || now.since(cached.at) < REPEAT_MS {
+                cached.answered_at.insert(port, now);
                 return CacheLookup::Hit(Arc::clone(&cached.frame));
             }
         }
         self.reply_cache.remove(&ip);
-        let has_displaced = self.pending.add_waiter(port, ip, now);
-        if has_displaced {
+        let evicted_other_request = self.pending.add_waiter(port, ip, now);
+        if evicted_other_request {
             self.counters.displaced += 1;
         }
         CacheLookup::Miss
@@ -245,7 +261,7 @@ impl Resolver {
     /// Handles a frame from the external network or the host, returning a copy for each follower
     /// that is resolving its sender. If OVN would learn from the frame, the sender's MAC is also
     /// reported to the mirror and replies are cached.
-    pub fn ingress(&mut self, port: Port, frame: Frame, now: Millis) -> Vec<PacketOut> {
+    pub fn on_ingress(&mut self, port: Port, frame: Frame, now: Millis) -> Vec<PacketOut> {
         self.purge(now);
 
         if unicast_destination(&frame).is_some() {
@@ -253,21 +269,22 @@ impl Resolver {
         }
 
         let bytes = Bytes::from(&*frame);
-        let Some(sender) = Recognised::in_frame(&bytes).sender(&bytes) else {
+        let Some(sender) = ParsedHeaders::parse(&bytes).sender(&bytes) else {
             return Vec::new();
         };
         let ip = Ipv6Addr::from(sender.address).to_canonical();
         let mac = Mac(sender.mac);
-        let is_request = sender.act == Act::Asks;
-        let origin = if self
+        let role = sender.act;
+        let is_request = role == MessageRole::Asks;
+        let is_secondary_port = self
             .group
             .secondary
             .iter()
-            .any(|other| Port::from(other.ofport) == port)
-        {
+            .any(|other| Port::from(other.ofport) == port);
+        let origin = if is_secondary_port {
             Origin::OtherPort
         } else {
-            sender.act.into()
+            Origin::from(role)
         };
 
         let claim = Announcement::parse(&frame);
@@ -281,6 +298,7 @@ impl Resolver {
         } else if is_request {
             Vec::new()
         } else {
+            // OVN may discard this reply, so relay it but keep the followers waiting.
             self.pending.record_doubtful_reply(ip, now)
         };
         replies(ports, &frame)
@@ -290,12 +308,12 @@ impl Resolver {
     ///
     /// If OVN would learn from `frame`, the new MAC is reported to the mirror. Any conflicting
     /// cached reply is then evicted, unless `frame` is a multicast NS for another host.
-    pub fn mac_change(&mut self, frame: &[u8], now: Millis) {
+    pub fn on_mac_change(&mut self, frame: &[u8], now: Millis) {
         self.purge(now);
         if let Some(claim) =
             Announcement::parse(frame).and_then(|claim| claim.on_bridge(&self.group))
         {
-            self.report_claim(claim, Origin::Program, now);
+            self.report_claim(claim, Origin::Ebpf, now);
         }
     }
 
@@ -306,7 +324,7 @@ impl Resolver {
             return true;
         }
         let (ip, mac) = claim.sender();
-        if !self.order.admit(ip, mac, origin, now) {
+        if !self.frame_order.admit(ip, mac, origin, now) {
             return false;
         }
 
@@ -316,9 +334,9 @@ impl Resolver {
         // The origin check excludes multicast NS for services, which arrive as packet-ins and would
         // reach every router without steering.
         let is_for_other_host =
-            origin == Origin::Program && claim.is_multicast_solicitation() && !is_for_node;
+            origin == Origin::Ebpf && claim.is_multicast_solicitation() && !is_for_node;
         if is_for_other_host && !self.filters_requests {
-            let has_room = self.report.add_solicitor(ip, mac);
+            let has_room = self.report.add_ns_sender(ip, mac);
             if !has_room {
                 self.counters.unreported_claims += 1;
             }
@@ -354,15 +372,17 @@ impl Resolver {
             .reply_cache
             .remove(&ip)
             .filter(|previous| previous.mac == mac);
-        let mut served = previous.map(|previous| previous.served).unwrap_or_default();
-        served.retain(|_, at| now.since(*at) < RETRY_MS);
-        served.extend(ports.iter().map(|port| (*port, now)));
-        if self.reply_cache.len() < MAX_FRESH {
+        let mut answered_at = previous
+            .map(|previous| previous.answered_at)
+            .unwrap_or_default();
+        answered_at.retain(|_, at| now.since(*at) < RETRY_MS);
+        answered_at.extend(ports.iter().map(|port| (*port, now)));
+        if self.reply_cache.len() < MAX_CACHED_REPLIES {
             let cached = CachedReply {
                 frame: Arc::clone(frame),
                 mac,
                 at: now,
-                served,
+                answered_at,
             };
             self.reply_cache.insert(ip, cached);
         }
@@ -373,7 +393,7 @@ impl Resolver {
     ///
     /// `Known` only produces replies while unicast packet-ins arrive at half the meter's rate or
     /// more. `Deleted` just evicts the cached reply.
-    pub fn row_event(&mut self, event: RowEvent, now: Millis) -> Vec<PacketOut> {
+    pub fn on_row_event(&mut self, event: RowEvent, now: Millis) -> Vec<PacketOut> {
         self.purge(now);
         let is_flooded = self.unicasts.max(self.previous_unicasts) >= PACKET_IN_RATE / 2;
         match event {
@@ -383,16 +403,17 @@ impl Resolver {
             }
             RowEvent::Known(..) if !is_flooded => Vec::new(),
             RowEvent::Known(ip, mac) | RowEvent::Learnt(ip, mac) => {
-                let Ok(frame) = Neighbour::answer(&self.group, ip, mac).to_frame() else {
+                let Ok(frame) = NeighbourMessage::answer(&self.group, ip, mac).to_frame() else {
                     return Vec::new();
                 };
                 let frame = frame.into();
                 let ports = self.pending.take_waiters(ip, now);
                 // The row update can arrive ahead of both the reply's packet-in and other queued
-                // requests, so cache the reply for those requests.
+                // requests, so cache the reply for those requests. A row is not a frame, so it gets
+                // the lowest precedence, `Origin::Request`.
                 if matches!(event, RowEvent::Learnt(..))
                     && !ports.is_empty()
-                    && self.order.admit(ip, mac, Origin::Request, now)
+                    && self.frame_order.admit(ip, mac, Origin::Request, now)
                 {
                     self.cache_reply(ip, mac, &frame, &ports, now);
                 }
@@ -453,16 +474,21 @@ impl Resolver {
             self.unicasts = 0;
             self.window_start = now;
             self.pending.purge(now);
-            self.order.purge(now);
+            self.frame_order.purge(now);
             self.floods.purge(now);
             self.reply_cache
-                .retain(|_, cached| now.since(cached.at) < FRESH_MS);
+                .retain(|_, cached| now.since(cached.at) < CACHE_TTL_MS);
         }
     }
 
     #[cfg(test)]
-    pub(super) fn sizes(&self) -> (usize, usize) {
-        (self.pending.len(), self.reply_cache.len())
+    pub(super) fn pending_count(&self) -> usize {
+        self.pending.len()
+    }
+
+    #[cfg(test)]
+    pub(super) fn cached_reply_count(&self) -> usize {
+        self.reply_cache.len()
     }
 }
 

@@ -90,6 +90,9 @@ impl Scanners {
         self.history
             .push_front((mem::take(&mut self.current), elapsed));
         self.history.truncate(REPLY_TIMEOUT_S + WINDOW_S);
+
+        // Drop answered requests. A limited router's requests are dropped too, after extending its
+        // limit if it is still scanning.
         for (requests, elapsed) in &mut self.history {
             requests.retain(|router, targets| {
                 targets.retain(|ip| !has_answered((*ip).into()));
@@ -114,28 +117,31 @@ impl Scanners {
     /// Limits the busiest scanner and any others that sent at least half as many requests. A router
     /// that stays within [`RATE`] is never limited, since a limit would only clip its bursts.
     fn limit_busiest(&mut self) {
-        let mut excesses = BTreeMap::<_, Vec<usize>>::new();
+        // Collect each router's rates above `RATE`, counting only ticks with an overload.
+        let mut excess_rates = BTreeMap::<_, Vec<usize>>::new();
         for (requests, elapsed) in self.history.iter().skip(REPLY_TIMEOUT_S) {
             let rates = requests
                 .iter()
                 .map(|(router, targets)| (router, rate(targets, *elapsed)));
-            if rates.clone().map(|(_, rate)| rate).sum::<usize>() >= OVERLOAD_RATE {
+            let total_rate: usize = rates.clone().map(|(_, rate)| rate).sum();
+            if total_rate >= OVERLOAD_RATE {
                 for (router, rate) in rates.filter(|(_, rate)| *rate > RATE.into()) {
-                    excesses.entry(router).or_default().push(rate);
+                    excess_rates.entry(router).or_default().push(rate);
                 }
             }
         }
-        excesses.retain(|_, rates| rates.len() >= MIN_BUSY_S);
+        excess_rates.retain(|_, rates| rates.len() >= MIN_BUSY_S);
 
-        let mut scanners: Vec<_> = excesses
+        // Rank the routers by the number of requests that they sent in those ticks.
+        let mut scanners: Vec<_> = excess_rates
             .iter()
             .map(|(router, rates)| (*router, rates.iter().sum()))
             .collect();
         scanners.sort_by_key(|(_, sent): &(_, usize)| Reverse(*sent));
         scanners.truncate(MAX_ROUTERS - self.limited.len());
-        let max = scanners.first().map_or(0, |(_, sent)| *sent);
+        let busiest_sent = scanners.first().map_or(0, |(_, sent)| *sent);
         for (router, sent) in scanners {
-            if sent * 2 >= max {
+            if sent * 2 >= busiest_sent {
                 self.limited.insert(Arc::clone(router), HOLD_S);
             }
         }
@@ -145,9 +151,10 @@ impl Scanners {
     /// router cannot resolve its next hops.
     #[must_use]
     pub fn is_saturated(&self, router: &str) -> bool {
-        self.limited
-            .get(router)
-            .is_some_and(|seconds_left| HOLD_S - seconds_left <= PAUSE_S)
+        self.limited.get(router).is_some_and(|seconds_left| {
+            let seconds_since_saturated = HOLD_S - seconds_left;
+            seconds_since_saturated <= PAUSE_S
+        })
     }
 
     /// Drops all state for routers that are not in `routers`.

@@ -6,7 +6,7 @@
 //! reply creates or refreshes the source's row, and the mirror copies next hops to every follower.
 
 use crate::model::{
-    frames::{Message, Neighbour},
+    frames::{Message, NeighbourMessage},
     masquerade::Masquerade,
     topology::BridgeGroup,
 };
@@ -23,7 +23,7 @@ pub fn next_hop_requests(group: &BridgeGroup, masquerade: &Masquerade) -> Vec<Ve
         .next_hops()
         .filter(|ip| ip.is_ipv4() && !masquerade.contains(*ip));
     let requests = next_hops.filter_map(|next_hop| {
-        let request = Neighbour {
+        let request = NeighbourMessage {
             message: Message::ArpRequest,
             mac: group.bridge_mac,
             ip: group.own_address(next_hop)?,

@@ -1,7 +1,9 @@
 //! Manages the northbound `Copp` and `Meter` rows that implement per-router ARP rate limits. See
 //! ovn-nb(5).
 //!
-//! To limit a router, we copy its control-plane policy and point ARP requests at a dedicated meter.
+//! To limit a router, we copy its control-plane policy (its `Copp` row) and point ARP requests at a
+//! dedicated meter.
+//!
 //! Both new rows record the chassis, the router and the original policy, so either one is enough to
 //! undo the change.
 
@@ -28,10 +30,10 @@ const ORIGINAL_POLICY_KEY: &str = "neighsteer-former-copp";
 /// [`difference`] needs.
 #[must_use]
 pub fn request() -> MonitorRequest {
-    let policy = ["name", "meters", "external_ids"];
+    let policy_columns = ["name", "meters", "external_ids"];
     MonitorRequest::new()
         .table(TableRequest::new(ROUTER, ["name", "copp"]))
-        .table(TableRequest::new(POLICY, policy))
+        .table(TableRequest::new(POLICY, policy_columns))
         .table(TableRequest::new(METER, ["name", "external_ids"]))
 }
 
@@ -56,33 +58,33 @@ pub fn difference(
     mut new_uuid: impl FnMut() -> Uuid,
 ) -> Difference {
     let is_ours = |row: &Row| external_id(row, CHASSIS_KEY).is_some_and(|owner| *owner == *chassis);
-    let ours = |table| rows.rows(table).filter(|(_, row)| is_ours(row));
+    let our_rows = |table| rows.rows(table).filter(|(_, row)| is_ours(row));
     let mut additions = Vec::new();
     let mut removals = Vec::new();
 
     // Each of our policies has the same name as its meter.
-    let mut kept = BTreeSet::new();
+    let mut kept_names = BTreeSet::new();
     for (router, row) in rows.rows(ROUTER) {
         if !wanted.contains(&name(row)) {
             continue;
         }
         let router_policies = row.uuids("copp").unwrap_or_default();
-        match rows
+        let current_policy = rows
             .rows(POLICY)
-            .find(|(uuid, _)| router_policies.contains(uuid))
-        {
-            // If our policy has lost its meter, remove it. The next pass recreates both.
+            .find(|(uuid, _)| router_policies.contains(uuid));
+        match current_policy {
+            // If our policy has lost its meter, remove it. The next call recreates both.
             Some((_, policy)) if is_ours(policy) => {
-                let mut meters = ours(METER).map(|(_, meter)| name(meter));
-                kept.extend(meters.find(|meter| *meter == name(policy)));
+                let has_meter = our_rows(METER).any(|(_, meter)| name(meter) == name(policy));
+                if has_meter {
+                    kept_names.insert(name(policy));
+                }
             }
-            Some(original @ (_, policy)) if meters(policy).contains_key(ARP_RESOLVE) => {
+            Some((original, policy)) if meters(policy).contains_key(ARP_RESOLVE) => {
+                let new_policy = new_uuid();
+                let new_band = new_uuid();
                 additions.extend(limit_operations(
-                    router,
-                    original,
-                    chassis,
-                    new_uuid(),
-                    new_uuid(),
+                    router, original, policy, chassis, new_policy, new_band,
                 ));
             }
             // This router's requests do not use a shared meter.
@@ -91,18 +93,18 @@ pub fn difference(
     }
 
     // Delete our remaining rows, and restore each router's original policy.
-    let mut removed = BTreeSet::new();
+    let mut removed_names = BTreeSet::new();
     for table in [POLICY, METER] {
-        for (uuid, row) in ours(table).filter(|(_, row)| !kept.contains(&name(row))) {
-            let original = external_id(row, ORIGINAL_POLICY_KEY).and_then(|original| {
+        for (uuid, row) in our_rows(table).filter(|(_, row)| !kept_names.contains(&name(row))) {
+            let original = external_id(row, ORIGINAL_POLICY_KEY).and_then(|original_name| {
                 rows.rows(POLICY)
-                    .find(|(_, policy)| name(policy) == original)
+                    .find(|(_, policy)| name(policy) == original_name)
             });
             let router = external_id(row, ROUTER_KEY).and_then(|uuid| uuid.parse().ok());
             if let (Some(router), Some((original, _))) = (router, original) {
                 // `copp` is a weak reference, so it is empty if another client deleted our policy.
-                let expected = if table == POLICY { Some(uuid) } else { None };
-                let is_unchanged = Clause::equal("copp", Datum::set(expected));
+                let expected_policy = if table == POLICY { Some(uuid) } else { None };
+                let is_unchanged = Clause::equal("copp", Datum::set(expected_policy));
                 let restore = Operation::update(ROUTER)
                     .by_uuid(router)
                     .filter(is_unchanged)
@@ -110,7 +112,7 @@ pub fn difference(
                 removals.push(restore.into());
             }
             removals.push(Operation::delete(table).by_uuid(uuid).into());
-            removed.insert(name(row));
+            removed_names.insert(name(row));
         }
     }
 
@@ -120,7 +122,7 @@ pub fn difference(
         } else {
             removals
         },
-        removed: removed.len(),
+        removed: removed_names.len(),
     }
 }
 
@@ -128,33 +130,34 @@ pub fn difference(
 /// policy.
 fn limit_operations(
     router: Uuid,
-    (original, row): (Uuid, &Row),
+    original: Uuid,
+    original_row: &Row,
     chassis: &str,
-    policy: Uuid,
-    band: Uuid,
+    new_policy: Uuid,
+    new_band: Uuid,
 ) -> [Operation; 4] {
-    let name: Arc<str> = format!("neighsteer-{policy}").into();
-    let mut meters = meters(row);
+    let name: Arc<str> = format!("neighsteer-{new_policy}").into();
+    let mut meters = meters(original_row);
     meters.insert(ARP_RESOLVE.into(), Arc::clone(&name));
     let ids = [
         (CHASSIS_KEY, chassis.into()),
         (ROUTER_KEY, router.to_string().into()),
-        (ORIGINAL_POLICY_KEY, self::name(row)),
+        (ORIGINAL_POLICY_KEY, self::name(original_row)),
     ];
     [
         Operation::insert("Meter_Band")
-            .uuid(band)
+            .uuid(new_band)
             .set("action", "drop")
             .set("rate", i64::from(RATE))
             .into(),
         Operation::insert(METER)
             .set("name", &name)
             .set("unit", "pktps")
-            .set("bands", band)
+            .set("bands", new_band)
             .set("external_ids", Datum::map(ids.clone()))
             .into(),
         Operation::insert(POLICY)
-            .uuid(policy)
+            .uuid(new_policy)
             .set("name", name)
             .set("meters", Datum::map(meters))
             .set("external_ids", Datum::map(ids))
@@ -163,7 +166,7 @@ fn limit_operations(
         Operation::update(ROUTER)
             .by_uuid(router)
             .filter(Clause::equal("copp", original))
-            .set("copp", policy)
+            .set("copp", new_policy)
             .into(),
     ]
 }

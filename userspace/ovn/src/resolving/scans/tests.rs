@@ -9,24 +9,42 @@ use crate::{
     },
 };
 
-const PRESENT: [u8; 4] = [10, 0, 0, 1];
-const ABSENT: [u8; 4] = [10, 0, 0, 2];
+const LIVE_HOST: [u8; 4] = [10, 0, 0, 1];
+const DEAD_HOST: [u8; 4] = [10, 0, 0, 2];
 
-/// Sends `requests`, given as (router, requests per second, target), for `seconds`.
-/// Returns the routers that are limited at the end.
-fn limited_after(
+const fn none_answered(_: IpAddr) -> bool {
+    false
+}
+
+/// A steady stream of ARP requests from one router.
+struct Traffic<'a> {
+    router: &'a str,
+    per_second: usize,
+    target: [u8; 4],
+}
+
+fn unanswered(router: &str, per_second: usize) -> Traffic<'_> {
+    Traffic {
+        router,
+        per_second,
+        target: DEAD_HOST,
+    }
+}
+
+/// Sends `requests` for `seconds`, and returns the routers that are limited at the end.
+fn limited_after_secs(
     scanners: &mut Scanners,
     seconds: u32,
-    requests: &[(&str, usize, [u8; 4])],
+    requests: &[Traffic<'_>],
 ) -> Vec<String> {
     let mut limited = Routers::new();
     for _ in 0..seconds {
-        for (router, times, ip) in requests {
-            for _ in 0..*times {
-                scanners.request(&(*router).into(), (*ip).into());
+        for traffic in requests {
+            for _ in 0..traffic.per_second {
+                scanners.request(&traffic.router.into(), traffic.target.into());
             }
         }
-        limited = scanners.tick(|ip| ip == IpAddr::from(PRESENT));
+        limited = scanners.tick(|ip| ip == IpAddr::from(LIVE_HOST));
     }
     limited.iter().map(ToString::to_string).collect()
 }
@@ -34,41 +52,56 @@ fn limited_after(
 #[test]
 fn only_persistent_scanner_is_limited() {
     let scanners = &mut Scanners::default();
-    let requests = [("a", 21, ABSENT), ("b", 4, ABSENT), ("c", 50, PRESENT)];
-    assert!(limited_after(scanners, 2, &requests).is_empty());
-    assert!(limited_after(scanners, 10, &[]).is_empty());
-    assert!(limited_after(scanners, 2, &requests).is_empty());
+    let requests = [
+        unanswered("a", 21),
+        unanswered("b", 4),
+        Traffic {
+            router: "c",
+            per_second: 50,
+            target: LIVE_HOST,
+        },
+    ];
+    // Two short bursts, too far apart to add up within the detection window.
+    assert!(limited_after_secs(scanners, 2, &requests).is_empty());
+    assert!(limited_after_secs(scanners, 10, &[]).is_empty());
+    assert!(limited_after_secs(scanners, 2, &requests).is_empty());
 
     // A short pause does not hide the scan.
-    assert!(limited_after(scanners, 9, &[]).is_empty());
-    assert_eq!(limited_after(scanners, 3, &requests), ["a"]);
+    assert!(limited_after_secs(scanners, 9, &[]).is_empty());
+    assert_eq!(limited_after_secs(scanners, 3, &requests), ["a"]);
 }
 
 #[test]
 fn routers_are_limited_only_when_combined_rate_overloads_meter() {
     let scanners = &mut Scanners::default();
-    assert!(limited_after(scanners, 60, &[("a", 12, ABSENT)]).is_empty());
-    let both = [("a", 12, ABSENT), ("b", 13, ABSENT)];
-    assert_eq!(limited_after(scanners, 5, &both), ["a", "b"]);
+    assert!(limited_after_secs(scanners, 60, &[unanswered("a", 12)]).is_empty());
+    let both = [unanswered("a", 12), unanswered("b", 13)];
+    assert_eq!(limited_after_secs(scanners, 5, &both), ["a", "b"]);
 }
 
 #[test]
 fn limit_expires_five_minutes_after_last_saturation() {
     let scanners = &mut Scanners::default();
-    limited_after(scanners, 5, &[("a", 25, ABSENT)]);
-    assert_eq!(limited_after(scanners, 1_000, &[("a", 5, ABSENT)]), ["a"]);
+    limited_after_secs(scanners, 5, &[unanswered("a", 25)]);
+    assert_eq!(
+        limited_after_secs(scanners, 1_000, &[unanswered("a", 5)]),
+        ["a"]
+    );
     assert!(scanners.is_saturated("a"));
-    assert_eq!(limited_after(scanners, 295, &[("a", 1, ABSENT)]), ["a"]);
+    assert_eq!(
+        limited_after_secs(scanners, 295, &[unanswered("a", 1)]),
+        ["a"]
+    );
     assert!(!scanners.is_saturated("a"));
-    assert!(limited_after(scanners, 5, &[("a", 1, ABSENT)]).is_empty());
+    assert!(limited_after_secs(scanners, 5, &[unanswered("a", 1)]).is_empty());
 }
 
 /// Returns how many of 500 routers are limited when each sends `rate` unanswered requests per
 /// second.
 fn count_limited_at_rate(rate: usize) -> usize {
     let names: Vec<_> = (0..500).map(|number| number.to_string()).collect();
-    let requests: Vec<_> = names.iter().map(|name| (&**name, rate, ABSENT)).collect();
-    limited_after(&mut Scanners::default(), 20, &requests).len()
+    let requests: Vec<_> = names.iter().map(|name| unanswered(name, rate)).collect();
+    limited_after_secs(&mut Scanners::default(), 20, &requests).len()
 }
 
 #[test]
@@ -84,16 +117,20 @@ fn number_of_limited_routers_is_capped() {
 #[test]
 fn burst_during_unrelated_scan_is_not_limited() {
     let scanners = &mut Scanners::default();
-    limited_after(scanners, 1, &[("a", 20, ABSENT), ("b", 64, ABSENT)]);
-    assert_eq!(limited_after(scanners, 20, &[("a", 20, ABSENT)]), ["a"]);
+    limited_after_secs(scanners, 1, &[unanswered("a", 20), unanswered("b", 64)]);
+    assert_eq!(
+        limited_after_secs(scanners, 20, &[unanswered("a", 20)]),
+        ["a"]
+    );
 }
 
 #[test]
 fn late_replies_do_not_trigger_limit() {
     let scanners = &mut Scanners::default();
-    assert!(limited_after(scanners, 4, &[("a", 25, ABSENT)]).is_empty());
-    assert!(scanners.tick(|_| true).is_empty());
-    assert!(limited_after(scanners, 20, &[]).is_empty());
+    assert!(limited_after_secs(scanners, 4, &[unanswered("a", 25)]).is_empty());
+    let all_answered = |_| true;
+    assert!(scanners.tick(all_answered).is_empty());
+    assert!(limited_after_secs(scanners, 20, &[]).is_empty());
 }
 
 #[test]
@@ -101,9 +138,9 @@ fn late_tick_averages_requests_over_elapsed_time() {
     let scanners = &mut Scanners::default();
     for _ in 0..20 {
         for _ in 0..20 {
-            scanners.request(&"a".into(), ABSENT.into());
+            scanners.request(&"a".into(), DEAD_HOST.into());
         }
-        let limited = scanners.tick_after(Duration::from_secs(10), |_| false);
+        let limited = scanners.tick_after(Duration::from_secs(10), none_answered);
         assert!(limited.is_empty());
     }
 }
@@ -115,16 +152,16 @@ fn neighbor_solicitations_are_ignored() {
         for _ in 0..50 {
             scanners.request(&"a".into(), "fd00::9".parse().unwrap());
         }
-        assert!(scanners.tick(|_| false).is_empty());
+        assert!(scanners.tick(none_answered).is_empty());
     }
 }
 
 #[test]
 fn next_hop_requests_skip_ipv6_and_masquerade_addresses() {
     let mut node = Node::default();
-    node.map("physnet", "breth0");
-    node.bridge("breth0", "eth0", &[]);
-    node.network(&Network::default_network());
+    node.add_bridge_mapping("physnet", "breth0");
+    node.add_bridge("breth0", "eth0", &[]);
+    node.add_network(&Network::default_network());
     let mut group = build(&node.rows(), &Incumbents::new()).groups.remove(0);
     let next_hops = ["10.0.0.1", "169.254.0.4", "fd00::1"].map(|address| address.parse().unwrap());
     group.on_link = Arc::new(OnLink::new([], next_hops));

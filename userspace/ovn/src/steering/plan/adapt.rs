@@ -1,4 +1,7 @@
 //! Adapts a plan to the release of ovnkube-node that manages the bridge.
+//!
+//! ovnkube-node's fan-out flow copies frames for the routers' shared MAC to every router. Our flows
+//! sit above it, so they must treat VLAN tags, conntrack and port order as that release does.
 
 use super::{
     bridge_plan::BridgePlan,
@@ -15,11 +18,15 @@ impl BridgePlan {
     /// number and order of flows are unchanged.
     #[doc(hidden)]
     #[must_use]
-    pub fn beside(&self, manager: &ManagerSigns) -> Self {
+    pub fn adapted_to(&self, manager: &ManagerSigns) -> Self {
         let mut plan = self.clone();
+        // `services` holds the bridge's VLAN, IP families and source port. It is only set while
+        // steering is on.
         let (Some(scope), Some(fdb)) = (plan.services, &mut plan.static_fdb) else {
             return plan;
         };
+
+        // Old releases strip the VLAN tag before `NORMAL`, so the host's FDB entry is untagged.
         let pops_tag = manager.has(Sign::FanOutWithoutTag) && scope.vlan.is_some();
         if pops_tag {
             fdb.vlan = 0;
@@ -29,12 +36,15 @@ impl BridgePlan {
         let is_above_fan_out =
             |flow: &&mut Flow| flow.table == 0 && flow.priority >= SHADOW_PRIORITY;
         for flow in plan.flows.iter_mut().filter(is_above_fan_out) {
+            // Flows for the shared MAC only need their VLAN handling adjusted.
             if flow.matches.dl_dst == Some(fdb.mac) {
                 if pops_tag {
                     insert_before_normal(flow, Action::PopVlan);
                 }
                 continue;
             }
+
+            // Old releases send all IPv6 to conntrack, so our multicast NA flow must outrank that.
             let is_tracked = tracks_all_ipv6 && flow.matches.dl_dst == Some(Mac::ALL_NODES);
             if is_tracked {
                 flow.priority = CONNTRACK_PRIORITY + 1;

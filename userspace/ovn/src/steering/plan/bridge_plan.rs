@@ -52,11 +52,12 @@ impl BridgePlan {
     /// entry, or one that points to a different port, is not considered a match.
     #[must_use]
     pub fn missing_fdb(&self, entries: &[FdbEntry]) -> Option<&StaticFdb> {
-        self.static_fdb.as_ref().filter(|wanted| {
+        self.static_fdb.as_ref().filter(|planned| {
             !entries.iter().any(|entry| {
                 entry.is_static
-                    && entry.port == Some(wanted.leads_to)
-                    && (entry.vlan, entry.mac) == (wanted.vlan, wanted.mac)
+                    && entry.port == Some(planned.leads_to)
+                    && entry.vlan == planned.vlan
+                    && entry.mac == planned.mac
             })
         })
     }

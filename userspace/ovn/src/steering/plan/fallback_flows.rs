@@ -20,6 +20,10 @@ use crate::openflow::{
     self, Action, ExtraAction, Flow, FlowChanges, InstalledFlow, Match, pcp_flow,
 };
 
+const INGRESS_TABLE: u8 = 0;
+/// The table in which ovnkube-node handles packets that return from conntrack.
+const AFTER_CONNTRACK_TABLE: u8 = 1;
+
 /// The priority directly above the catch-all flows of tables 0 and 1.
 const ABOVE_CATCH_ALL: u16 = 1;
 
@@ -31,16 +35,16 @@ const MAX_BEFORE_NORMAL: usize = 30;
 #[doc(hidden)]
 #[must_use]
 pub fn fallback_diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
-    let mut all = FlowChanges::default();
+    let mut combined = FlowChanges::default();
     for cookie in [FALLBACK_COOKIE, OVERRIDE_COOKIE, LEASE_COOKIE] {
         let has_cookie = |flow: &&Flow| flow.cookie == cookie;
         let desired: Vec<Flow> = desired.iter().filter(has_cookie).cloned().collect();
         let installed = installed.iter().map(|entry| &entry.flow).filter(has_cookie);
         let changes = openflow::diff(cookie, &desired, installed);
-        all.delete.extend(changes.delete);
-        all.add.extend(changes.add);
+        combined.delete.extend(changes.delete);
+        combined.add.extend(changes.add);
     }
-    all
+    combined
 }
 
 impl BridgePlan {
@@ -58,43 +62,51 @@ impl BridgePlan {
 
     /// Returns the [`pcp_flow`] that lasting flows depend on, plus the fallback flows and their
     /// overrides if only we set the no-flood flags. Empty if steering is disabled.
+    ///
+    /// Lasting flows are flows that survive ovnkube-node's `replace-flows`.
     #[doc(hidden)]
     #[must_use]
     pub fn fallback_flows(&self, manager: &ManagerSigns) -> Vec<Flow> {
-        let (Some(scope), Some(host)) = (self.services, &self.static_fdb) else {
+        // `services` holds the bridge's VLAN, IP families and source port. It is only set while
+        // steering is on.
+        let (Some(scope), Some(host_entry)) = (self.services, &self.static_fdb) else {
             return Vec::new();
         };
+        // No fallback is needed if ovnkube-node expects the flags, or if no port has one.
         if manager.uses_no_flood() || self.no_flood.is_empty() {
             return vec![pcp_flow(OVERRIDE_COOKIE)];
         }
 
         let mut flows = vec![pcp_flow(FALLBACK_COOKIE)];
+
+        // Copy flooded ARP, NS and NA to the followers.
         let multicast = Match {
             dl_vlan: scope.vlan,
             ..Match::multicast()
         };
         let ns = icmpv6(&multicast, NEIGHBOR_SOLICITATION);
         let na = icmpv6(&multicast, NEIGHBOR_ADVERTISEMENT);
-        let to_all = self.normal_and_followers(scope);
-        let flood = |table, matches| {
+        let to_all_ports = self.normal_and_followers(scope);
+        let flood_flows = |table, matches| {
             with_override(
-                fallback(table, ABOVE_CATCH_ALL, matches, &to_all),
+                fallback_flow(table, ABOVE_CATCH_ALL, matches, &to_all_ports),
                 Action::Normal,
             )
         };
         if scope.ipv4 {
-            flows.extend(flood(0, arp(&multicast)));
+            flows.extend(flood_flows(INGRESS_TABLE, arp(&multicast)));
         }
         if scope.ipv6 {
-            flows.extend(flood(0, ns.clone()));
-            flows.extend(flood(0, na.clone()));
+            flows.extend(flood_flows(INGRESS_TABLE, ns.clone()));
+            flows.extend(flood_flows(INGRESS_TABLE, na.clone()));
         }
 
+        // Conntrack cannot track NA, so ovnkube-node floods them from table 1. Outrank that flow.
         // `ALL` visits ports in the same order as `FLOOD`, so it reaches the same ones when the
         // resubmit limit is hit.
-        let untracked = |matches| {
-            fallback(
-                1,
+        let above_untracked_flow = |matches| {
+            fallback_flow(
+                AFTER_CONNTRACK_TABLE,
                 UNTRACKED_PRIORITY + 1,
                 matches,
                 &[ExtraAction::All.into()],
@@ -103,18 +115,22 @@ impl BridgePlan {
         if scope.ipv6 && !manager.has(Sign::NaToEachRouter) {
             let to_node = Match {
                 dl_vlan: scope.vlan,
-                dl_dst: Some(host.mac),
+                dl_dst: Some(host_entry.mac),
                 ..Match::default()
             };
             // Don't override this flow. It is the only way for an NA that misses the steering flows
             // to reach the followers.
-            flows.push(untracked(icmpv6(&to_node, NEIGHBOR_ADVERTISEMENT)));
+            flows.push(above_untracked_flow(icmpv6(
+                &to_node,
+                NEIGHBOR_ADVERTISEMENT,
+            )));
         }
         if scope.ipv6 && !manager.has(Sign::ConntrackByMac) {
-            flows.extend(flood(1, ns));
-            flows.extend(with_override(untracked(na), Action::Flood));
+            // This release sends all IPv6 through conntrack, so multicast reaches table 1 too.
+            flows.extend(flood_flows(AFTER_CONNTRACK_TABLE, ns));
+            flows.extend(with_override(above_untracked_flow(na), Action::Flood));
         }
-        flows.extend(self.host_fallback(scope, host, manager));
+        flows.extend(self.host_fallback(scope, host_entry, manager));
         flows
     }
 
@@ -122,7 +138,7 @@ impl BridgePlan {
     fn host_fallback(
         &self,
         scope: ServiceScope,
-        host: &StaticFdb,
+        host_entry: &StaticFdb,
         manager: &ManagerSigns,
     ) -> Vec<Flow> {
         if manager.has(Sign::FanOutWithoutTag) {
@@ -131,11 +147,11 @@ impl BridgePlan {
         }
 
         let from_host = Match {
-            in_port: Some(host.leads_to),
-            dl_src: Some(host.mac),
+            in_port: Some(host_entry.leads_to),
+            dl_src: Some(host_entry.mac),
             ..Match::multicast()
         };
-        let to_all = match scope.vlan {
+        let to_all_ports = match scope.vlan {
             None => self.normal_and_followers(scope),
             // The host uses an access port and only `NORMAL` tags its frames, so add the tag
             // explicitly for the followers.
@@ -146,16 +162,19 @@ impl BridgePlan {
                 std::iter::once(Action::Normal).chain(tagged).collect()
             }
         };
-        let flood = |priority, matches| {
-            with_override(fallback(0, priority, matches, &to_all), Action::Normal)
+        let flood_flows = |priority, matches| {
+            with_override(
+                fallback_flow(INGRESS_TABLE, priority, matches, &to_all_ports),
+                Action::Normal,
+            )
         };
 
         let mut flows = Vec::new();
         if scope.ipv4 && scope.vlan.is_some() {
-            flows.extend(flood(ABOVE_CATCH_ALL, arp(&from_host)));
+            flows.extend(flood_flows(ABOVE_CATCH_ALL, arp(&from_host)));
         }
         if scope.ipv6 && manager.has(Sign::HostNaToNormal) {
-            flows.extend(flood(
+            flows.extend(flood_flows(
                 HOST_NDP_PRIORITY + 1,
                 icmpv6(&from_host, NEIGHBOR_ADVERTISEMENT),
             ));
@@ -187,7 +206,7 @@ impl BridgePlan {
     }
 }
 
-fn fallback(table: u8, priority: u16, matches: Match, actions: &[Action]) -> Flow {
+fn fallback_flow(table: u8, priority: u16, matches: Match, actions: &[Action]) -> Flow {
     Flow {
         cookie: FALLBACK_COOKIE,
         table,
@@ -199,11 +218,11 @@ fn fallback(table: u8, priority: u16, matches: Match, actions: &[Action]) -> Flo
 
 /// Pairs a fallback flow with a higher-priority override that applies ovnkube-node's original
 /// action.
-fn with_override(fallback: Flow, plain: Action) -> [Flow; 2] {
+fn with_override(fallback: Flow, original_action: Action) -> [Flow; 2] {
     let override_flow = Flow {
         cookie: OVERRIDE_COOKIE,
         priority: fallback.priority + 1,
-        actions: vec![plain],
+        actions: vec![original_action],
         ..fallback.clone()
     };
     [fallback, override_flow]

@@ -3,6 +3,9 @@
 //!
 //! The output order matches newer releases, which deliver to the default network first, either
 //! directly or through `NORMAL` or `FLOOD`.
+//!
+//! The source is the gateway router that learns neighbours from the wire, and followers are the
+//! bridge's other routers. They all share one MAC.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -33,28 +36,28 @@ pub(super) const UNTRACKED_PRIORITY: u16 = 14;
 /// announcement flows are omitted, and every router is treated as user-defined.
 pub(super) fn fan_out(group: &BridgeGroup, followers: &BTreeSet<OfPort>) -> Vec<Flow> {
     let source = group.source.ofport;
-    let user_defined: Vec<Action> = if is_default(group) {
+    let user_defined_outputs: Vec<Action> = if has_default_network(group) {
         followers.iter().copied().map(output).collect()
     } else {
-        all_routers(source, followers).collect()
+        output_to_all_routers(source, followers).collect()
     };
-    let to_bridge = Match {
+    let to_shared_mac = Match {
         dl_vlan: group.gateway_vlan,
         dl_dst: Some(group.bridge_mac),
         ..Match::default()
     };
-    let outputs = all_routers(source, followers).chain([Action::Normal]);
-    let mut flows = vec![flow(FAN_OUT_PRIORITY, to_bridge, outputs.collect())];
-    if is_default(group) {
-        flows.extend(announcements(group, &user_defined));
-        flows.extend(node_addresses(group));
+    let outputs = output_to_all_routers(source, followers).chain([Action::Normal]);
+    let mut flows = vec![flow(FAN_OUT_PRIORITY, to_shared_mac, outputs.collect())];
+    if has_default_network(group) {
+        flows.extend(announcement_flows(group, &user_defined_outputs));
+        flows.extend(node_address_flows(group));
     }
-    flows.extend(untracked(group, &user_defined));
+    flows.extend(untracked_flows(group, &user_defined_outputs));
     flows
 }
 
 /// Whether the group's source is the default network's router.
-pub(super) const fn is_default(group: &BridgeGroup) -> bool {
+pub(super) const fn has_default_network(group: &BridgeGroup) -> bool {
     group.source.network.is_none()
 }
 
@@ -62,7 +65,10 @@ fn output(port: OfPort) -> Action {
     Action::Output(port.into())
 }
 
-fn all_routers(source: OfPort, followers: &BTreeSet<OfPort>) -> impl Iterator<Item = Action> {
+fn output_to_all_routers(
+    source: OfPort,
+    followers: &BTreeSet<OfPort>,
+) -> impl Iterator<Item = Action> {
     std::iter::once(source)
         .chain(followers.iter().copied())
         .map(output)
@@ -70,19 +76,19 @@ fn all_routers(source: OfPort, followers: &BTreeSet<OfPort>) -> impl Iterator<It
 
 /// Builds the fan-out for broadcast ARP and multicast NA from the uplink. OVN-Kubernetes does not
 /// do this for secondary localnet ports.
-fn announcements(group: &BridgeGroup, user_defined: &[Action]) -> Vec<Flow> {
-    if user_defined.is_empty() {
+fn announcement_flows(group: &BridgeGroup, user_defined_outputs: &[Action]) -> Vec<Flow> {
+    if user_defined_outputs.is_empty() {
         return Vec::new();
     }
-    let actions = [&[Action::Normal], user_defined].concat();
-    steering_flows::announcements(group, &group.uplink)
+    let actions = [&[Action::Normal], user_defined_outputs].concat();
+    steering_flows::announcement_matches(group, &group.uplink)
         .map(|matches| flow(ANNOUNCEMENT_PRIORITY, matches, actions.clone()))
         .collect()
 }
 
 /// Builds flows that deliver ARP requests and NS for node addresses only to the source and
 /// `NORMAL`, regardless of input port.
-fn node_addresses(group: &BridgeGroup) -> impl Iterator<Item = Flow> {
+fn node_address_flows(group: &BridgeGroup) -> impl Iterator<Item = Flow> {
     let addresses: BTreeSet<IpAddr> = group.node_addresses.iter().copied().collect();
     let in_gateway_vlan = Match {
         dl_vlan: group.gateway_vlan,
@@ -106,11 +112,12 @@ fn node_addresses(group: &BridgeGroup) -> impl Iterator<Item = Flow> {
     })
 }
 
-fn untracked(group: &BridgeGroup, user_defined: &[Action]) -> Vec<Flow> {
+/// Builds the table 1 flows that send RA and NA, which conntrack cannot track, to every router.
+fn untracked_flows(group: &BridgeGroup, user_defined_outputs: &[Action]) -> Vec<Flow> {
     if !group.ipv6 {
         return Vec::new();
     }
-    let actions = [&[Action::Flood], user_defined].concat();
+    let actions = [&[Action::Flood], user_defined_outputs].concat();
     let mut flows = Vec::new();
     for icmpv6_type in [ROUTER_ADVERTISEMENT, NEIGHBOR_ADVERTISEMENT] {
         let matches = icmpv6(&Match::default(), icmpv6_type);

@@ -6,8 +6,8 @@ use std::fmt;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-/// The validated feature gates: OVN-Kubernetes' `disable-udn-arp-ndp-flood`, which turns steering
-/// on, `no-lasting-flows` and `no-shared-lookup`.
+/// The validated feature gates: OVN-Kubernetes' `disable-udn-arp-ndp-flood` (which turns steering
+/// on), and the agent's own `no-lasting-flows` and `no-shared-lookup`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gates {
     disable_udn_arp_ndp_flood: bool,
@@ -41,7 +41,7 @@ impl Gates {
         })
     }
 
-    /// Enables or disables lasting flows. They are enabled by default.
+    /// Enables or disables [lasting flows](Self::lasting_flows). They are enabled by default.
     #[doc(hidden)]
     #[must_use]
     pub const fn with_lasting_flows(mut self, enabled: bool) -> Self {
@@ -49,14 +49,15 @@ impl Gates {
         self
     }
 
-    /// Whether our flows are installed so that they survive the manager's `replace-flows`.
+    /// Whether our flows are installed so that they survive ovnkube-node's `replace-flows`.
     #[doc(hidden)]
     #[must_use]
     pub const fn lasting_flows(self) -> bool {
         !self.no_lasting_flows
     }
 
-    /// Enables or disables the shared lookup. It is enabled by default.
+    /// Enables or disables the shared lookup, in which flows let the followers use the source's
+    /// bindings instead of copies. It is enabled by default.
     #[doc(hidden)]
     #[must_use]
     pub const fn with_shared_lookup(mut self, enabled: bool) -> Self {

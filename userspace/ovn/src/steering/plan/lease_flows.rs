@@ -25,7 +25,8 @@ pub const BROADCAST_LEASE: Lease = Lease {
 /// flows at startup.
 pub(super) const RENEWAL_TABLE: u8 = 58;
 
-/// Returns the table and frame for a packet-out that acquires or renews `lease`.
+/// Returns the table and frame for a packet-out that acquires or renews `lease`. The lease's
+/// table number doubles as the frame's ARP opcode.
 #[doc(hidden)]
 #[must_use]
 pub fn renewal(lease: Lease) -> (u8, [u8; 42]) {
@@ -33,13 +34,13 @@ pub fn renewal(lease: Lease) -> (u8, [u8; 42]) {
 }
 
 /// Builds an Ethernet/IPv4 ARP frame whose opcode identifies the lease to renew.
-pub(super) fn renewal_frame(operation: u8) -> [u8; 42] {
+pub(super) fn renewal_frame(opcode: u8) -> [u8; 42] {
     let mut frame = [0; 42];
     frame[12..14].copy_from_slice(&[0x08, 0x06]); // EtherType: ARP
     frame[14..16].copy_from_slice(&[0x00, 0x01]); // Hardware type: Ethernet
     frame[16..18].copy_from_slice(&[0x08, 0x00]); // Protocol type: IPv4
     frame[18] = 6; // Hardware address length
     frame[19] = 4; // Protocol address length
-    frame[20..22].copy_from_slice(&[0, operation]);
+    frame[20..22].copy_from_slice(&[0, opcode]);
     frame
 }

@@ -1,5 +1,8 @@
 //! Infers how ovnkube-node handles ARP and NDP by inspecting its flows. This varies between
 //! releases, and the release can change while the agent is running.
+//!
+//! ovnkube-node is the bridge's "manager", and a "sign" is a behaviour that one of its flows
+//! reveals. Its fan-out flow copies frames for the shared MAC to every router.
 
 use std::collections::BTreeSet;
 
@@ -44,20 +47,22 @@ impl Sign {
         if flow.cookie != MANAGER_COOKIE {
             return None;
         }
-        let is_to_mac = flow.matches.dl_dst.is_some();
+        let matches_destination_mac = flow.matches.dl_dst.is_some();
         let is_na = flow.matches.icmpv6_type == Some(NEIGHBOR_ADVERTISEMENT);
         let is_arp_or_ndp = matches!(flow.matches.protocol, Some(Protocol::Arp | Protocol::Icmp6));
         Some(match (flow.table, flow.priority) {
-            (0, FAN_OUT_PRIORITY) if is_to_mac && flow.actions.contains(&Action::PopVlan) => {
+            (0, FAN_OUT_PRIORITY)
+                if matches_destination_mac && flow.actions.contains(&Action::PopVlan) =>
+            {
                 Self::FanOutWithoutTag
             }
-            (0, FAN_OUT_PRIORITY) if is_to_mac => Self::FanOut,
+            (0, FAN_OUT_PRIORITY) if matches_destination_mac => Self::FanOut,
             (0, ANNOUNCEMENT_PRIORITY | NODE_ADDRESS_PRIORITY | STEERING_PRIORITY)
                 if is_arp_or_ndp =>
             {
                 Self::NoFlood
             }
-            (0, CONNTRACK_PRIORITY) if is_to_mac => Self::ConntrackByMac,
+            (0, CONNTRACK_PRIORITY) if matches_destination_mac => Self::ConntrackByMac,
             (0, HOST_NDP_PRIORITY) if is_na => Self::HostNaToNormal,
             (1, UNTRACKED_PRIORITY) if is_na && outputs(flow).next().is_some() => {
                 Self::NaToEachRouter
@@ -73,23 +78,25 @@ impl Sign {
 pub struct ManagerSigns {
     signs: BTreeSet<Sign>,
     /// The fan-out flow's output ports.
-    routers: BTreeSet<OfPort>,
+    fan_out_ports: BTreeSet<OfPort>,
 }
 
 impl ManagerSigns {
     /// Inspects `installed`, which must include ovnkube-node's flows for ARP, ICMPv6 and the shared
     /// MAC.
     #[must_use]
-    pub fn of(installed: &[InstalledFlow]) -> Self {
-        let mut found = Self::default();
+    pub fn from_flows(installed: &[InstalledFlow]) -> Self {
+        let mut manager = Self::default();
         for InstalledFlow { flow, .. } in installed {
-            let sign = Sign::from_flow(flow);
-            if let Some(Sign::FanOut | Sign::FanOutWithoutTag) = sign {
-                found.routers.extend(outputs(flow));
+            let Some(sign) = Sign::from_flow(flow) else {
+                continue;
+            };
+            if matches!(sign, Sign::FanOut | Sign::FanOutWithoutTag) {
+                manager.fan_out_ports.extend(outputs(flow));
             }
-            found.signs.extend(sign);
+            manager.signs.insert(sign);
         }
-        found
+        manager
     }
 
     pub(super) fn has(&self, sign: Sign) -> bool {
@@ -106,32 +113,32 @@ impl ManagerSigns {
     /// and [`uses_no_flood`](Self::uses_no_flood) return `false`.
     #[must_use]
     pub fn relies_on_floods(&self) -> bool {
-        !self.routers.is_empty() && !self.uses_no_flood()
+        !self.fan_out_ports.is_empty() && !self.uses_no_flood()
     }
 
     /// Whether ovnkube-node relies on flooding to reach the router on this port.
     #[must_use]
     pub fn floods_to(&self, port: OfPort) -> bool {
-        self.relies_on_floods() && self.routers.contains(&port)
+        self.relies_on_floods() && self.fan_out_ports.contains(&port)
     }
 
     /// Whether ovnkube-node has a fan-out flow that omits this port.
-    pub(crate) fn leaves_out(&self, port: OfPort) -> bool {
-        !self.routers.is_empty() && !self.routers.contains(&port)
+    pub(crate) fn fan_out_omits(&self, port: OfPort) -> bool {
+        !self.fan_out_ports.is_empty() && !self.fan_out_ports.contains(&port)
     }
 
     /// Whether ovnkube-node's fan-out outputs to this port.
-    pub(crate) fn includes(&self, port: OfPort) -> bool {
-        self.routers.contains(&port)
+    pub(crate) fn fan_out_includes(&self, port: OfPort) -> bool {
+        self.fan_out_ports.contains(&port)
     }
 
     /// Returns the fan-out ports that do not belong to any router in `group`.
     #[doc(hidden)]
     #[must_use]
     pub fn routers_outside(&self, group: &BridgeGroup) -> BTreeSet<OfPort> {
-        let known: BTreeSet<OfPort> = group.routers().map(|router| router.ofport).collect();
-        self.routers
-            .difference(&known)
+        let router_ports: BTreeSet<OfPort> = group.routers().map(|router| router.ofport).collect();
+        self.fan_out_ports
+            .difference(&router_ports)
             .copied()
             .filter(|port| Port::from(*port) != host_port(&group.host))
             .collect()
@@ -147,7 +154,7 @@ impl ManagerSigns {
                 let sign = Sign::from_flow(flow);
                 let is_fan_out = matches!(sign, Some(Sign::FanOut | Sign::FanOutWithoutTag));
                 sign.is_some_and(|sign| !self.has(sign))
-                    || (is_fan_out && outputs(flow).any(|port| !self.includes(port)))
+                    || (is_fan_out && outputs(flow).any(|port| !self.fan_out_includes(port)))
             }
             FlowEvent::Paused | FlowEvent::Resumed => false,
         }

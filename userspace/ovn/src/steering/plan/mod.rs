@@ -1,6 +1,9 @@
 //! Computes the flows, port flags and static FDB entry that a bridge should have. Planning is a
 //! pure function of the bridge group and the feature gates, and covers both settings of the
 //! OKEP-6691 `disable-udn-arp-ndp-flood` gate.
+//!
+//! That gate turns on steering: ARP and NDP go to one gateway router, the source, instead of also
+//! being copied to all the others, its followers.
 
 mod adapt;
 mod bridge_plan;
@@ -40,7 +43,7 @@ pub use lease_flows::{BROADCAST_LEASE, RESOLVER_LEASE, renewal};
 #[doc(hidden)]
 pub use manager_signs::ManagerSigns;
 pub use no_flood::{PortChanges, port_changes};
-pub use other_programs::{awaits_manager, foreign_gate, is_steered_by_others, manager_flows};
+pub use other_programs::{awaits_manager, conflicting_flows, is_steered_by_others, manager_flows};
 #[doc(hidden)]
 pub use packet_in_meters::RESOLVER_CONTROLLER_ID;
 pub use packet_in_meters::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS};
@@ -69,10 +72,10 @@ use crate::{
 /// With steering off in `gates` and [`Install::Overlay`], the plan is empty.
 #[must_use]
 pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
-    let is_default = fan_out::is_default(group);
+    let has_default_network = fan_out::has_default_network(group);
     let is_steered = gates.steering();
     let empty = BridgePlan {
-        shares_no_flood: is_default,
+        shares_no_flood: has_default_network,
         ..BridgePlan::empty(&group.bridge)
     };
     if !is_steered && install == Install::Overlay {
@@ -86,12 +89,12 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     let mut flows = Vec::new();
     if is_steered {
         for port in &ingress {
-            flows.extend(steering_flows::steering(group, port));
+            flows.extend(steering_flows::unicast_flows(group, port));
         }
-        flows.extend(steering_flows::from_inside(group));
+        flows.extend(steering_flows::host_arp_flow(group));
         flows.extend(request_flows::request_flows(group));
         for port in &ingress {
-            flows.extend(steering_flows::shadows(group, port));
+            flows.extend(steering_flows::shadow_flows(group, port));
         }
     } else {
         flows.extend(fan_out::fan_out(group, &followers));
@@ -103,17 +106,17 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     }
 
     // Without steering, routers on a dedicated uplink bridge rely on flooding to receive multicast.
-    let (no_flood, flood) = if is_steered || is_default {
+    let (no_flood, flood) = if is_steered || has_default_network {
         (followers, BTreeSet::from([source]))
     } else {
-        Default::default()
+        (BTreeSet::new(), BTreeSet::new())
     };
     BridgePlan {
         flows,
         no_flood,
         flood,
         static_fdb: Some(static_fdb(group)),
-        services: is_steered.then(|| ServiceScope::of(group)),
+        services: is_steered.then(|| ServiceScope::from_group(group)),
         ..empty
     }
 }
@@ -144,8 +147,9 @@ fn ingress_ports(group: &BridgeGroup) -> Vec<&IngressPort> {
 /// [`FlowChanges::foreign`].
 #[must_use]
 pub fn diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
-    // A lasting flow can coexist with a foreign flow that has the same match. The later of the two
-    // wins, so sort ours first.
+    // Our lasting flows, which survive ovnkube-node's `replace-flows`, can coexist with a foreign
+    // flow that has the same match. `openflow::diff` only considers the later of the two, so sort
+    // ours first to have the foreign one reported.
     let mut installed: Vec<&Flow> = installed.iter().map(|entry| &entry.flow).collect();
     installed.sort_by_key(|flow| flow.cookie != COOKIE);
     let mut changes = openflow::diff(COOKIE, desired, installed);

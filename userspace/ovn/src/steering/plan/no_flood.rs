@@ -18,22 +18,22 @@ pub struct PortChanges {
 /// ignored.
 #[must_use]
 pub fn port_changes(plan: &BridgePlan, ports: &[PortDescription]) -> PortChanges {
-    let flags: BTreeMap<OfPort, bool> = ports
+    let current_flags: BTreeMap<OfPort, bool> = ports
         .iter()
         .map(|port| (port.ofport, port.no_flood))
         .collect();
-    let wanted = plan
+    let planned_flags = plan
         .no_flood
         .iter()
         .map(|port| (*port, true))
         .chain(plan.flood.iter().map(|port| (*port, false)));
 
     let mut changes = PortChanges::default();
-    for (port, want) in wanted {
-        match flags.get(&port) {
-            Some(flag) if *flag == want => {}
+    for (port, no_flood) in planned_flags {
+        match current_flags.get(&port) {
+            Some(flag) if *flag == no_flood => {}
             Some(_) => {
-                changes.no_flood.insert(port, want);
+                changes.no_flood.insert(port, no_flood);
             }
             None => changes.missing.push(port),
         }

@@ -1,5 +1,7 @@
 //! Inspects flows installed by other programs to detect whether a bridge has a manager, is still
 //! waiting for one, or is already being steered.
+//!
+//! A manager is the program that owns the bridge's flow table, normally ovnkube-node.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +57,7 @@ pub fn is_steered_by_others(installed: &[InstalledFlow]) -> bool {
 /// excluding the catch-all. They indicate that another program is steering the bridge, and
 /// installing our flows would overwrite them.
 #[must_use]
-pub fn foreign_gate(plan: &BridgePlan, installed: &[InstalledFlow]) -> Vec<String> {
+pub fn conflicting_flows(plan: &BridgePlan, installed: &[InstalledFlow]) -> Vec<String> {
     let foreign = diff(&plan.flows, installed).foreign;
     foreign.iter().map(ToString::to_string).collect()
 }

@@ -14,6 +14,9 @@
 //! table 58  packet-out from the agent                               learn a lease
 //! ```
 //!
+//! A lease is a learnt flow that expires unless the agent renews it. It marks each frame that it
+//! matches, so that the next table can check whether the lease is held.
+//!
 //! None of the planned flows refer to a specific follower, so the flow count is independent of the
 //! number of networks.
 
@@ -25,7 +28,7 @@ use super::{
         BROADCAST_METER, CONTROLLER_ID, RELAYED_BYTES, RESOLVER_CONTROLLER_ID, packet_in,
     },
     steering_flows::{
-        ARP_REQUEST, NEIGHBOR_SOLICITATION, REPLIES_TABLE, arp, arriving, flow, icmpv6,
+        ARP_REQUEST, NEIGHBOR_SOLICITATION, REPLIES_TABLE, arp, flow, icmpv6, ingress_match,
     },
 };
 use crate::{
@@ -36,8 +39,15 @@ use crate::{
 
 /// The priority for follower requests, just above the flows that shadow the fan-out.
 const FOLLOWER_PRIORITY: u16 = 14;
+/// The priority for requests from [`exempt_ports`].
 const EXEMPT_PRIORITY: u16 = 15;
+/// The priority for broadcast ARP requests from the uplink.
 const BROADCAST_PRIORITY: u16 = 16;
+
+/// The priority in [`REQUESTS_TABLE`] for frames that the lease has marked.
+const LEASE_HELD_PRIORITY: u16 = 2;
+/// The priority of the other planned flows outside table 0.
+const BASE_PRIORITY: u16 = 1;
 
 /// The hard timeout for learnt reply flows, in seconds. It must exceed the datapath's `max-idle`
 /// (10 s), because a repeated request only renews the flow once the previous request's datapath
@@ -50,7 +60,7 @@ const REPLIES_COOKIE: Cookie = Cookie::own([0; 4]);
 #[doc(hidden)]
 pub const BYPASS_TIMEOUT: u16 = 60;
 /// One higher than the priority of a learnt flow.
-const ABOVE_LEASE: u16 = 0x8001;
+const ABOVE_LEASE_PRIORITY: u16 = 0x8001;
 
 pub(super) const REQUESTS_TABLE: u8 = 55;
 pub(super) const BROADCASTS_TABLE: u8 = 57;
@@ -80,8 +90,8 @@ pub(super) fn request_flows(group: &BridgeGroup) -> Vec<Flow> {
 /// Follower requests are recognised by having the shared MAC as their source address. Requests from
 /// the source router, the host and the ingress ports are exempt and just use `NORMAL`. Ingress
 /// ports need the exemption because external hosts can spoof the shared MAC.
-fn node_request_flows(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow> {
-    let from = |in_port| Match {
+fn node_request_flows(group: &BridgeGroup, request_kind: Request, matches: &Match) -> Vec<Flow> {
+    let from_shared_mac = |in_port| Match {
         in_port,
         dl_src: Some(group.bridge_mac),
         ..matches.clone()
@@ -92,7 +102,7 @@ fn node_request_flows(group: &BridgeGroup, request: Request, matches: &Match) ->
         max_len: RELAYED_BYTES,
     };
     let learn = Action::Learn(LearnReply {
-        request,
+        request: request_kind,
         table: REPLIES_TABLE,
         cookie: REPLIES_COOKIE,
         hard_timeout: REPLY_TIMEOUT,
@@ -102,17 +112,27 @@ fn node_request_flows(group: &BridgeGroup, request: Request, matches: &Match) ->
     // all waiting followers even without the lease.
     let without_lease = vec![learn, to_agent(CONTROLLER_ID), Action::Normal];
     let mut flows = vec![
-        flow(FOLLOWER_PRIORITY, from(None), to_tables.into()),
-        in_table(
+        flow(FOLLOWER_PRIORITY, from_shared_mac(None), to_tables.into()),
+        flow_in_table(
             REQUESTS_TABLE,
-            2,
-            Lease::held(matches.clone()),
+            LEASE_HELD_PRIORITY,
+            Lease::match_while_held(matches.clone()),
             vec![to_agent(RESOLVER_CONTROLLER_ID)],
         ),
-        in_table(REQUESTS_TABLE, 1, matches.clone(), without_lease),
+        flow_in_table(
+            REQUESTS_TABLE,
+            BASE_PRIORITY,
+            matches.clone(),
+            without_lease,
+        ),
     ];
-    let exempt = exempt_ports(group).into_iter();
-    flows.extend(exempt.map(|port| flow(EXEMPT_PRIORITY, from(Some(port)), vec![Action::Normal])));
+    for port in exempt_ports(group) {
+        flows.push(flow(
+            EXEMPT_PRIORITY,
+            from_shared_mac(Some(port)),
+            vec![Action::Normal],
+        ));
+    }
     flows
 }
 
@@ -133,7 +153,7 @@ pub fn flood_bypass(port: OfPort) -> Flow {
     Flow {
         cookie: RESOLVER_LEASE.cookie,
         table: RESOLVER_LEASE.table,
-        priority: ABOVE_LEASE,
+        priority: ABOVE_LEASE_PRIORITY,
         matches: icmpv6(&from_port, NEIGHBOR_SOLICITATION),
         actions: vec![copy, Action::Normal, ExtraAction::Exit.into()],
     }
@@ -156,30 +176,37 @@ fn exempt_ports(group: &BridgeGroup) -> BTreeSet<Port> {
 fn broadcast_flows(group: &BridgeGroup) -> [Flow; 3] {
     let request = Match {
         arp_op: Some(ARP_REQUEST),
-        ..arp(&arriving(group, &group.uplink, Mac::BROADCAST))
+        ..arp(&ingress_match(group, &group.uplink, Mac::BROADCAST))
     };
     // `NORMAL` must be last. If its flood exhausts the resubmit limit, any further resubmit would
     // drop the frame for every receiver. Cloning stops the lease mark from leaking to those
     // receivers.
     let to_agent = ExtraAction::CloneResubmits([BROADCAST_LEASE.table, BROADCASTS_TABLE]);
     let actions = vec![to_agent.into(), Action::Normal];
-    let held = Lease::held(arp(&Match::default()));
+    let held = Lease::match_while_held(arp(&Match::default()));
     [
         flow(BROADCAST_PRIORITY, request, actions),
-        in_table(BROADCASTS_TABLE, 1, held, vec![packet_in(BROADCAST_METER)]),
+        flow_in_table(
+            BROADCASTS_TABLE,
+            BASE_PRIORITY,
+            held,
+            vec![packet_in(BROADCAST_METER)],
+        ),
         renewal_flow(BROADCAST_LEASE),
     ]
 }
 
+/// Builds the flow that learns `lease` from the agent's renewal frame, whose ARP opcode is the
+/// lease's table number.
 fn renewal_flow(lease: Lease) -> Flow {
     let matches = Match {
         arp_op: Some(lease.table.into()),
         ..arp(&Match::default())
     };
-    in_table(RENEWAL_TABLE, 1, matches, vec![lease.into()])
+    flow_in_table(RENEWAL_TABLE, BASE_PRIORITY, matches, vec![lease.into()])
 }
 
-fn in_table(table: u8, priority: u16, matches: Match, actions: Vec<Action>) -> Flow {
+fn flow_in_table(table: u8, priority: u16, matches: Match, actions: Vec<Action>) -> Flow {
     Flow {
         table,
         ..flow(priority, matches, actions)

@@ -45,7 +45,7 @@ pub struct ServiceFlows {
 impl ServiceFlows {
     /// All desired flows: `planned`, followed by the flows for service addresses.
     #[must_use]
-    pub fn after(&self, planned: &[Flow]) -> Vec<Flow> {
+    pub fn appended_to(&self, planned: &[Flow]) -> Vec<Flow> {
         [planned, &self.flows].concat()
     }
 }
@@ -62,52 +62,55 @@ impl BridgePlan {
         let Some(scope) = self.services else {
             return ServiceFlows::default();
         };
-        let flows = || installed.iter().map(|entry| &entry.flow);
-        let (ours, others): (Vec<&Flow>, Vec<&Flow>) = flows()
+
+        // Find out what is already installed at the priorities that our overrides use.
+        let installed_flows = || installed.iter().map(|entry| &entry.flow);
+        let (ours, others): (Vec<&Flow>, Vec<&Flow>) = installed_flows()
             .filter(|flow| scope.contains(flow) && is_service_priority(flow.priority))
             .partition(|flow| flow.cookie == COOKIE);
-        let ours: BTreeSet<IpAddr> = ours
+        let covered_addresses: BTreeSet<IpAddr> = ours
             .iter()
             .filter_map(|flow| target(&flow.matches))
             .collect();
-        let others: BTreeSet<_> = others
+        let foreign_targets: BTreeSet<_> = others
             .iter()
             .map(|flow| (flow.matches.protocol, target(&flow.matches)))
             .collect();
 
+        // Select the bypass flows to override, and remove the followers from their outputs.
         let is_follower =
             |port: &Port| matches!(port, Port::Number(number) if self.no_flood.contains(number));
         let mut by_address = BTreeMap::new();
-        for their_flow in flows().filter(|flow| scope.depends_on(flow)) {
-            let Some(mut bypass) = scope.parse_bypass(their_flow) else {
+        for manager_flow in installed_flows().filter(|flow| scope.depends_on(flow)) {
+            let Some(mut bypass) = scope.parse_bypass(manager_flow) else {
                 continue;
             };
-            let overlaps = |target| others.contains(&(bypass.matches.protocol, target));
-            if bypass.ports.iter().any(is_follower)
-                && !overlaps(None)
-                && !overlaps(Some(bypass.address))
-            {
+            let protocol = bypass.matches.protocol;
+            // A foreign flow without a target matches every address.
+            let overlaps_foreign_flow = foreign_targets.contains(&(protocol, None))
+                || foreign_targets.contains(&(protocol, Some(bypass.address)));
+            if bypass.ports.iter().any(is_follower) && !overlaps_foreign_flow {
                 bypass.ports.retain(|port| !is_follower(port));
                 // Addresses that already have our flows sort first.
-                let is_new = !ours.contains(&bypass.address);
+                let is_new = !covered_addresses.contains(&bypass.address);
                 by_address.insert((is_new, bypass.address), bypass);
             }
         }
 
-        let addresses = by_address.len().min(MAX_SERVICE_ADDRESSES);
-        let chosen = by_address.values().take(addresses);
-        let bypassed = chosen
+        let address_count = by_address.len().min(MAX_SERVICE_ADDRESSES);
+        let chosen = by_address.values().take(address_count);
+        let omitting_source = chosen
             .clone()
             .filter(|bypass| !bypass.ports.contains(&scope.source.into()));
         let mut flows: Vec<Flow> = chosen
-            .flat_map(|bypass| bypass.flows(scope.source))
+            .flat_map(|bypass| bypass.override_flows(scope.source))
             .collect();
         flows.sort_by_cached_key(Flow::key);
         ServiceFlows {
             flows,
-            addresses,
-            over_max: by_address.len() - addresses,
-            bypassed: bypassed.map(|bypass| bypass.address).collect(),
+            addresses: address_count,
+            over_max: by_address.len() - address_count,
+            bypassed: omitting_source.map(|bypass| bypass.address).collect(),
         }
     }
 }
@@ -115,8 +118,8 @@ impl BridgePlan {
 impl ServiceScope {
     /// Parses an ARP bypass flow. `None` if it has a field or an action that ovnkube-node does not
     /// write.
-    fn parse_bypass(self, their_flow: &Flow) -> Option<Bypass> {
-        let address = target(&their_flow.matches)?;
+    fn parse_bypass(self, manager_flow: &Flow) -> Option<Bypass> {
+        let address = target(&manager_flow.matches)?;
         let from_uplink = Match {
             in_port: Some(self.uplink.into()),
             dl_vlan: self.vlan,
@@ -136,15 +139,15 @@ impl ServiceScope {
 
         // Our flow can omit the ICMPv6 code, because Open vSwitch only parses the target when the
         // code is 0.
-        let mut their_matches = their_flow.matches.clone();
-        their_matches
+        let mut manager_matches = manager_flow.matches.clone();
+        manager_matches
             .other
             .retain(|field| !matches!(&**field, "icmp_code=0" | "icmpv6_code=0"));
-        if their_flow.priority != BYPASS_PRIORITY || their_matches != matches {
+        if manager_flow.priority != BYPASS_PRIORITY || manager_matches != matches {
             return None;
         }
 
-        let (pops_vlan, outputs) = match their_flow.actions.as_slice() {
+        let (pops_vlan, outputs) = match manager_flow.actions.as_slice() {
             [Action::PopVlan, outputs @ ..] if self.vlan.is_some() => (true, outputs),
             outputs => (false, outputs),
         };
@@ -177,11 +180,12 @@ impl Bypass {
     /// A gratuitous request moves the address to a new MAC, so it must reach the source even if the
     /// bypass flow omits it. Otherwise the mirror would keep copying the old MAC to the followers.
     /// The source's copy must keep its VLAN tag.
-    fn flows(&self, source: OfPort) -> impl Iterator<Item = Flow> {
-        let actions = |first: Option<Port>| {
-            let others = self.ports.iter().filter(|port| Some(**port) != first);
+    fn override_flows(&self, source: OfPort) -> impl Iterator<Item = Flow> {
+        // `tagged_port` receives its copy before the VLAN tag is popped.
+        let actions = |tagged_port: Option<Port>| {
+            let others = self.ports.iter().filter(|port| Some(**port) != tagged_port);
             let mut actions = vec![packet_in(BROADCAST_METER)];
-            if let Some(port) = first {
+            if let Some(port) = tagged_port {
                 actions.push(Action::Output(port));
             }
             if self.pops_vlan {

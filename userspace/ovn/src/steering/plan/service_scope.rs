@@ -1,5 +1,8 @@
 //! Identifies the flows on a bridge that handle ARP and NS for service addresses, including both
 //! ovnkube-node's bypass flows and our overrides.
+//!
+//! A bypass flow outputs requests for a service's address to nearly every port. Our override does
+//! the same but skips the followers.
 
 use std::net::IpAddr;
 
@@ -44,7 +47,7 @@ impl ServiceScope {
     /// The scope of a group, whether or not it is steered.
     #[doc(hidden)]
     #[must_use]
-    pub const fn of(group: &BridgeGroup) -> Self {
+    pub const fn from_group(group: &BridgeGroup) -> Self {
         Self {
             uplink: group.uplink.ofport,
             source: group.source.ofport,
@@ -98,6 +101,8 @@ impl ServiceScope {
         ]
     }
 
+    /// Whether `flow` matches ARP or ICMPv6 from the uplink in table 0, in one of the group's IP
+    /// families.
     pub(super) fn contains(self, flow: &Flow) -> bool {
         flow.table == 0
             && flow.matches.in_port == Some(self.uplink.into())

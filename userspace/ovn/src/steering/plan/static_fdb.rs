@@ -10,7 +10,7 @@ use crate::{ids::Mac, openflow::Port};
 pub struct StaticFdb {
     /// The port name, or the bridge name for `LOCAL`.
     pub port: Arc<str>,
-    /// The same port as it appears in FDB entries.
+    /// The OpenFlow number of `port` (or `LOCAL`), which is how FDB listings identify it.
     pub leads_to: Port,
     /// The VLAN ID, or 0 if untagged.
     pub vlan: u16,

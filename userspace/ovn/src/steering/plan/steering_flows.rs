@@ -1,5 +1,8 @@
 //! Builds the OKEP-6691 steering flows, which deliver incoming ARP and NDP to the source instead of
 //! every router when the feature gate is on.
+//!
+//! The source is the one gateway router that learns neighbours for a bridge, and the followers are
+//! all the others. Ingress ports are the uplink and any secondary localnet ports.
 
 use super::{
     COOKIE,
@@ -15,13 +18,14 @@ use crate::{
 /// conntrack (50) and the service ARP bypass flows (110).
 pub const STEERING_PRIORITY: u16 = 52;
 
-/// The priority of [`shadows`]. It is directly above OVN-Kubernetes' fan-out of broadcast ARP and
-/// multicast NA (11) and its filter for the node's addresses (12), so that only these are shadowed.
+/// The priority of [`shadow_flows`]. It is directly above OVN-Kubernetes' fan-out of broadcast ARP
+/// and multicast NA (11) and its filter for the node's addresses (12), so that only these are
+/// shadowed.
 pub(super) const SHADOW_PRIORITY: u16 = 13;
 
-/// The priority of [`from_inside`]. It must be above the request flows, which would otherwise stop
-/// the host's unicast requests from reaching the source.
-const INSIDE_PRIORITY: u16 = 16;
+/// The priority of [`host_arp_flow`]. It must be above the request flows, which would otherwise
+/// stop the host's unicast requests from reaching the source.
+const HOST_ARP_PRIORITY: u16 = 16;
 
 /// The table for learnt flows that direct a reply back to the requesting router. OVN-Kubernetes
 /// only uses tables up to 11.
@@ -75,7 +79,7 @@ pub(super) fn icmpv6(matches: &Match, icmpv6_type: u8) -> Match {
 }
 
 /// Matches frames for `dl_dst` that arrive on an ingress port in the gateway VLAN.
-pub(super) fn arriving(group: &BridgeGroup, ingress: &IngressPort, dl_dst: Mac) -> Match {
+pub(super) fn ingress_match(group: &BridgeGroup, ingress: &IngressPort, dl_dst: Mac) -> Match {
     Match {
         in_port: Some(ingress.ofport.into()),
         dl_vlan: group.gateway_vlan,
@@ -105,16 +109,19 @@ pub(crate) const fn is_for_followers(action: &Action) -> bool {
 /// Builds the flows that steer ARP, NS, NA and RA addressed to the shared MAC on one ingress port.
 /// Frames are sent to the source and to `NORMAL`, which learns the sender and delivers to the host.
 /// Everything except RAs is also sent to waiting followers.
-pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Iterator<Item = Flow> {
-    let to_bridge = arriving(group, ingress, group.bridge_mac);
+pub(super) fn unicast_flows(
+    group: &BridgeGroup,
+    ingress: &IngressPort,
+) -> impl Iterator<Item = Flow> {
+    let to_shared_mac = ingress_match(group, ingress, group.bridge_mac);
     let source = Action::Output(group.source.ofport.into());
     let mut steered = Vec::new();
     if group.ipv4 {
-        steered.push(arp(&to_bridge));
+        steered.push(arp(&to_shared_mac));
     }
     if group.ipv6 {
         for icmpv6_type in STEERED_ICMPV6_TYPES {
-            steered.push(icmpv6(&to_bridge, icmpv6_type));
+            steered.push(icmpv6(&to_shared_mac, icmpv6_type));
         }
     }
 
@@ -132,18 +139,18 @@ pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Itera
 /// Steers ARP for the shared MAC that arrives on non-ingress ports, which is mostly replies from
 /// the host. Returns `None` if IPv4 is disabled. NDP does not need an equivalent, because
 /// ovnkube-node sends the host's NAs to `NORMAL`.
-pub(super) fn from_inside(group: &BridgeGroup) -> Option<Flow> {
+pub(super) fn host_arp_flow(group: &BridgeGroup) -> Option<Flow> {
     if !group.ipv4 {
         return None;
     }
-    let to_bridge = Match {
+    let to_shared_mac = Match {
         dl_vlan: group.gateway_vlan,
         dl_dst: Some(group.bridge_mac),
         ..Match::default()
     };
     let mut actions = to_followers(UNICAST_METER);
     actions.extend([Action::Output(group.source.ofport.into()), Action::Normal]);
-    Some(flow(INSIDE_PRIORITY, arp(&to_bridge), actions))
+    Some(flow(HOST_ARP_PRIORITY, arp(&to_shared_mac), actions))
 }
 
 /// Builds the flows that shadow the OVN-Kubernetes fan-out of broadcast ARP and multicast NA on one
@@ -153,8 +160,11 @@ pub(super) fn from_inside(group: &BridgeGroup) -> Option<Flow> {
 /// A multicast NS for the node's address still hits the priority 12 flow, which outputs to the
 /// source and `NORMAL`. As without neighsteer, one router receives two copies regardless of the
 /// number of followers. All other multicast NDP falls through to the catch-all.
-pub(super) fn shadows(group: &BridgeGroup, ingress: &IngressPort) -> impl Iterator<Item = Flow> {
-    announcements(group, ingress).map(|matches| {
+pub(super) fn shadow_flows(
+    group: &BridgeGroup,
+    ingress: &IngressPort,
+) -> impl Iterator<Item = Flow> {
+    announcement_matches(group, ingress).map(|matches| {
         let mut actions = to_followers(BROADCAST_METER);
         actions.push(Action::Normal);
         flow(SHADOW_PRIORITY, matches, actions)
@@ -162,17 +172,20 @@ pub(super) fn shadows(group: &BridgeGroup, ingress: &IngressPort) -> impl Iterat
 }
 
 /// The matches for broadcast ARP and multicast NA on one ingress port, for the group's IP families.
-pub(super) fn announcements(
+pub(super) fn announcement_matches(
     group: &BridgeGroup,
     ingress: &IngressPort,
 ) -> impl Iterator<Item = Match> + use<> {
-    let to_all = |mac| arriving(group, ingress, mac);
+    let addressed_to = |mac| ingress_match(group, ingress, mac);
     let mut matches = Vec::new();
     if group.ipv4 {
-        matches.push(arp(&to_all(Mac::BROADCAST)));
+        matches.push(arp(&addressed_to(Mac::BROADCAST)));
     }
     if group.ipv6 {
-        matches.push(icmpv6(&to_all(Mac::ALL_NODES), NEIGHBOR_ADVERTISEMENT));
+        matches.push(icmpv6(
+            &addressed_to(Mac::ALL_NODES),
+            NEIGHBOR_ADVERTISEMENT,
+        ));
     }
     matches.into_iter()
 }

@@ -28,8 +28,8 @@ use crate::openflow::{Action, Cookie, ExtraAction, Flow, Match};
 #[doc(hidden)]
 pub const LEASE_COOKIE: Cookie = Cookie::own(*b"leas");
 
-/// The lease's idle timeout in seconds, long enough to survive a handover.
-const TIMEOUT: u16 = 3;
+/// The lease's idle timeout in seconds, long enough to survive a handover to a new agent.
+const IDLE_TIMEOUT_S: u16 = 3;
 const SPACER_TABLE: u8 = 59;
 /// The ARP opcode in renewal frames. Opcode 59 is taken by a flow in 0.4.0.
 const RENEWAL_OPCODE: u8 = 58;
@@ -41,11 +41,13 @@ const OWNED_FLOWS: [(u8, Cookie); 6] = [
     (REQUESTS_TABLE, COOKIE),
     (BROADCASTS_TABLE, COOKIE),
     (RENEWAL_TABLE, COOKIE),
+    // The overrides that mask the fallback flows while the agent runs.
     (0, OVERRIDE_COOKIE),
     (1, OVERRIDE_COOKIE),
 ];
 
-/// The steering lease.
+/// Builds the steering lease. It passes the renewal frame on to the spacer and exits, so the `Owns`
+/// actions never run and only declare which flows are deleted with the lease.
 #[doc(hidden)]
 #[must_use]
 pub fn steering_lease_flow() -> Flow {
@@ -53,12 +55,15 @@ pub fn steering_lease_flow() -> Flow {
     for (table, cookie) in OWNED_FLOWS {
         actions.push(ExtraAction::Owns(table, cookie).into());
     }
-    flow(RENEWAL_TABLE, actions)
+    renewable_flow(RENEWAL_TABLE, actions)
 }
 
 /// The lease and its spacer, in the order in which a bundle must add them.
 pub(super) fn lease_and_spacer() -> [Flow; 2] {
-    [steering_lease_flow(), flow(SPACER_TABLE, Vec::new())]
+    [
+        steering_lease_flow(),
+        renewable_flow(SPACER_TABLE, Vec::new()),
+    ]
 }
 
 /// Returns the table and frame for a packet-out that renews the lease and its spacer.
@@ -68,18 +73,20 @@ pub fn steering_renewal() -> (u8, [u8; 42]) {
     (RENEWAL_TABLE, renewal_frame(RENEWAL_OPCODE))
 }
 
-/// The idle timeout of a lasting flow, in seconds; 0 for none.
+/// The idle timeout to install `flow` with, in seconds. Only leases and spacers have one, and
+/// other flows get 0, meaning none.
 #[doc(hidden)]
 #[must_use]
 pub fn idle_timeout(flow: &Flow) -> u16 {
     if flow.cookie == LEASE_COOKIE {
-        TIMEOUT
+        IDLE_TIMEOUT_S
     } else {
         0
     }
 }
 
-fn flow(table: u8, actions: Vec<Action>) -> Flow {
+/// Builds a flow that matches the renewal frame, so that each renewal resets its idle timer.
+fn renewable_flow(table: u8, actions: Vec<Action>) -> Flow {
     Flow {
         cookie: LEASE_COOKIE,
         table,

@@ -1,5 +1,8 @@
 //! Starts a redirect when a neighbour announces a new MAC, and removes it once the routers have
 //! caught up or it times out. Also enforces the limits on redirect count and flapping.
+//!
+//! A redirect rewrites a neighbour's old MACs (`from`) to its new one (`to`) in the routers'
+//! packets, until their `MAC_Binding` rows are updated.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -27,10 +30,10 @@ pub(super) const MAX_HOST_REDIRECTS: usize = 48;
 const MAX_OLD_MACS: usize = 4;
 /// The maximum number of addresses whose MAC changes are tracked. Once it is reached, an untracked
 /// address is only redirected if it is a next hop.
-pub(super) const MAX_MOVERS: usize = 1_024;
-/// How many times an address may change MAC within [`WINDOW_MS`] and still be redirected.
+pub(super) const MAX_TRACKED_ADDRESSES: usize = 1_024;
+/// How many times an address may change MAC within [`FLAP_WINDOW_MS`] and still be redirected.
 const MAX_MOVES: usize = 3;
-const WINDOW_MS: u64 = 60_000;
+const FLAP_WINDOW_MS: u64 = 60_000;
 /// How long to keep a redirect after the last announcement if OVN does not learn the new MAC.
 pub(super) const UNCONFIRMED_MS: u64 = 10_000;
 /// The maximum lifetime of a redirect.
@@ -74,13 +77,14 @@ impl ActiveRedirect {
         // An unexpected MAC means that OVN learnt from a frame that did not trigger a packet-in.
         let previous = mem::replace(&mut self.source_mac, rows.source);
         let is_unexpected = |mac: Mac| mac != *to && !self.earlier_macs.contains(&mac);
-        if rows.is_static
-            || (previous != rows.source && rows.source.is_some_and(is_unexpected))
-            || rows.macs.iter().any(|mac| mac != to && !from.contains(mac))
-        {
+        let has_source_changed = previous != rows.source;
+        let source_learnt_other_mac = has_source_changed && rows.source.is_some_and(is_unexpected);
+        let has_unrelated_row = rows.macs.iter().any(|mac| mac != to && !from.contains(mac));
+        if rows.is_static || source_learnt_other_mac || has_unrelated_row {
             return Some(End::Superseded);
         }
-        if previous != rows.source && rows.source == Some(*to) {
+
+        if has_source_changed && rows.source == Some(*to) {
             self.earlier_macs.clear();
         }
         self.is_confirmed = match rows.source {
@@ -93,6 +97,7 @@ impl ActiveRedirect {
         }
 
         if self.idle_readings >= IDLE_READINGS {
+            // Every router has switched to the new MAC.
             return Some(End::Followed);
         }
         if now >= self.deadline() {
@@ -118,7 +123,7 @@ impl Moves {
     fn count(&self, now: Millis) -> usize {
         self.0
             .iter()
-            .filter(|at| now.since(**at) < WINDOW_MS)
+            .filter(|at| now.since(**at) < FLAP_WINDOW_MS)
             .count()
     }
 }
@@ -137,28 +142,31 @@ pub struct Redirects {
 
 impl Redirects {
     /// Starts redirects for `announcements`, removes finished ones, and returns an event for each
-    /// change. `announcements` must be in arrival order, and `rows` looks up the routers' current
-    /// bindings for an address.
+    /// change. `announcements` must be in arrival order, and `lookup_rows` returns the routers'
+    /// current bindings for an address.
     ///
     /// This must also be called when the rows or the group change, after
-    /// [`count_packets`](Self::count_packets), and at [`next_deadline`](Self::next_deadline).
+    /// [`on_counter_reading`](Self::on_counter_reading), and at
+    /// [`next_deadline`](Self::next_deadline).
     pub fn update(
         &mut self,
         group: &BridgeGroup,
         routing: &Routing,
         announcements: &[Announcement],
-        rows: impl Fn(IpAddr) -> Bindings,
+        lookup_rows: impl Fn(IpAddr) -> Bindings,
         now: Millis,
     ) -> Vec<Event> {
         if announcements.is_empty() && self.active.is_empty() {
             return Vec::new();
         }
 
-        let gateway = Gateway::of(group);
+        let gateway = Gateway::for_group(group);
         let mut events = Vec::new();
+
+        // Remove the redirects that have finished.
         self.active.retain(|ip, active| {
             let end = if gateway.role(*ip).is_neighbor() {
-                active.update(&rows(*ip), now)
+                active.update(&lookup_rows(*ip), now)
             } else {
                 Some(End::Withdrawn)
             };
@@ -168,6 +176,7 @@ impl Redirects {
             end.is_none()
         });
 
+        // Start a redirect for each announced MAC change.
         let is_next_hop = |ip| group.on_link.is_next_hop(ip) || routing.is_next_hop(ip);
         self.next_hops.retain(|ip, _| is_next_hop(*ip));
         let mut started = BTreeSet::new();
@@ -179,7 +188,7 @@ impl Redirects {
             if is_next_hop(ip) {
                 self.next_hops.insert(ip, (mac, now));
             }
-            match self.on_announcement(group, ip, mac, &rows, now) {
+            match self.on_announcement(group, ip, mac, &lookup_rows, now) {
                 Outcome::Unchanged => {}
                 Outcome::Started => {
                     started.insert(ip);
@@ -193,7 +202,7 @@ impl Redirects {
             }
         }
 
-        self.update_routed(group, &gateway, routing, &rows, now);
+        self.update_routed(group, &gateway, routing, &lookup_rows, now);
         let started = started.iter().filter_map(|ip| self.active.get(ip));
         events.extend(started.map(|active| Event {
             redirect: active.redirect.clone(),
@@ -202,12 +211,13 @@ impl Redirects {
         events
     }
 
+    /// Starts or replaces the redirect for `ip`, if a router may be using a MAC other than `mac`.
     fn on_announcement(
         &mut self,
         group: &BridgeGroup,
         ip: IpAddr,
         mac: Mac,
-        rows: impl Fn(IpAddr) -> Bindings,
+        lookup_rows: impl Fn(IpAddr) -> Bindings,
         now: Millis,
     ) -> Outcome {
         let mut from = BTreeSet::new();
@@ -223,7 +233,7 @@ impl Redirects {
             from.extend(active.redirect.from.iter().chain([&active.redirect.to]));
         }
 
-        let rows = rows(ip);
+        let rows = lookup_rows(ip);
         from.extend(&rows.macs);
         from.remove(&mac);
         if from.is_empty() || rows.is_static {
@@ -234,15 +244,16 @@ impl Redirects {
         if !self.admit_move(ip, is_next_hop, now) {
             return Outcome::Skipped(End::Flapping);
         }
-        let is_host_mac =
+
+        let is_usable_mac =
             |mac: &Mac| !mac.is_multicast() && !mac.is_zero() && *mac != group.bridge_mac;
         let others = || self.active.keys().filter(|other| **other != ip);
         let hosts = others().filter(|other| !group.on_link.is_next_hop(**other));
-        if !from.iter().chain([&mac]).all(is_host_mac)
-            || from.len() > MAX_OLD_MACS
-            || others().count() >= MAX_REDIRECTS
-            || (!is_next_hop && hosts.count() >= MAX_HOST_REDIRECTS)
-        {
+        let are_macs_usable = from.iter().chain([&mac]).all(is_usable_mac);
+        let is_full = others().count() >= MAX_REDIRECTS
+            || (!is_next_hop && hosts.count() >= MAX_HOST_REDIRECTS);
+        if !are_macs_usable || from.len() > MAX_OLD_MACS || is_full {
+            // An existing redirect would now point to an outdated MAC, so it ends too.
             return Outcome::Skipped(End::Superseded);
         }
 
@@ -261,19 +272,20 @@ impl Redirects {
             has_old_rows: true,
             idle_readings: 0,
         };
+        // Called only to initialise the flags from the current rows.
         active.update(&rows, now);
         self.active.insert(ip, active);
         self.started += 1;
         Outcome::Started
     }
 
-    /// Records a MAC change and returns whether it is within the `MAX_MOVES` and `MAX_MOVERS`
-    /// limits. Rejected changes are recorded too, so a disputed address is not redirected until it
-    /// stabilises.
+    /// Records a MAC change and returns whether it is within the `MAX_MOVES` and
+    /// `MAX_TRACKED_ADDRESSES` limits. Rejected changes are recorded too, so a disputed address is
+    /// not redirected until it stabilises.
     fn admit_move(&mut self, ip: IpAddr, is_next_hop: bool, now: Millis) -> bool {
         if !self.moves.contains_key(&ip) {
             self.moves.retain(|_, moves| moves.count(now) > 0);
-            if self.moves.len() >= MAX_MOVERS && !is_next_hop {
+            if self.moves.len() >= MAX_TRACKED_ADDRESSES && !is_next_hop {
                 return false;
             }
         }
@@ -282,7 +294,8 @@ impl Redirects {
         moves.count(now) <= MAX_MOVES
     }
 
-    /// Recomputes `routed` for every redirect.
+    /// Recomputes each redirect's `routed`: the old MACs to rewrite in packets that use the
+    /// neighbour as a next hop.
     ///
     /// A routed packet does not carry its next hop's IP address. We can therefore only rewrite an
     /// old MAC if every next hop that might resolve to it is being redirected to the same new MAC.
@@ -291,28 +304,32 @@ impl Redirects {
         group: &BridgeGroup,
         gateway: &Gateway,
         routing: &Routing,
-        rows: impl Fn(IpAddr) -> Bindings,
+        lookup_rows: impl Fn(IpAddr) -> Bindings,
         now: Millis,
     ) {
-        let others = routing
+        // Pair each next hop with whether it routes IPv4, which an IPv6 next hop can also do.
+        let route_hops = routing
             .next_hops()
             .filter(|(hop, _)| gateway.role(*hop).is_neighbor());
         let hops: BTreeSet<_> = gateway
             .next_hops()
             .map(|hop| (hop, hop.is_ipv4()))
-            .chain(others)
+            .chain(route_hops)
             .collect();
         let is_any_hop_redirected = hops.iter().any(|(hop, _)| self.active.contains_key(hop));
 
+        // Collect the MACs that each next hop may resolve to.
         let mut hop_states = Vec::new();
         if is_any_hop_redirected {
             for (hop, is_ipv4) in &hops {
-                let mut rows = rows(*hop);
-                let last = self
+                let mut rows = lookup_rows(*hop);
+                let last_announced = self
                     .next_hops
                     .get(hop)
-                    .filter(|(_, at)| now.since(*at) < WINDOW_MS);
-                rows.macs.extend(last.map(|(mac, _)| mac));
+                    .filter(|(_, at)| now.since(*at) < FLAP_WINDOW_MS);
+                if let Some((mac, _)) = last_announced {
+                    rows.macs.insert(*mac);
+                }
                 let redirect = self.active.get(hop).map(|active| active.redirect.clone());
                 let moves = self.moves.get(hop).map_or(0, |moves| moves.count(now));
                 let is_mac_unknown = rows.is_static || (moves > MAX_MOVES && redirect.is_none());
@@ -325,13 +342,16 @@ impl Redirects {
             }
         }
 
+        // Rewrite routed packets only for old MACs that no other next hop may still be using.
         for (ip, ActiveRedirect { redirect, .. }) in &mut self.active {
             let is_unambiguous = |old: &&Mac| {
                 hop_states
                     .iter()
                     .filter(|hop| hop.routes_ipv4 == ip.is_ipv4())
                     .all(|hop| match &hop.redirect {
+                        // This hop also left `old`, so it must have moved to the same MAC.
                         Some(other) if other.from.contains(old) => other.to == redirect.to,
+                        // Any other hop must not be using `old` now.
                         Some(other) => other.to != **old,
                         None => !hop.is_mac_unknown && !hop.macs.contains(old),
                     })
@@ -353,7 +373,7 @@ impl Redirects {
 
     /// Records a flow counter reading. `in_use` holds the old MACs that have seen traffic since the
     /// previous reading.
-    pub fn count_packets(&mut self, in_use: &BTreeSet<Mac>) {
+    pub fn on_counter_reading(&mut self, in_use: &BTreeSet<Mac>) {
         for active in self.active.values_mut() {
             let is_idle = active.redirect.from.is_disjoint(in_use) && !active.has_old_rows;
             active.idle_readings = if is_idle {
@@ -398,7 +418,7 @@ impl Redirects {
     }
 
     #[cfg(test)]
-    pub(super) fn movers(&self) -> usize {
+    pub(super) fn tracked_addresses(&self) -> usize {
         self.moves.len()
     }
 }

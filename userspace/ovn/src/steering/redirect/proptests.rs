@@ -7,8 +7,12 @@ use proptest::prelude::*;
 
 use super::tests::{GATEWAY, HOST, Node, OTHER_HOST, REMOTE, SECOND_GATEWAY, ip, mac};
 
-/// The first two are next hops.
+/// How many entries at the start of `ADDRESSES` are next hops.
+const NEXT_HOP_COUNT: usize = 2;
 const ADDRESSES: [&str; 4] = [GATEWAY, SECOND_GATEWAY, HOST, OTHER_HOST];
+
+/// How many distinct MACs the neighbours choose from.
+const MAC_COUNT: u8 = 3;
 
 // Indices into the per-address entries in `Node::rows`.
 const SOURCE: usize = 0;
@@ -16,6 +20,7 @@ const FOLLOWER: usize = 1;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
+    /// The neighbour announces the MAC with this number.
     Announce(u8),
     /// The source learns the oldest announcement that it has not seen.
     Learn,
@@ -24,18 +29,19 @@ enum Step {
     /// The source's row is copied to the follower.
     Mirror,
     /// A router's row ages out.
-    Age(usize),
+    ExpireRow(usize),
     ReadCounters,
+    /// This many milliseconds pass.
     Wait(u64),
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        4 => (0..3_u8).prop_map(Step::Announce),
+        4 => (0..MAC_COUNT).prop_map(Step::Announce),
         3 => Just(Step::Learn),
         1 => Just(Step::Drop),
         2 => Just(Step::Mirror),
-        1 => (0..2_usize).prop_map(Step::Age),
+        1 => (SOURCE..=FOLLOWER).prop_map(Step::ExpireRow),
         2 => Just(Step::ReadCounters),
         1 => (0..30_000_u64).prop_map(Step::Wait),
     ]
@@ -45,11 +51,12 @@ proptest! {
     /// `Node::send` also panics if the flows could loop or match ambiguously.
     #[test]
     fn packets_are_only_rewritten_to_latest_announced_mac(
-        initial_macs in prop::array::uniform4(0..3_u8),
+        initial_macs in prop::array::uniform4(0..MAC_COUNT),
         steps in prop::collection::vec((0..ADDRESSES.len(), step()), 0..40),
     ) {
         let mut latest_macs = initial_macs.map(mac);
         let mut node = Node::with_rows(&ADDRESSES.into_iter().zip(latest_macs).collect::<Vec<_>>());
+        // For each address, the announced MACs that the source has yet to learn.
         let mut unseen = ADDRESSES.map(|_| VecDeque::new());
         for (index, step) in steps {
             let address = ADDRESSES[index];
@@ -63,17 +70,19 @@ proptest! {
                 Step::Learn => rows[SOURCE] = unseen[index].pop_front().or(rows[SOURCE]),
                 Step::Drop => drop(unseen[index].pop_front()),
                 Step::Mirror => rows[FOLLOWER] = rows[SOURCE].or(rows[FOLLOWER]),
-                Step::Age(router) => rows[router] = None,
+                Step::ExpireRow(router) => rows[router] = None,
                 Step::ReadCounters => node.read_counters(&[]),
                 Step::Wait(ms) => node.wait(ms),
             }
             node.set_rows(address, rows);
+
+            // Send a packet to every address, and through every next hop, using each router's row.
             for (index, address) in ADDRESSES.into_iter().enumerate() {
-                let remote = if index < 2 { Some(REMOTE) } else { None };
-                for row in node.rows[&ip(address)].into_iter().flatten() {
+                let remote = if index < NEXT_HOP_COUNT { Some(REMOTE) } else { None };
+                for row_mac in node.rows[&ip(address)].into_iter().flatten() {
                     for to in remote.into_iter().chain([address]) {
-                        let final_mac = node.send(to, row);
-                        prop_assert!(final_mac == row || final_mac == latest_macs[index], "{to} via {address}: {final_mac}");
+                        let final_mac = node.send(to, row_mac);
+                        prop_assert!(final_mac == row_mac || final_mac == latest_macs[index], "{to} via {address}: {final_mac}");
                     }
                 }
             }

@@ -70,11 +70,11 @@ impl fmt::Display for Event {
         let why = match self.end {
             None => return self.redirect.fmt(f),
             Some(End::Followed) => "no router uses an old MAC any more",
-            Some(End::Timeout) => "it has timed out before all routers had that MAC",
-            Some(End::Superseded) => "the address has another binding now",
+            Some(End::Timeout) => "it timed out before all routers learnt the new MAC",
+            Some(End::Superseded) => "the address now has a different binding",
             Some(End::Flapping) => "the address changes its MAC too often",
             Some(End::Withdrawn) => {
-                "the agent does not steer the bridge or cannot write to it, or the address is not a neighbour's any more"
+                "the agent does not steer the bridge or cannot write to it, or the address no longer belongs to a neighbour"
             }
             Some(End::Unknown) => "this command does not know the reason",
         };

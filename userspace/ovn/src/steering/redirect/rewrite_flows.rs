@@ -1,8 +1,8 @@
 //! Builds the OpenFlow flows that implement redirects.
 //!
 //! A packet addressed to an old MAC hits an entry flow in table 0 exactly once. That flow resubmits
-//! it to [`TABLE`], which may rewrite the MAC, and then back to table 0 so that the manager's flows
-//! handle it as usual.
+//! it to [`TABLE`], which may rewrite the MAC, and then back to table 0 so that ovnkube-node's
+//! flows handle it as usual.
 //!
 //! Only packets from routers may reach [`TABLE`]. A lookup there makes Open vSwitch include the
 //! destination address in the datapath flow, so the host's tunnel traffic would need one datapath
@@ -41,10 +41,13 @@ const EXEMPTION_TIMEOUT: u16 = HARD_TIMEOUT + 1;
 const ENTRY_PRIORITY: u16 = 1_000;
 /// The priority of the table 0 flows that keep non-router traffic out of [`TABLE`].
 const BYPASS_PRIORITY: u16 = ENTRY_PRIORITY + 1;
+/// The priority of the flows that exempt NS and NA from all rewrites.
 const NDP_PRIORITY: u16 = 40;
+/// The priority of the flows that rewrite packets addressed to the neighbour itself.
 const ADDRESS_PRIORITY: u16 = 30;
 /// The priority of the flows that exempt on-link destinations from a next hop's rewrite.
 const ON_LINK_PRIORITY: u16 = 20;
+/// The priority of the flows that rewrite packets routed through the neighbour.
 const ROUTED_PRIORITY: u16 = 10;
 
 const LINK_LOCAL: Prefix = Prefix {
@@ -75,12 +78,14 @@ pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlo
                 dl_vlan: group.gateway_vlan,
                 ..to_old.clone()
             };
+            // The entry flow, which passes the packet through `TABLE` once.
             flows.insert(RewriteFlow {
                 table: 0,
                 ..flow(ENTRY_PRIORITY, &from_router, None, Rewrite::Once(TABLE))
             });
-            flows.extend(bypasses(group, protocol));
+            flows.extend(bypass_flows(group, protocol));
 
+            // Rewrite packets for the neighbour itself, and then those routed through it.
             let address = Some(host_prefix(redirect.ip));
             flows.insert(flow(ADDRESS_PRIORITY, &to_old, address, rewrite));
             if redirect.routed.contains(old) {
@@ -93,8 +98,9 @@ pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlo
     }
 
     if !flows.is_empty() {
-        flows
-            .extend(ndp_matches().map(|matches| flow(NDP_PRIORITY, &matches, None, Rewrite::Keep)));
+        for matches in ndp_matches() {
+            flows.insert(flow(NDP_PRIORITY, &matches, None, Rewrite::Keep));
+        }
     }
     flows
 }
@@ -103,7 +109,7 @@ impl Redirect {
     /// Returns the old MACs that are rewritten in packets for `address`, assuming that routers
     /// forward them to the redirected neighbour.
     #[must_use]
-    pub fn rewritten(&self, group: &BridgeGroup, address: IpAddr) -> BTreeSet<Mac> {
+    pub fn rewritten_macs(&self, group: &BridgeGroup, address: IpAddr) -> BTreeSet<Mac> {
         let is_exempt = direct_prefixes(group, self.ip).any(|prefix| prefix.contains(address));
         if address == self.ip {
             self.from.clone()
@@ -134,7 +140,7 @@ fn direct_prefixes(group: &BridgeGroup, next_hop: IpAddr) -> impl Iterator<Item 
 
 /// Builds the flows that exempt host and external traffic. The host shares the routers' MAC but has
 /// its own neighbour table, and external hosts can spoof that MAC.
-fn bypasses(group: &BridgeGroup, protocol: Protocol) -> impl Iterator<Item = RewriteFlow> {
+fn bypass_flows(group: &BridgeGroup, protocol: Protocol) -> impl Iterator<Item = RewriteFlow> {
     let ports = group
         .ingress_ports()
         .map(|port| port.ofport.into())
@@ -151,6 +157,7 @@ fn bypasses(group: &BridgeGroup, protocol: Protocol) -> impl Iterator<Item = Rew
             ..Match::default()
         },
         destination: None,
+        // Continue with ovnkube-node's flows without visiting `TABLE`.
         action: Rewrite::Once(0),
         hard_timeout: EXEMPTION_TIMEOUT,
     })
@@ -169,6 +176,7 @@ const fn host_prefix(address: IpAddr) -> Prefix {
     Prefix { address, length }
 }
 
+/// Builds a flow in [`TABLE`]. If `to` is given, it only matches IP destinations in that prefix.
 fn flow(priority: u16, matches: &Match, to: Option<Prefix>, action: Rewrite) -> RewriteFlow {
     RewriteFlow {
         table: TABLE,

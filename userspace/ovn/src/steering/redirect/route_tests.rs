@@ -1,10 +1,14 @@
 //! Tests how static routes and routing policies affect whether traffic through a next hop is
 //! redirected.
+//!
+//! A routed packet carries only its next hop's MAC. It is therefore not redirected if another route
+//! may lead to the same MAC.
 
 use std::sync::Arc;
 
 use crate::{
     fixtures::{map, references, text, texts, uuid},
+    ids::Mac,
     model::{
         routes::POLICY,
         rows::{Rows, Table},
@@ -12,6 +16,12 @@ use crate::{
     ovsdb::{Change, Datum, Row},
     steering::redirect::tests::{GATEWAY, GROUP, HOST, HOST6, Node, REMOTE, mac},
 };
+
+const OLD_MAC: Mac = mac(1);
+const NEW_MAC: Mac = mac(2);
+
+/// The number from which the policy row's UUID is built.
+const POLICY_ID: u128 = 9;
 
 /// A test node and its northbound rows. Initially, the gateway shares its MAC with another host.
 struct Northbound {
@@ -21,7 +31,7 @@ struct Northbound {
 
 impl Northbound {
     fn new() -> Self {
-        let node = Node::with_rows(&[(GATEWAY, mac(1)), (HOST, mac(1)), (HOST6, mac(1))]);
+        let node = Node::with_rows(&[(GATEWAY, OLD_MAC), (HOST, OLD_MAC), (HOST6, OLD_MAC)]);
         Self {
             node,
             rows: Rows::default(),
@@ -30,7 +40,7 @@ impl Northbound {
 
     /// Inserts a row, or deletes it if `columns` is empty. Returns the monitor conditions that
     /// changed, as JSON.
-    fn set(&mut self, table: &str, id: u128, columns: &[(&str, Datum)]) -> Vec<String> {
+    fn set_row(&mut self, table: &str, id: u128, columns: &[(&str, Datum)]) -> Vec<String> {
         let names = columns.iter().map(|(name, _)| Arc::from(*name)).collect();
         let values = columns.iter().map(|(_, value)| value.clone()).collect();
         let change = Change {
@@ -55,33 +65,33 @@ impl Northbound {
             .collect()
     }
 
-    fn route(&mut self, id: u128, prefix: &str, next_hop: &str, port: &[&str]) -> Vec<String> {
+    fn set_route(&mut self, id: u128, prefix: &str, next_hop: &str, port: &[&str]) -> Vec<String> {
         let columns = [
             ("ip_prefix", text(prefix)),
             ("nexthop", text(next_hop)),
             ("output_port", texts(port)),
             ("policy", texts(&[])),
         ];
-        self.set(Table::StaticRoute.name(), id, &columns)
+        self.set_row(Table::StaticRoute.name(), id, &columns)
     }
 
-    fn policy(&mut self, action: &str, column: &str, next_hop: &str) {
+    fn set_policy(&mut self, action: &str, column: &str, next_hop: &str) {
         let columns = [("action", text(action)), (column, texts(&[next_hop]))];
-        self.set(POLICY, 9, &columns);
+        self.set_row(POLICY, POLICY_ID, &columns);
     }
 
     /// Changes the gateway's MAC and returns whether off-link traffic is redirected too.
-    fn is_routed(&mut self) -> bool {
-        self.node.announce(GATEWAY, mac(2));
-        assert_eq!(self.node.send(GATEWAY, mac(1)), mac(2));
-        self.node.send(REMOTE, mac(1)) == mac(2)
+    fn redirects_routed_traffic(&mut self) -> bool {
+        self.node.announce(GATEWAY, NEW_MAC);
+        assert_eq!(self.node.send(GATEWAY, OLD_MAC), NEW_MAC);
+        self.node.send(REMOTE, OLD_MAC) == NEW_MAC
     }
 }
 
 #[test]
 fn ambiguous_route_prevents_redirecting_routed_traffic() {
     let external = &[&*GROUP.followers[0].external_port][..];
-    for (prefix, next_hop, port, is_routed) in [
+    for (prefix, next_hop, port, is_redirected) in [
         ("192.0.2.0/24", HOST, &[][..], false),
         ("192.0.2.0/24", "", external, false),
         ("192.0.2.0/24", HOST6, external, false),
@@ -96,8 +106,12 @@ fn ambiguous_route_prevents_redirecting_routed_traffic() {
         ("10.96.0.0/16", "169.254.0.4", &[], true),
     ] {
         let mut northbound = Northbound::new();
-        northbound.route(1, prefix, next_hop, port);
-        assert_eq!(northbound.is_routed(), is_routed, "{prefix} {next_hop}");
+        northbound.set_route(1, prefix, next_hop, port);
+        assert_eq!(
+            northbound.redirects_routed_traffic(),
+            is_redirected,
+            "{prefix} {next_hop}"
+        );
     }
 }
 
@@ -105,18 +119,18 @@ fn ambiguous_route_prevents_redirecting_routed_traffic() {
 fn reroute_policy_blocks_routed_redirect_until_deleted() {
     for column in ["nexthop", "nexthops"] {
         let mut northbound = Northbound::new();
-        northbound.policy("allow", column, HOST);
-        assert!(northbound.is_routed());
-        northbound.policy("reroute", column, HOST);
-        assert!(!northbound.is_routed());
-        northbound.set(POLICY, 9, &[]);
-        assert!(northbound.is_routed());
+        northbound.set_policy("allow", column, HOST);
+        assert!(northbound.redirects_routed_traffic());
+        northbound.set_policy("reroute", column, HOST);
+        assert!(!northbound.redirects_routed_traffic());
+        northbound.set_row(POLICY, POLICY_ID, &[]);
+        assert!(northbound.redirects_routed_traffic());
     }
 }
 
 #[test]
 fn policy_effect_depends_on_ip_family_and_output_port() {
-    for (matches, next_hop, port, is_routed) in [
+    for (matches, next_hop, port, is_redirected) in [
         ("ip4.dst == 192.0.2.1", HOST6, &[][..], false),
         ("pkt.mark == 1", HOST6, &[], false),
         ("ip6.dst == 2001:db8::1", HOST6, &[], true),
@@ -130,52 +144,70 @@ fn policy_effect_depends_on_ip_family_and_output_port() {
             ("output_port", references(port)),
         ];
         let mut northbound = Northbound::new();
-        northbound.set(POLICY, 9, &columns);
-        assert_eq!(northbound.is_routed(), is_routed, "{matches} {next_hop}");
+        northbound.set_row(POLICY, POLICY_ID, &columns);
+        assert_eq!(
+            northbound.redirects_routed_traffic(),
+            is_redirected,
+            "{matches} {next_hop}"
+        );
     }
 }
 
 #[test]
 fn routed_traffic_follows_policy_next_hop() {
     let mut northbound = Northbound {
-        node: Node::with_rows(&[(HOST, mac(1))]),
+        node: Node::with_rows(&[(HOST, OLD_MAC)]),
         rows: Rows::default(),
     };
-    northbound.policy("reroute", "nexthops", HOST);
-    northbound.node.announce(HOST, mac(2));
-    assert_eq!(northbound.node.send(REMOTE, mac(1)), mac(2));
+    northbound.set_policy("reroute", "nexthops", HOST);
+    northbound.node.announce(HOST, NEW_MAC);
+    assert_eq!(northbound.node.send(REMOTE, OLD_MAC), NEW_MAC);
 }
 
 #[test]
 fn portless_routes_are_monitored_by_uuid_without_duplicates() {
+    let port_id = 1;
+    let default_route_id = 2;
+    let portless_route_id = 3;
+    let policy_id = 4;
+    let router_id = 5;
+
     let mut northbound = Northbound::new();
     let port = [
         ("name", text("rtoe")),
         ("mac", text("")),
         ("networks", texts(&[])),
     ];
-    northbound.set(Table::LogicalRouterPort.name(), 1, &port);
-    northbound.route(2, "0.0.0.0/0", GATEWAY, &["rtoe"]);
+    northbound.set_row(Table::LogicalRouterPort.name(), port_id, &port);
+    northbound.set_route(default_route_id, "0.0.0.0/0", GATEWAY, &["rtoe"]);
     let router = [
         ("name", text("GR_node")),
-        ("ports", references(&[uuid(1)])),
+        ("ports", references(&[uuid(port_id)])),
         ("options", map(&[])),
         ("external_ids", map(&[])),
-        ("static_routes", references(&[uuid(2), uuid(3)])),
-        ("policies", references(&[uuid(4)])),
+        (
+            "static_routes",
+            references(&[uuid(default_route_id), uuid(portless_route_id)]),
+        ),
+        ("policies", references(&[uuid(policy_id)])),
     ];
-    let by_row = |id| format!(r#"["_uuid","==",["uuid","{}"]]"#, uuid(id));
+    let by_uuid = |id| format!(r#"["_uuid","==",["uuid","{}"]]"#, uuid(id));
     assert_eq!(
-        northbound.set(Table::LogicalRouter.name(), 5, &router),
+        northbound.set_row(Table::LogicalRouter.name(), router_id, &router),
         [
-            format!(r#"[["output_port","==","rtoe"],{}]"#, by_row(3)),
-            format!("[{}]", by_row(4))
+            format!(
+                r#"[["output_port","==","rtoe"],{}]"#,
+                by_uuid(portless_route_id)
+            ),
+            format!("[{}]", by_uuid(policy_id))
         ]
     );
     assert_eq!(
-        northbound.route(3, "192.0.2.0/24", HOST, &[]),
+        northbound.set_route(portless_route_id, "192.0.2.0/24", HOST, &[]),
         Vec::<String>::new()
     );
-    let deleted = northbound.set(Table::LogicalRouter.name(), 5, &[]);
+
+    // Without the router, the conditions for routes and policies both select nothing.
+    let deleted = northbound.set_row(Table::LogicalRouter.name(), router_id, &[]);
     assert_eq!(deleted, ["[false]"; 2]);
 }

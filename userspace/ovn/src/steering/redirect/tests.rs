@@ -13,7 +13,7 @@ use crate::{
     fixtures::Recorded,
     ids::Mac,
     model::{
-        frames::{Message, Neighbour},
+        frames::{Message, NeighbourMessage},
         gateway::{announcement::Announcement, known_macs::Bindings},
         prefix::Prefix,
         routes::Routing,
@@ -31,9 +31,10 @@ const GATEWAY6: &str = "fe80::1";
 pub(super) const HOST6: &str = "fd00:172:18::9";
 /// A next hop outside the port's networks.
 const FAR_GATEWAY: &str = "10.0.0.1";
-const A: Mac = mac(1);
-const B: Mac = mac(2);
-const C: Mac = mac(3);
+const MASQUERADE_NEXT_HOP: &str = "169.254.0.4";
+const MAC_A: Mac = mac(1);
+const MAC_B: Mac = mac(2);
+const MAC_C: Mac = mac(3);
 
 pub(super) static GROUP: LazyLock<BridgeGroup> = LazyLock::new(|| {
     let networks = ["172.18.0.3/16", "fd00:172:18::3/64"].map(|text| text.parse().unwrap());
@@ -42,7 +43,7 @@ pub(super) static GROUP: LazyLock<BridgeGroup> = LazyLock::new(|| {
         SECOND_GATEWAY,
         GATEWAY6,
         FAR_GATEWAY,
-        "169.254.0.4",
+        MASQUERADE_NEXT_HOP,
     ]
     .map(ip);
     let on_link = OnLink::new(networks, hops).with_masquerade(["169.254.0.0/17".parse().unwrap()]);
@@ -60,8 +61,8 @@ pub(super) fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
 }
 
-fn frame(address: &str, mac: Mac) -> Vec<u8> {
-    Neighbour::answer(&GROUP, ip(address), mac)
+fn reply_frame(address: &str, mac: Mac) -> Vec<u8> {
+    NeighbourMessage::answer(&GROUP, ip(address), mac)
         .to_frame()
         .unwrap()
 }
@@ -82,10 +83,10 @@ impl Node {
         Self {
             rows: rows
                 .iter()
-                .map(|(at, mac)| (ip(at), [Some(*mac); 2]))
+                .map(|(address, mac)| (ip(address), [Some(*mac); 2]))
                 .collect(),
             // Every node has a static binding for the masquerade next hop.
-            statics: [ip("169.254.0.4")].into(),
+            statics: [ip(MASQUERADE_NEXT_HOP)].into(),
             ..Self::default()
         }
     }
@@ -112,7 +113,7 @@ impl Node {
     }
 
     pub(super) fn announce(&mut self, address: &str, mac: Mac) {
-        self.receive(&frame(address, mac));
+        self.receive(&reply_frame(address, mac));
     }
 
     pub(super) fn set_rows(&mut self, address: &str, rows: [Option<Mac>; 2]) {
@@ -125,9 +126,10 @@ impl Node {
         self.update(&[]);
     }
 
+    /// Simulates a flow counter reading that shows traffic to the MACs `in_use`.
     pub(super) fn read_counters(&mut self, in_use: &[Mac]) {
         self.redirects
-            .count_packets(&in_use.iter().copied().collect());
+            .on_counter_reading(&in_use.iter().copied().collect());
         self.wait(RENEW_MS);
     }
 
@@ -148,6 +150,8 @@ impl Node {
         } else {
             Protocol::Ipv6
         };
+
+        // Returns the action of the highest-priority matching flow in a table.
         let lookup = |table, mac| {
             let matching = flows.iter().filter(|flow| {
                 let matches = &flow.matches;
@@ -167,7 +171,9 @@ impl Node {
             assert_eq!(actions.len(), 1, "the switch may choose any of {actions:?}");
             actions.first().copied()
         };
+
         match lookup(0, mac) {
+            // The packet continues in table 0 without visiting the rewrite table.
             None | Some(Rewrite::Once(0)) => {}
             Some(Rewrite::Once(TABLE)) => match lookup(TABLE, mac) {
                 Some(Rewrite::Destination(new)) => mac = new,
@@ -182,108 +188,141 @@ impl Node {
 
 #[test]
 fn only_moved_address_is_redirected() {
-    let mut node = Node::with_rows(&[(HOST, A), (OTHER_HOST, A), (GATEWAY, A), (HOST6, A)]);
-    node.announce(HOST, B);
-    assert_eq!(node.send(HOST, A), B);
+    let mut node = Node::with_rows(&[
+        (HOST, MAC_A),
+        (OTHER_HOST, MAC_A),
+        (GATEWAY, MAC_A),
+        (HOST6, MAC_A),
+    ]);
+    node.announce(HOST, MAC_B);
+    assert_eq!(node.send(HOST, MAC_A), MAC_B);
     for unaffected in [OTHER_HOST, GATEWAY, REMOTE, HOST6] {
-        assert_eq!(node.send(unaffected, A), A, "{unaffected}");
+        assert_eq!(node.send(unaffected, MAC_A), MAC_A, "{unaffected}");
     }
-    assert_eq!(node.send(HOST, C), C);
+    assert_eq!(node.send(HOST, MAC_C), MAC_C);
     for port in [Port::Local, GROUP.uplink.ofport.into()] {
-        assert_eq!(node.send_from(port, HOST, A), A, "{port}");
+        assert_eq!(node.send_from(port, HOST, MAC_A), MAC_A, "{port}");
     }
 }
 
 #[test]
 fn next_hop_redirect_covers_off_link_traffic_in_same_family() {
-    let mut node = Node::with_rows(&[(GATEWAY, A), (GATEWAY6, A), (HOST, A), (SECOND_GATEWAY, C)]);
-    node.announce(GATEWAY, B);
-    assert_eq!([GATEWAY, REMOTE].map(|to| node.send(to, A)), [B; 2]);
+    let mut node = Node::with_rows(&[
+        (GATEWAY, MAC_A),
+        (GATEWAY6, MAC_A),
+        (HOST, MAC_A),
+        (SECOND_GATEWAY, MAC_C),
+    ]);
+    node.announce(GATEWAY, MAC_B);
+    assert_eq!([GATEWAY, REMOTE].map(|to| node.send(to, MAC_A)), [MAC_B; 2]);
     for unaffected in [HOST, "169.254.0.2", FAR_GATEWAY, "2001:db8::7"] {
-        assert_eq!(node.send(unaffected, A), A, "{unaffected}");
+        assert_eq!(node.send(unaffected, MAC_A), MAC_A, "{unaffected}");
     }
-    node.announce(GATEWAY6, B);
-    assert_eq!([GATEWAY6, "2001:db8::7"].map(|to| node.send(to, A)), [B; 2]);
-    assert_eq!([HOST6, "fe80::2"].map(|to| node.send(to, A)), [A; 2]);
+    node.announce(GATEWAY6, MAC_B);
+    assert_eq!(
+        [GATEWAY6, "2001:db8::7"].map(|to| node.send(to, MAC_A)),
+        [MAC_B; 2]
+    );
+    assert_eq!(
+        [HOST6, "fe80::2"].map(|to| node.send(to, MAC_A)),
+        [MAC_A; 2]
+    );
 }
 
 #[test]
 fn rewritten_macs_agree_with_flows() {
-    let mut node = Node::with_rows(&[(GATEWAY, A)]);
-    node.announce(GATEWAY, B);
+    let mut node = Node::with_rows(&[(GATEWAY, MAC_A)]);
+    node.announce(GATEWAY, MAC_B);
     let [redirect] = node.redirects.active().try_into().unwrap();
     for address in [GATEWAY, REMOTE, HOST, FAR_GATEWAY, "2001:db8::7"] {
-        let is_rewritten = redirect.rewritten(&GROUP, ip(address)).contains(&A);
-        assert_eq!(is_rewritten, node.send(address, A) == B, "{address}");
+        let is_rewritten = redirect
+            .rewritten_macs(&GROUP, ip(address))
+            .contains(&MAC_A);
+        assert_eq!(
+            is_rewritten,
+            node.send(address, MAC_A) == MAC_B,
+            "{address}"
+        );
     }
 }
 
 #[test]
 fn routed_traffic_is_not_redirected_if_old_mac_is_ambiguous() {
-    let mut node = Node::with_rows(&[(GATEWAY, A), (SECOND_GATEWAY, A)]);
-    node.announce(GATEWAY, B);
-    assert_eq!([GATEWAY, REMOTE].map(|to| node.send(to, A)), [B, A]);
-    node.announce(SECOND_GATEWAY, B);
+    let mut node = Node::with_rows(&[(GATEWAY, MAC_A), (SECOND_GATEWAY, MAC_A)]);
+    node.announce(GATEWAY, MAC_B);
     assert_eq!(
-        node.send(REMOTE, A),
-        B,
+        [GATEWAY, REMOTE].map(|to| node.send(to, MAC_A)),
+        [MAC_B, MAC_A]
+    );
+    node.announce(SECOND_GATEWAY, MAC_B);
+    assert_eq!(
+        node.send(REMOTE, MAC_A),
+        MAC_B,
         "both next hops moved to the same MAC"
     );
-    node.announce(SECOND_GATEWAY, C);
-    assert_eq!(node.send(REMOTE, A), A);
+    node.announce(SECOND_GATEWAY, MAC_C);
+    assert_eq!(node.send(REMOTE, MAC_A), MAC_A);
 
-    let mut node = Node::with_rows(&[(GATEWAY, A)]);
-    node.announce(GATEWAY, B);
-    node.announce(SECOND_GATEWAY, A);
+    let mut node = Node::with_rows(&[(GATEWAY, MAC_A)]);
+    node.announce(GATEWAY, MAC_B);
+    node.announce(SECOND_GATEWAY, MAC_A);
     assert_eq!(
-        node.send(REMOTE, A),
-        A,
+        node.send(REMOTE, MAC_A),
+        MAC_A,
         "second gateway just claimed the old MAC"
     );
 
-    let mut node = Node::with_rows(&[(GATEWAY, A)]);
+    let mut node = Node::with_rows(&[(GATEWAY, MAC_A)]);
     node.statics.insert(ip(SECOND_GATEWAY));
-    node.announce(GATEWAY, B);
+    node.announce(GATEWAY, MAC_B);
     assert_eq!(
-        node.send(REMOTE, A),
-        A,
+        node.send(REMOTE, MAC_A),
+        MAC_A,
         "second gateway's static MAC is unknown"
     );
 }
 
 #[test]
 fn redirects_handle_mac_swaps_and_repeated_moves() {
-    let mut node = Node::with_rows(&[(HOST, A), (OTHER_HOST, B)]);
-    node.announce(HOST, B);
-    node.announce(OTHER_HOST, A);
-    assert_eq!([A, B].map(|old| node.send(HOST, old)), [B; 2]);
-    assert_eq!([A, B].map(|old| node.send(OTHER_HOST, old)), [A; 2]);
-    for next in [C, A] {
+    let mut node = Node::with_rows(&[(HOST, MAC_A), (OTHER_HOST, MAC_B)]);
+    node.announce(HOST, MAC_B);
+    node.announce(OTHER_HOST, MAC_A);
+    assert_eq!([MAC_A, MAC_B].map(|old| node.send(HOST, old)), [MAC_B; 2]);
+    assert_eq!(
+        [MAC_A, MAC_B].map(|old| node.send(OTHER_HOST, old)),
+        [MAC_A; 2]
+    );
+    for next in [MAC_C, MAC_A] {
         node.announce(HOST, next);
-        node.set_rows(HOST, [Some(B), Some(A)]);
-        assert_eq!([A, B, next].map(|old| node.send(HOST, old)), [next; 3]);
+        node.set_rows(HOST, [Some(MAC_B), Some(MAC_A)]);
+        assert_eq!(
+            [MAC_A, MAC_B, next].map(|old| node.send(HOST, old)),
+            [next; 3]
+        );
     }
     assert_eq!(node.end_reasons, []);
 }
 
 #[test]
 fn redirect_is_removed_once_rows_converge_and_flows_are_idle() {
-    let mut node = Node::with_rows(&[(HOST, A)]);
-    node.announce(HOST, B);
-    node.set_rows(HOST, [Some(B), Some(A)]);
+    let mut node = Node::with_rows(&[(HOST, MAC_A)]);
+    node.announce(HOST, MAC_B);
+    node.set_rows(HOST, [Some(MAC_B), Some(MAC_A)]);
     for _ in 0..20 {
         node.read_counters(&[]);
     }
-    node.set_rows(HOST, [Some(B); 2]);
+    node.set_rows(HOST, [Some(MAC_B); 2]);
 
     // ovn-controller has not applied the rows yet, so packets still use the old MAC.
     for _ in 0..20 {
-        node.read_counters(&[A]);
+        node.read_counters(&[MAC_A]);
     }
+
+    // The redirect ends at the third reading without traffic to the old MAC.
     for _ in 0..2 {
-        node.read_counters(&[C]);
+        node.read_counters(&[MAC_C]);
     }
-    assert_eq!(node.send(HOST, A), B);
+    assert_eq!(node.send(HOST, MAC_A), MAC_B);
     node.read_counters(&[]);
     assert_eq!(
         (node.flows().len(), &*node.end_reasons),
@@ -294,13 +333,13 @@ fn redirect_is_removed_once_rows_converge_and_flows_are_idle() {
 
 #[test]
 fn unconfirmed_redirect_expires_sooner_than_confirmed() {
-    for (source, lifetime_ms) in [(A, UNCONFIRMED_MS), (B, MAX_LIFE_MS)] {
-        let mut node = Node::with_rows(&[(HOST, A)]);
-        node.announce(HOST, B);
-        node.set_rows(HOST, [Some(source), Some(A)]);
+    for (source, lifetime_ms) in [(MAC_A, UNCONFIRMED_MS), (MAC_B, MAX_LIFE_MS)] {
+        let mut node = Node::with_rows(&[(HOST, MAC_A)]);
+        node.announce(HOST, MAC_B);
+        node.set_rows(HOST, [Some(source), Some(MAC_A)]);
         assert_eq!(node.redirects.next_deadline(), Some(Millis(lifetime_ms)));
         node.wait(lifetime_ms - 1);
-        assert_eq!(node.send(HOST, A), B);
+        assert_eq!(node.send(HOST, MAC_A), MAC_B);
         node.wait(1);
         assert_eq!(node.end_reasons, [End::Timeout]);
     }
@@ -308,10 +347,14 @@ fn unconfirmed_redirect_expires_sooner_than_confirmed() {
 
 #[test]
 fn unexpected_mac_in_rows_supersedes_redirect() {
-    for rows in [[Some(A); 2], [Some(C), Some(A)], [None, Some(C)]] {
-        let mut node = Node::with_rows(&[(HOST, A)]);
-        node.announce(HOST, B);
-        node.set_rows(HOST, [Some(B), Some(A)]);
+    for rows in [
+        [Some(MAC_A); 2],
+        [Some(MAC_C), Some(MAC_A)],
+        [None, Some(MAC_C)],
+    ] {
+        let mut node = Node::with_rows(&[(HOST, MAC_A)]);
+        node.announce(HOST, MAC_B);
+        node.set_rows(HOST, [Some(MAC_B), Some(MAC_A)]);
         node.set_rows(HOST, rows);
         assert_eq!(node.end_reasons, [End::Superseded], "{rows:?}");
     }
@@ -319,50 +362,60 @@ fn unexpected_mac_in_rows_supersedes_redirect() {
 
 #[test]
 fn flapping_address_is_not_redirected_until_stable() {
-    let mut node = Node::with_rows(&[(HOST, A)]);
-    for turn in 0..1_000 {
-        let mac = [B, A][turn % 2];
+    let mut node = Node::with_rows(&[(HOST, MAC_A)]);
+    // Only the first three moves within a minute are redirected.
+    for round in 0..1_000 {
+        let mac = [MAC_B, MAC_A][round % 2];
         node.announce(HOST, mac);
         node.set_rows(HOST, [Some(mac); 2]);
-        assert_eq!(node.flows().is_empty(), turn >= 3, "{turn}");
+        assert_eq!(node.flows().is_empty(), round >= 3, "{round}");
         node.wait(250);
     }
     assert_eq!(node.end_reasons, [End::Flapping]);
     let status = node.redirects.status();
     assert_eq!((status.started, status.skipped), (3, 997));
     node.wait(60_000);
-    node.announce(HOST, B);
-    assert_eq!(node.send(HOST, A), B);
+    node.announce(HOST, MAC_B);
+    assert_eq!(node.send(HOST, MAC_A), MAC_B);
 }
 
 #[test]
 fn host_redirects_are_bounded_and_cannot_starve_next_hops() {
-    let mut node = Node::with_rows(&[(GATEWAY, A)]);
+    let mut node = Node::with_rows(&[(GATEWAY, MAC_A)]);
     let frames: Vec<_> = (0..2_000)
-        .map(|number| Ipv4Addr::from_bits(0xac12_1000 + number))
+        .map(|number| Ipv4Addr::from_bits(Ipv4Addr::new(172, 18, 16, 0).to_bits() + number))
         .map(|host| {
-            node.rows.insert(host.into(), [Some(C); 2]);
-            Announcement::parse(&frame(&host.to_string(), B)).unwrap()
+            node.rows.insert(host.into(), [Some(MAC_C); 2]);
+            Announcement::parse(&reply_frame(&host.to_string(), MAC_B)).unwrap()
         })
         .collect();
     node.update(&frames);
     assert_eq!(node.redirects.active().len(), MAX_HOST_REDIRECTS);
-    assert_eq!(node.redirects.movers(), MAX_MOVERS);
-    node.announce(GATEWAY, B);
-    assert_eq!(node.send(REMOTE, A), B);
+    assert_eq!(node.redirects.tracked_addresses(), MAX_TRACKED_ADDRESSES);
+    node.announce(GATEWAY, MAC_B);
+    assert_eq!(node.send(REMOTE, MAC_A), MAC_B);
 }
 
 #[test]
 fn frames_ignored_by_ovn_do_not_start_redirects() {
+    // Byte offsets in a VLAN-tagged frame.
+    const ETHERNET_DESTINATION: usize = 0;
+    const ETHERNET_SOURCE: usize = 6;
+    const VLAN_ID_LOW_BYTE: usize = 15;
+    const ARP_HARDWARE_TYPE_LOW_BYTE: usize = 19;
+    const HOP_LIMIT: usize = 25;
+    const ICMPV6_CODE: usize = 59;
+    const NDP_OPTION_TYPE: usize = 82;
+
     let request = |address| {
-        let request = Neighbour {
+        let request = NeighbourMessage {
             message: Message::ArpRequest,
-            ..Neighbour::answer(&GROUP, ip(address), B)
+            ..NeighbourMessage::answer(&GROUP, ip(address), MAC_B)
         };
         request.to_frame().unwrap()
     };
     let patched = |address, at: usize, bytes: &[u8]| {
-        let mut frame = frame(address, B);
+        let mut frame = reply_frame(address, MAC_B);
         frame[at..at + bytes.len()].copy_from_slice(bytes);
         frame
     };
@@ -373,34 +426,53 @@ fn frames_ignored_by_ovn_do_not_start_redirects() {
             FAR_GATEWAY,
             REMOTE,
             "172.18.0.3",
-            "169.254.0.4",
+            MASQUERADE_NEXT_HOP,
         ];
-        let mut node = Node::with_rows(&addresses.map(|address| (address, A)));
+        let mut node = Node::with_rows(&addresses.map(|address| (address, MAC_A)));
         node.receive(frame);
         !node.flows().is_empty()
     };
-    for good in [request(HOST), frame(HOST6, B), frame(FAR_GATEWAY, B)] {
+    for good in [
+        request(HOST),
+        reply_frame(HOST6, MAC_B),
+        reply_frame(FAR_GATEWAY, MAC_B),
+    ] {
         assert!(starts_redirect(&good), "{good:x?}");
     }
     for (what, bad) in [
-        ("another VLAN", patched(HOST, 15, &[7])),
-        ("another destination", patched(HOST, 0, &C.0)),
-        ("a multicast source", patched(HOST, 6, &[3])),
+        ("another VLAN", patched(HOST, VLAN_ID_LOW_BYTE, &[7])),
+        (
+            "another destination",
+            patched(HOST, ETHERNET_DESTINATION, &MAC_C.0),
+        ),
+        ("a multicast source", patched(HOST, ETHERNET_SOURCE, &[3])),
         (
             "the routers' MAC as source",
-            patched(HOST, 6, &GROUP.bridge_mac.0),
+            patched(HOST, ETHERNET_SOURCE, &GROUP.bridge_mac.0),
         ),
-        ("another hardware type", patched(HOST, 19, &[6])),
+        (
+            "another hardware type",
+            patched(HOST, ARP_HARDWARE_TYPE_LOW_BYTE, &[6]),
+        ),
         ("a request from outside the network", request(FAR_GATEWAY)),
-        ("hop limit 254", patched(HOST6, 25, &[254])),
-        ("ICMPv6 code 1", patched(HOST6, 59, &[1])),
-        ("an NA with an NS option", patched(HOST6, 82, &[1])),
-        ("a truncated frame", frame(HOST6, B)[..86].to_vec()),
-        ("a remote address", frame(REMOTE, B)),
-        ("the node's address", frame("172.18.0.3", B)),
-        ("a masquerade address", frame("169.254.0.4", B)),
-        ("an address without a row", frame(OTHER_HOST, B)),
-        ("the known MAC", frame(HOST, A)),
+        ("hop limit 254", patched(HOST6, HOP_LIMIT, &[254])),
+        ("ICMPv6 code 1", patched(HOST6, ICMPV6_CODE, &[1])),
+        (
+            "an NA with an NS option",
+            patched(HOST6, NDP_OPTION_TYPE, &[1]),
+        ),
+        (
+            "a truncated frame",
+            reply_frame(HOST6, MAC_B)[..86].to_vec(),
+        ),
+        ("a remote address", reply_frame(REMOTE, MAC_B)),
+        ("the node's address", reply_frame("172.18.0.3", MAC_B)),
+        (
+            "a masquerade address",
+            reply_frame(MASQUERADE_NEXT_HOP, MAC_B),
+        ),
+        ("an address without a row", reply_frame(OTHER_HOST, MAC_B)),
+        ("the known MAC", reply_frame(HOST, MAC_A)),
     ] {
         assert!(!starts_redirect(&bad), "{what}");
     }
@@ -409,25 +481,25 @@ fn frames_ignored_by_ovn_do_not_start_redirects() {
 #[test]
 fn unusable_macs_and_static_bindings_are_not_redirected() {
     for unusable in [Mac([3, 0, 0, 0, 0, 1]), Mac([0; 6]), GROUP.bridge_mac] {
-        let mut node = Node::with_rows(&[(HOST, A), (GATEWAY, unusable)]);
-        node.announce(GATEWAY, B);
-        node.announce(HOST, B);
-        let mut claim = frame(HOST, unusable);
+        let mut node = Node::with_rows(&[(HOST, MAC_A), (GATEWAY, unusable)]);
+        node.announce(GATEWAY, MAC_B);
+        node.announce(HOST, MAC_B);
+        let mut claim = reply_frame(HOST, unusable);
         // Use a valid Ethernet source, so that only the announced MAC is unusable.
-        claim[6..12].copy_from_slice(&C.0);
+        claim[6..12].copy_from_slice(&MAC_C.0);
         node.receive(&claim);
         assert_eq!(node.redirects.active(), [], "{unusable}");
     }
-    let mut node = Node::with_rows(&[(HOST, A)]);
+    let mut node = Node::with_rows(&[(HOST, MAC_A)]);
     node.statics.insert(ip(HOST));
-    node.announce(HOST, B);
+    node.announce(HOST, MAC_B);
     assert_eq!(node.redirects.active(), []);
 }
 
 #[test]
 fn event_formats_and_accepts_unknown_end_reason() {
-    let mut node = Node::with_rows(&[(GATEWAY, A)]);
-    node.announce(GATEWAY, B);
+    let mut node = Node::with_rows(&[(GATEWAY, MAC_A)]);
+    node.announce(GATEWAY, MAC_B);
     assert_eq!(
         node.redirects.active()[0].to_string(),
         "packets to 172.18.0.1 and through it go to 02:aa:00:00:00:02 instead of 02:aa:00:00:00:01"

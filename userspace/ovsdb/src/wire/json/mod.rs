@@ -43,7 +43,9 @@ impl<'de> Deserialize<'de> for Atom {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match Datum::deserialize(deserializer)? {
             Datum::Scalar(atom) => Ok(atom),
-            Datum::Set(_) | Datum::Map(_) => Err(D::Error::custom("a set or map within another")),
+            Datum::Set(_) | Datum::Map(_) => {
+                Err(D::Error::custom("sets and maps cannot be nested"))
+            }
         }
     }
 }
@@ -63,7 +65,7 @@ impl<'de> Visitor<'de> for DatumVisitor {
     type Value = Datum;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value of RFC 7047, 5.1")
+        f.write_str("an OVSDB value (RFC 7047, 5.1)")
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<Datum, E> {
@@ -77,7 +79,7 @@ impl<'de> Visitor<'de> for DatumVisitor {
     fn visit_u64<E: Error>(self, value: u64) -> Result<Datum, E> {
         i64::try_from(value)
             .map(Datum::from)
-            .map_err(|_| E::custom("an integer beyond 63 bits"))
+            .map_err(|_| E::custom("integer does not fit in 63 bits"))
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Datum, E> {
@@ -97,7 +99,9 @@ impl<'de> Visitor<'de> for DatumVisitor {
         };
         match (value, seq.next_element::<IgnoredAny>()?) {
             (Some(value), None) => Ok(value),
-            _ => Err(A::Error::custom("an array without exactly two elements")),
+            _ => Err(A::Error::custom(
+                "expected an array of exactly two elements",
+            )),
         }
     }
 }

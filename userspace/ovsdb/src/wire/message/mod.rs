@@ -76,18 +76,18 @@ impl Incoming {
     /// Fails if `frame` is not a JSON-RPC message.
     pub fn parse(frame: &Bytes) -> Result<Self, serde_json::Error> {
         let envelope: Envelope<'_> = serde_json::from_slice(frame)?;
-        let part = |raw: Option<&RawValue>| {
+        let raw_bytes = |raw: Option<&RawValue>| {
             raw.map_or(Bytes::from_static(b"null"), |raw| {
                 frame.slice_ref(raw.get().as_bytes())
             })
         };
         if let Some(method) = envelope.method {
             let method = method.into_owned();
-            let params = part(envelope.params);
+            let params = raw_bytes(envelope.params);
             return Ok(match envelope.id {
                 None => Self::Notification { method, params },
                 Some(id) => Self::Request {
-                    id: part(Some(id)),
+                    id: raw_bytes(Some(id)),
                     method,
                     params,
                 },
@@ -98,7 +98,7 @@ impl Incoming {
             id: id.ok_or_else(|| serde_json::Error::custom("neither a request nor a reply"))?,
             result: match envelope.error {
                 Some(error) => Err(server_error(error)),
-                None => Ok(part(envelope.result)),
+                None => Ok(raw_bytes(envelope.result)),
             },
         })
     }
@@ -136,11 +136,11 @@ fn write_parts(output: &mut BytesMut, parts: &[&[u8]]) {
 
 /// Serialises the params of a request. NaN and infinite reals become `null`, which the server
 /// refuses.
-pub(crate) fn write_params<T: Serialize>(params: &T) -> Vec<u8> {
+pub(crate) fn serialise_params<T: Serialize>(params: &T) -> Vec<u8> {
     let mut buffer = Vec::with_capacity(256);
     if let Err(error) = serde_json::to_writer(&mut buffer, params) {
         // Only a map with non-string keys can fail, and no request has one.
-        tracing::error!(%error, "request not serialised");
+        tracing::error!(%error, "cannot serialise a request");
     }
     buffer
 }

@@ -85,7 +85,7 @@ pub enum ErrorKind {
 
 /// A transaction's result cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-#[error("the result of a transaction of {operations} operations is malformed")]
+#[error("the reply to a transaction with {operations} operations is malformed")]
 pub struct OutcomeError {
     /// How many operations were sent.
     pub operations: usize,
@@ -153,7 +153,7 @@ pub fn parse_outcome(
     result: &[u8],
     operations: usize,
 ) -> Result<Result<Vec<OperationResult>, Aborted>, OutcomeError> {
-    let elements: Vec<Option<Element>> =
+    let elements: Vec<Option<RawResult>> =
         serde_json::from_slice(result).map_err(|source| OutcomeError { operations, source })?;
     // Successful operations start out as `Undone`, and are unwrapped below if nothing failed.
     let mut outcomes: Vec<Outcome> = elements
@@ -165,13 +165,14 @@ pub fn parse_outcome(
         .any(|outcome| !matches!(outcome, Outcome::Undone(_)));
 
     // Any extra element after the per-operation results is a commit error.
-    let commit =
-        outcomes
-            .drain(operations.min(outcomes.len())..)
-            .find_map(|outcome| match outcome {
-                Outcome::Failed(error) => Some(error),
-                Outcome::Undone(_) | Outcome::Skipped => None,
-            });
+    let extra_start = operations.min(outcomes.len());
+    let commit_error = outcomes
+        .drain(extra_start..)
+        .find_map(|outcome| match outcome {
+            Outcome::Failed(error) => Some(error),
+            Outcome::Undone(_) | Outcome::Skipped => None,
+        });
+    // A reply with too few results counts as aborted.
     if outcomes.len() < operations {
         failed = true;
         outcomes.resize(operations, Outcome::Skipped);
@@ -180,7 +181,7 @@ pub fn parse_outcome(
     if failed {
         return Ok(Err(Aborted {
             operations: outcomes,
-            commit,
+            commit: commit_error,
         }));
     }
     Ok(Ok(outcomes
@@ -192,8 +193,9 @@ pub fn parse_outcome(
         .collect()))
 }
 
+/// One element of the reply's result array. Which fields are set depends on the operation.
 #[derive(Deserialize)]
-struct Element {
+struct RawResult {
     error: Option<String>,
     details: Option<String>,
     /// An inserted row's UUID, in its JSON form `["uuid", …]`.
@@ -202,11 +204,12 @@ struct Element {
     rows: Option<Vec<BTreeMap<Arc<str>, Datum>>>,
 }
 
-impl From<Element> for Outcome {
-    fn from(element: Element) -> Self {
+impl From<RawResult> for Outcome {
+    fn from(element: RawResult) -> Self {
         if let Some(error) = element.error {
             return Self::Failed(ServerError::new(error, element.details));
         }
+        // `Undone` is provisional: `parse_outcome` unwraps it if the transaction was committed.
         Self::Undone(match (element.uuid, element.count, element.rows) {
             (Some((_, uuid)), ..) => OperationResult::Inserted(uuid),
             (_, Some(count), _) => OperationResult::Count(count),

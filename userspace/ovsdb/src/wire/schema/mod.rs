@@ -117,7 +117,7 @@ impl AtomicType {
         match (self, atom) {
             #[expect(
                 clippy::cast_precision_loss,
-                reason = "a real that JSON wrote without a fraction was a double before"
+                reason = "the server stored this number as a double"
             )]
             (Self::Real, Atom::Integer(number)) => Ok(Atom::Real(number as f64)),
             (Self::Integer, atom @ Atom::Integer(_))
@@ -152,12 +152,13 @@ impl ColumnType {
     #[must_use]
     pub fn default_datum(&self) -> Datum {
         let key = self.key.default_atom();
+        // Only maps have a value type. A collection that may not be empty gets one default entry.
         match self.value {
             None if self.is_scalar() => Datum::Scalar(key),
             None if self.min == 0 => Datum::Set(Vec::new()),
             Some(_) if self.min == 0 => Datum::Map(Vec::new()),
             None => Datum::Set(vec![key]),
-            Some(value) => Datum::Map(vec![(key, value.default_atom())]),
+            Some(value_type) => Datum::Map(vec![(key, value_type.default_atom())]),
         }
     }
 
@@ -166,6 +167,7 @@ impl ColumnType {
     /// # Errors
     /// Fails on a type mismatch, returning a description of the expected type such as `a map`.
     pub fn conform(&self, raw: Datum) -> Result<Datum, &'static str> {
+        // `self.value` is `Some` for a map column, and `None` for a scalar or a set.
         match (self.value, raw) {
             (None, Datum::Scalar(atom)) if self.is_scalar() => {
                 self.key.conform(atom).map(Datum::Scalar)
@@ -181,9 +183,9 @@ impl ColumnType {
                 .map(|atom| self.key.conform(atom))
                 .collect::<Result<Vec<_>, _>>()
                 .map(Datum::set),
-            (Some(value), Datum::Map(pairs)) => pairs
+            (Some(value_type), Datum::Map(pairs)) => pairs
                 .into_iter()
-                .map(|(k, v)| Ok((self.key.conform(k)?, value.conform(v)?)))
+                .map(|(k, v)| Ok((self.key.conform(k)?, value_type.conform(v)?)))
                 .collect::<Result<Vec<_>, _>>()
                 .map(Datum::map),
             (Some(_), _) => Err("a map"),
@@ -293,8 +295,8 @@ pub fn layouts(
     };
     let schema: RawSchema<'_> = serde_json::from_slice(schema).map_err(malformed)?;
     let mut layouts = Vec::with_capacity(request.tables.len());
-    for wanted in &request.tables {
-        let name = &wanted.table;
+    for table_request in &request.tables {
+        let name = &table_request.table;
         let version = &schema.version;
         let Some(table) = schema.tables.get(&**name) else {
             return Err(SchemaError::Missing(format!(
@@ -305,7 +307,7 @@ pub fn layouts(
 
         let mut columns = Vec::new();
         let mut types = Vec::new();
-        for (column, required) in &wanted.columns {
+        for (column, required) in &table_request.columns {
             let Some(raw) = table.columns.get(&**column) else {
                 if !required {
                     continue;
@@ -316,7 +318,7 @@ pub fn layouts(
             };
             let kind = serde_json::from_str::<RawType>(raw.kind.get()).map_err(|_| {
                 SchemaError::UnknownType {
-                    table: wanted.table.to_string(),
+                    table: table_request.table.to_string(),
                     column: column.to_string(),
                     kind: raw.kind.get().to_owned(),
                 }
@@ -325,7 +327,7 @@ pub fn layouts(
             columns.push(Arc::clone(column));
         }
         layouts.push(Layout {
-            table: Arc::clone(&wanted.table),
+            table: Arc::clone(&table_request.table),
             columns: columns.into(),
             types,
         });

@@ -1,5 +1,7 @@
 //! Tests for schema parsing, column defaults and value conversion.
 
+use std::ops::RangeInclusive;
+
 use super::*;
 use crate::wire::monitor::TableRequest;
 
@@ -22,60 +24,67 @@ fn parse_layouts(
 #[test]
 fn parses_all_rfc_7047_types() {
     let unlimited = u64::MAX;
-    for (type_json, key, value, min, max) in [
+    for (type_json, expected) in [
         (
             serde_json::json!("integer"),
-            AtomicType::Integer,
-            None,
-            1,
-            1,
+            ColumnType {
+                key: AtomicType::Integer,
+                value: None,
+                min: 1,
+                max: 1,
+            },
         ),
         (
             serde_json::json!({"key": "real"}),
-            AtomicType::Real,
-            None,
-            1,
-            1,
+            ColumnType {
+                key: AtomicType::Real,
+                value: None,
+                min: 1,
+                max: 1,
+            },
         ),
         (
             serde_json::json!({"key": {"type": "boolean"}, "min": 0}),
-            AtomicType::Boolean,
-            None,
-            0,
-            1,
+            ColumnType {
+                key: AtomicType::Boolean,
+                value: None,
+                min: 0,
+                max: 1,
+            },
         ),
         (
             serde_json::json!({"key": {"type": "uuid", "refTable": "T", "refType": "weak"},
                 "min": 0, "max": "unlimited"}),
-            AtomicType::Uuid,
-            None,
-            0,
-            unlimited,
+            ColumnType {
+                key: AtomicType::Uuid,
+                value: None,
+                min: 0,
+                max: unlimited,
+            },
         ),
         (
             serde_json::json!({"key": {"type": "string", "enum": ["set", ["a", "b"]]}, "max": 2}),
-            AtomicType::String,
-            None,
-            1,
-            2,
+            ColumnType {
+                key: AtomicType::String,
+                value: None,
+                min: 1,
+                max: 2,
+            },
         ),
         (
             serde_json::json!({"key": "string", "value": {"type": "integer", "minInteger": 1},
                 "min": 0, "max": "unlimited"}),
-            AtomicType::String,
-            Some(AtomicType::Integer),
-            0,
-            unlimited,
+            ColumnType {
+                key: AtomicType::String,
+                value: Some(AtomicType::Integer),
+                min: 0,
+                max: unlimited,
+            },
         ),
     ] {
         let columns = serde_json::json!({"a": {"type": type_json, "ephemeral": true}});
         let layouts = parse_layouts(columns, TableRequest::new("T", ["a"])).unwrap();
-        let expected = ColumnType {
-            key,
-            value,
-            min,
-            max,
-        };
+
         assert_eq!(layouts[0].types, [expected]);
     }
 }
@@ -89,7 +98,7 @@ fn unknown_types_are_rejected_only_in_requested_columns() {
         "d": {"type": {"key": {"type": "date"}}},
     });
     assert!(parse_layouts(columns.clone(), TableRequest::new("T", ["a"])).is_ok());
-    for (column, message) in [
+    for (column, type_json) in [
         ("b", r#"{"key":"string","max":"many"}"#),
         ("c", r#"{"value":"string"}"#),
         ("d", r#"{"key":{"type":"date"}}"#),
@@ -98,7 +107,7 @@ fn unknown_types_are_rejected_only_in_requested_columns() {
         let SchemaError::UnknownType { kind, .. } = error else {
             panic!("{error:?}");
         };
-        assert_eq!(kind, message);
+        assert_eq!(kind, type_json);
     }
 }
 
@@ -122,7 +131,9 @@ fn invalid_schema_is_reported_as_malformed() {
     }
 }
 
-fn column(value: Option<AtomicType>, min: u64, max: u64) -> ColumnType {
+/// Returns a column type with `count` integers. With a `value` type, they are the keys of a map.
+fn integer_column(value: Option<AtomicType>, count: RangeInclusive<u64>) -> ColumnType {
+    let (min, max) = count.into_inner();
     ColumnType {
         key: AtomicType::Integer,
         value,
@@ -133,10 +144,10 @@ fn column(value: Option<AtomicType>, min: u64, max: u64) -> ColumnType {
 
 #[test]
 fn values_are_converted_to_column_type() {
-    let scalar = column(None, 1, 1);
-    let optional = column(None, 0, 1);
-    let set = column(None, 0, u64::MAX);
-    let map = column(Some(AtomicType::Integer), 0, u64::MAX);
+    let scalar = integer_column(None, 1..=1);
+    let optional = integer_column(None, 0..=1);
+    let set = integer_column(None, 0..=u64::MAX);
+    let map = integer_column(Some(AtomicType::Integer), 0..=u64::MAX);
     let one = || Datum::from(1);
     assert_eq!(scalar.conform(one()), Ok(one()));
     assert_eq!(scalar.conform(Datum::set([1])), Ok(one()));
@@ -162,17 +173,26 @@ fn values_are_converted_to_column_type() {
 fn integer_in_real_column_is_converted() {
     let real = ColumnType {
         key: AtomicType::Real,
-        ..column(None, 1, 1)
+        ..integer_column(None, 1..=1)
     };
     assert_eq!(real.conform(Datum::from(5)), Ok(Datum::from(5.0)));
 }
 
 #[test]
 fn default_is_empty_if_optional_and_zero_if_required() {
-    assert_eq!(column(None, 1, 1).default_datum(), Datum::from(0));
-    assert_eq!(column(None, 0, 1).default_datum(), Datum::Set(vec![]));
-    assert_eq!(column(None, 1, 9).default_datum(), Datum::set([0]));
+    assert_eq!(integer_column(None, 1..=1).default_datum(), Datum::from(0));
+    assert_eq!(
+        integer_column(None, 0..=1).default_datum(),
+        Datum::Set(vec![])
+    );
+    assert_eq!(integer_column(None, 1..=9).default_datum(), Datum::set([0]));
     let value = Some(AtomicType::Integer);
-    assert_eq!(column(value, 0, 9).default_datum(), Datum::Map(vec![]));
-    assert_eq!(column(value, 1, 9).default_datum(), Datum::map([(0, 0)]));
+    assert_eq!(
+        integer_column(value, 0..=9).default_datum(),
+        Datum::Map(vec![])
+    );
+    assert_eq!(
+        integer_column(value, 1..=9).default_datum(),
+        Datum::map([(0, 0)])
+    );
 }

@@ -24,6 +24,7 @@ use clock::thread_cpu_time;
 
 /// The frame tag. The benchmark enables every feature, including tagging and node address matching.
 const TAG: u32 = 0x50;
+const TCP_PAYLOAD_LEN: usize = 100;
 const RUNS_PER_ROUND: u32 = 100_000;
 
 pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
@@ -36,20 +37,21 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
         node_addresses: [NODE_IP.into(), NODE_IP6.into()].into_iter().collect(),
     };
     let mut shipped = Programs::open(SHIPPED, Some(&policy), Some(TAG))?;
+    // Also enable path tracking, which matches incoming TCP packets with outgoing ones.
     shipped.track_paths(NODE_IP, NODE_IP6)?;
     let mut empty = Programs::open(BENCH, Some(&policy), None)?;
     let mut c_object = Ebpf::load(&compile(include_str!("program.c"))?)?;
-    let in_c: &mut SchedClassifier = c_object
+    let c_program: &mut SchedClassifier = c_object
         .program_mut("in_c")
         .context("program.c has no in_c")?
         .try_into()?;
-    in_c.load()?;
+    c_program.load()?;
 
     let rounds = if plan.quick { 3 } else { 30 };
     let tc = [
         (variant::EMPTY, &*empty.load_tc("tc_empty")?),
         ("neighsteer", &*shipped.load_tc(abi::TC_INGRESS)?),
-        ("the same in C", &*in_c),
+        ("the same in C", &*c_program),
     ];
     // A `struct __sk_buff` truncated after `ingress_ifindex` (offset 36). Index 1 marks the frame
     // as received on loopback, where the test runs.
@@ -69,18 +71,26 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
 }
 
 fn test_frames() -> [(&'static str, Vec<u8>); 6] {
-    let sent_ipv4 = tcp::tcp_ipv4((BRIDGE_MAC, NODE_IP), (HOST_MAC, HOST_IP), 100);
-    let sent_ipv6 = tcp::tcp_ipv6((BRIDGE_MAC, NODE_IP6), (HOST_MAC, HOST_IP6), 100);
-    let ipv4 = tcp::tcp_ipv4((HOST_MAC, HOST_IP), (BRIDGE_MAC, NODE_IP), 100);
-    let ipv6 = tcp::tcp_ipv6((HOST_MAC, HOST_IP6), (BRIDGE_MAC, NODE_IP6), 100);
+    let sent_ipv4 = tcp::tcp_ipv4((BRIDGE_MAC, NODE_IP), (HOST_MAC, HOST_IP), TCP_PAYLOAD_LEN);
+    let sent_ipv6 = tcp::tcp_ipv6(
+        (BRIDGE_MAC, NODE_IP6),
+        (HOST_MAC, HOST_IP6),
+        TCP_PAYLOAD_LEN,
+    );
+    let received_ipv4 = tcp::tcp_ipv4((HOST_MAC, HOST_IP), (BRIDGE_MAC, NODE_IP), TCP_PAYLOAD_LEN);
+    let received_ipv6 = tcp::tcp_ipv6(
+        (HOST_MAC, HOST_IP6),
+        (BRIDGE_MAC, NODE_IP6),
+        TCP_PAYLOAD_LEN,
+    );
     let arp = frames::arp_reply(HOST_MAC, HOST_IP, BRIDGE_MAC, NODE_IP);
     let ndp = frames::neighbor_advertisement(HOST_MAC, HOST_IP6, BRIDGE_MAC, NODE_IP6);
     [
         // Run outgoing packets first, to create the path entries that incoming packets look up.
         ("TCP/IPv4, sent", sent_ipv4),
         ("TCP/IPv6, sent", sent_ipv6),
-        ("TCP/IPv4", ipv4),
-        ("TCP/IPv6", ipv6),
+        ("TCP/IPv4", received_ipv4),
+        ("TCP/IPv6", received_ipv6),
         ("ARP reply", arp),
         ("NA", ndp),
     ]
@@ -115,11 +125,11 @@ where
     let mut figures = Vec::new();
     for (name, frame) in test_frames() {
         report_activity(format_args!("{chart}, {name}"));
-        let mut best = vec![Duration::MAX; programs.len()];
+        let mut best_times = vec![Duration::MAX; programs.len()];
         for _ in 0..rounds {
-            for (best, (_, program)) in best.iter_mut().zip(programs) {
+            for (best, (_, program)) in best_times.iter_mut().zip(programs) {
                 // The kernel reports whole nanoseconds per run, which is too coarse for an empty
-                // program.
+                // program, so time the whole round here.
                 let start = thread_cpu_time()?;
                 let options = TestRunOptions {
                     data_in: Some(&frame),
@@ -133,7 +143,7 @@ where
                 *best = thread_cpu_time()?.saturating_sub(start).min(*best);
             }
         }
-        for (time, (variant, _)) in best.iter().zip(programs) {
+        for (time, (variant, _)) in best_times.iter().zip(programs) {
             let ns = time.as_secs_f64() * 1e9 / f64::from(RUNS_PER_ROUND);
             figures.push(Figure::new(chart, variant, name, "ns", vec![ns]));
         }

@@ -36,7 +36,7 @@ use tokio::{
 
 use self::{
     query::parameter,
-    why::{PassiveWhy, Why},
+    why::{PassiveWhy, WhyHandler},
 };
 use super::named::with_node_name;
 use super::{
@@ -94,18 +94,42 @@ pub(crate) enum Audience {
     Network,
 }
 
-/// A response's status, media type and body.
-type Answer = (StatusCode, &'static str, String);
+/// The parts of an HTTP response that depend on the route.
+struct Reply {
+    status: StatusCode,
+    media_type: &'static str,
+    body: String,
+}
+
+impl Reply {
+    const fn ok(media_type: &'static str, body: String) -> Self {
+        Self {
+            status: StatusCode::OK,
+            media_type,
+            body,
+        }
+    }
+
+    /// Builds a reply that consists of one line of plain text.
+    fn plain(status: StatusCode, line: &str) -> Self {
+        Self {
+            status,
+            media_type: "text/plain; charset=utf-8",
+            body: format!("{line}\n"),
+        }
+    }
+}
 
 /// Spawns listener tasks for `--http` and `--metrics`, if set. Each task retries in the background
 /// until its port is free, so startup is never delayed.
 pub(crate) fn start(config: &Config, why: PassiveWhy, control: &mut Control) {
     if let Some(address) = config.http {
+        let allow_all_clients = Vec::new();
         control.listen(|caller| {
             listen(
                 address,
-                Vec::new(),
-                Port::new(Audience::Loopback, caller, Why::new(config, why)),
+                allow_all_clients,
+                Server::new(Audience::Loopback, caller, WhyHandler::new(config, why)),
             )
         });
     }
@@ -115,20 +139,20 @@ pub(crate) fn start(config: &Config, why: PassiveWhy, control: &mut Control) {
             listen(
                 address,
                 allowlist,
-                Port::new(Audience::Network, caller, Why::new(config, why)),
+                Server::new(Audience::Network, caller, WhyHandler::new(config, why)),
             )
         });
     }
 }
 
-async fn listen(address: SocketAddr, allowlist: Vec<Prefix>, port: Arc<Port>) {
+async fn listen(address: SocketAddr, allowlist: Vec<Prefix>, server: Arc<Server>) {
     let mut warned = false;
     let start = Instant::now();
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
                 tracing::info!(%address, "serving metrics and probes");
-                return serve(listener, &allowlist, port).await;
+                return serve(listener, &allowlist, server).await;
             }
             Err(error) if !warned && start.elapsed() >= BIND_GRACE => {
                 warned = true;
@@ -140,7 +164,7 @@ async fn listen(address: SocketAddr, allowlist: Vec<Prefix>, port: Arc<Port>) {
     }
 }
 
-async fn serve(listener: TcpListener, allowlist: &[Prefix], port: Arc<Port>) {
+async fn serve(listener: TcpListener, allowlist: &[Prefix], server: Arc<Server>) {
     let mut connections = VecDeque::<JoinHandle<()>>::new();
     let mut next_log = Instant::now();
     loop {
@@ -159,12 +183,13 @@ async fn serve(listener: TcpListener, allowlist: &[Prefix], port: Arc<Port>) {
                 {
                     oldest.abort();
                 }
-                connections.push_back(tokio::spawn(Arc::clone(&port).serve_client(stream)));
+                connections.push_back(tokio::spawn(Arc::clone(&server).serve_client(stream)));
                 // Serve this connection before newer ones evict it.
                 yield_now().await;
             }
             Err(error) => {
-                tracing::warn!(%error, "HTTP port refused a client");
+                // `accept` failed, for example for lack of file descriptors. Back off and retry.
+                tracing::warn!(%error, "HTTP port cannot accept a connection");
                 sleep(Duration::from_millis(100)).await;
             }
         }
@@ -172,22 +197,23 @@ async fn serve(listener: TcpListener, allowlist: &[Prefix], port: Arc<Port>) {
 }
 
 /// State shared by all connections on one HTTP port.
-struct Port {
+struct Server {
     audience: Audience,
+    /// Sends commands to the agent's main loop.
     caller: Caller,
-    slots: Arc<Semaphore>,
+    response_permits: Arc<Semaphore>,
     /// Ensures that only one `/neighbors` response is built at a time, since they are large.
-    neighbors_lock: Semaphore,
-    why: Why,
+    neighbours_lock: Semaphore,
+    why: WhyHandler,
 }
 
-impl Port {
-    fn new(audience: Audience, caller: Caller, why: Why) -> Arc<Self> {
+impl Server {
+    fn new(audience: Audience, caller: Caller, why: WhyHandler) -> Arc<Self> {
         Arc::new(Self {
             audience,
             caller,
-            slots: Arc::new(Semaphore::new(MAX_RESPONSES)),
-            neighbors_lock: Semaphore::new(1),
+            response_permits: Arc::new(Semaphore::new(MAX_RESPONSES)),
+            neighbours_lock: Semaphore::new(1),
             why,
         })
     }
@@ -198,30 +224,32 @@ impl Port {
     }
 
     async fn serve_client(self: Arc<Self>, stream: TcpStream) {
-        // Holds this request's `slots` permit until the response has been sent.
-        let slot = OnceLock::new();
+        // Holds this request's `response_permits` permit until the response has been sent.
+        let held_permit = OnceLock::new();
         let is_why = AtomicBool::new(false);
         let service = service_fn(|request: Request<Incoming>| {
-            let port = &self;
-            let slot = &slot;
+            let server = &self;
+            let held_permit = &held_permit;
             let is_why = &is_why;
             async move {
                 let path = request.uri().path();
-                let is_local = port.audience == Audience::Loopback;
+                let is_local = server.audience == Audience::Loopback;
                 is_why.store(is_local && path == "/why", Ordering::Relaxed);
-                // `/why` has its own queue and a small response, so it doesn't need a slot.
+                // `/why` has its own queue and a small response, so it doesn't need a permit.
                 if !["/healthz", "/readyz", "/why"].contains(&path) {
-                    drop(slot.set(Arc::clone(&port.slots).acquire_owned().await));
+                    let permit = Arc::clone(&server.response_permits).acquire_owned().await;
+                    // Keep-alive is off, so this is the only request and the cell is still empty.
+                    let _ = held_permit.set(permit);
                 }
                 let _lock = match path {
-                    "/neighbors" => Some(port.neighbors_lock.acquire().await),
+                    "/neighbors" => Some(server.neighbours_lock.acquire().await),
                     _ => None,
                 };
-                let answer = answer(&request, port).await;
-                let (_, media_type, _) = answer;
-                let is_json = media_type == JSON;
-                let mut response = response(answer);
-                if is_json && let Some(name) = port.node_name().await {
+
+                let reply = route(&request, server).await;
+                let is_json = reply.media_type == JSON;
+                let mut response = response(reply);
+                if is_json && let Some(name) = server.node_name().await {
                     response.headers_mut().insert(NODE_HEADER, name);
                 }
                 Ok::<_, Infallible>(response)
@@ -244,7 +272,7 @@ impl Port {
             result = timeout(why::TIMEOUT, &mut connection).await;
         }
         if let Ok(Err(error)) = result {
-            tracing::debug!(%error, "HTTP client left without an answer");
+            tracing::debug!(%error, "HTTP client disconnected before the response was sent");
         }
     }
 }
@@ -257,43 +285,42 @@ fn is_allowed(client: IpAddr, allowlist: &[Prefix]) -> bool {
     allowlist.is_empty() || allowlist.iter().any(|network| network.contains(client))
 }
 
-fn response((status, media_type, text): Answer) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(text)));
-    *response.status_mut() = status;
+fn response(reply: Reply) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(Bytes::from(reply.body)));
+    *response.status_mut() = reply.status;
     let headers = response.headers_mut();
     headers.insert(
         header::CONTENT_TYPE,
-        header::HeaderValue::from_static(media_type),
+        header::HeaderValue::from_static(reply.media_type),
     );
     let policy = header::HeaderValue::from_static(CONTENT_POLICY);
     headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     response
 }
 
-async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
-    let audience = port.audience;
-    let caller = &port.caller;
+async fn route<B>(request: &Request<B>, server: &Server) -> Reply {
+    let audience = server.audience;
+    let caller = &server.caller;
     let query = request.uri().query();
-    let plain = |status, text: &str| (status, "text/plain; charset=utf-8", format!("{text}\n"));
     let is_public = audience == Audience::Network;
     if !is_public && !is_local_host_header(request.headers().get(header::HOST)) {
-        return plain(StatusCode::FORBIDDEN, "use an IP address or localhost");
+        return Reply::plain(StatusCode::FORBIDDEN, "use an IP address or localhost");
     }
     if request.method() != Method::GET {
-        return plain(StatusCode::METHOD_NOT_ALLOWED, "only GET is allowed");
+        return Reply::plain(StatusCode::METHOD_NOT_ALLOWED, "only GET is allowed");
     }
 
     let command = match request.uri().path() {
         path if is_public && path != "/metrics" => {
-            return plain(StatusCode::NOT_FOUND, "try /metrics");
+            return Reply::plain(StatusCode::NOT_FOUND, "try /metrics");
         }
-        "/" => return (StatusCode::OK, "text/html; charset=utf-8", PAGE.to_owned()),
+        "/" => return Reply::ok("text/html; charset=utf-8", PAGE.to_owned()),
         "/metrics" => Command::Metrics,
         "/healthz" => {
             return if caller.is_alive().await {
-                plain(StatusCode::OK, "ok")
+                Reply::plain(StatusCode::OK, "ok")
             } else {
-                plain(StatusCode::SERVICE_UNAVAILABLE, "the agent is busy")
+                Reply::plain(StatusCode::SERVICE_UNAVAILABLE, "the agent is busy")
             };
         }
         "/readyz" | "/status" => Command::Status,
@@ -301,25 +328,29 @@ async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
         "/incidents" => Command::Incidents,
         "/rates" => Command::Rates,
         "/why" => {
-            return match port.why.answer(query).await {
+            return match server.why.answer(query).await {
                 Ok(report) => {
-                    let node = port
+                    let answer = server
                         .caller
                         .call(Command::NodeName)
                         .await
                         .unwrap_or_default();
-                    let node = node.get("node").and_then(Value::as_str).unwrap_or_default();
-                    (
-                        StatusCode::OK,
+                    let node = answer
+                        .get("node")
+                        .and_then(Value::as_str)
+                        .unwrap_or_default();
+                    // `/why` has no `Command` of its own. `NodeName` stands in for it, as a command
+                    // whose response gets a top-level `node` field.
+                    Reply::ok(
                         JSON,
                         with_node_name(Command::NodeName, report, node).to_string(),
                     )
                 }
-                Err(error) => plain(StatusCode::UNPROCESSABLE_ENTITY, &chain(&*error)),
+                Err(error) => Reply::plain(StatusCode::UNPROCESSABLE_ENTITY, &chain(&*error)),
             };
         }
         _ => {
-            return plain(
+            return Reply::plain(
                 StatusCode::NOT_FOUND,
                 "try /, /metrics, /healthz, /readyz, /status, /neighbors, /incidents, /rates or /why",
             );
@@ -329,39 +360,41 @@ async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
     let value = match caller.call(command).await {
         Ok(value) => value,
         Err(error) => {
-            return plain(StatusCode::SERVICE_UNAVAILABLE, &chain(&*error));
+            return Reply::plain(StatusCode::SERVICE_UNAVAILABLE, &chain(&*error));
         }
     };
     match (request.uri().path(), value) {
-        ("/metrics", Value::String(text)) => (StatusCode::OK, OPENMETRICS, text),
+        ("/metrics", Value::String(text)) => Reply::ok(OPENMETRICS, text),
         ("/readyz", status) => {
             match AgentStatus::deserialize(status).map(|status| status.not_ready_reason()) {
-                Ok(None) => plain(StatusCode::OK, "ok"),
-                Ok(Some(reason)) => plain(StatusCode::SERVICE_UNAVAILABLE, &reason),
-                Err(error) => plain(
+                Ok(None) => Reply::plain(StatusCode::OK, "ok"),
+                Ok(Some(reason)) => Reply::plain(StatusCode::SERVICE_UNAVAILABLE, &reason),
+                Err(error) => Reply::plain(
                     StatusCode::SERVICE_UNAVAILABLE,
                     &format!("the status cannot be read: {error}"),
                 ),
             }
         }
-        ("/neighbors", Value::Array(mut all)) if let Some(only) = parameter(query, "only") => {
-            all.retain(|neighbor| has_address_or_mac(neighbor, &only));
-            (StatusCode::OK, JSON, Value::Array(all).to_string())
+        ("/neighbors", Value::Array(mut neighbours))
+            if let Some(only) = parameter(query, "only") =>
+        {
+            neighbours.retain(|neighbour| has_address_or_mac(neighbour, &only));
+            Reply::ok(JSON, Value::Array(neighbours).to_string())
         }
-        (_, value) => (StatusCode::OK, JSON, value.to_string()),
+        (_, value) => Reply::ok(JSON, value.to_string()),
     }
 }
 
 /// Returns `true` if `wanted` matches the neighbour's IP, the MAC in the source's binding, or any
 /// MAC that has claimed the IP.
-fn has_address_or_mac(neighbor: &Value, wanted: &str) -> bool {
-    neighbor
+fn has_address_or_mac(neighbour: &Value, wanted: &str) -> bool {
+    neighbour
         .get("claims")
         .and_then(Value::as_array)
         .into_iter()
         .flatten()
         .map(|claim| claim.get("mac"))
-        .chain([neighbor.get("address"), neighbor.get("source")])
+        .chain([neighbour.get("address"), neighbour.get("source")])
         .any(|value| value.and_then(Value::as_str) == Some(wanted))
 }
 

@@ -9,14 +9,14 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{BIND_INTERVAL, MAX_REQUEST_BYTES, REQUEST_TIMEOUT, response};
+use super::{BIND_INTERVAL, MAX_REQUEST_BYTES, REQUEST_TIMEOUT, Reply, response};
 
 /// Responds to `/healthz` and `/readyz` with 200 while waiting for the node lock. Does nothing if
 /// the first attempt to bind `address` fails.
 ///
 /// Without this, a new pod configured with a different port from the running agent would never
 /// become ready, so Kubernetes would never delete the old pod.
-pub(crate) async fn answer_if_free(address: Option<SocketAddr>) -> Infallible {
+pub(crate) async fn serve_if_port_is_free(address: Option<SocketAddr>) -> Infallible {
     let Some(address) = address else {
         return pending().await;
     };
@@ -28,8 +28,8 @@ pub(crate) async fn answer_if_free(address: Option<SocketAddr>) -> Infallible {
             "/healthz" | "/readyz" => StatusCode::OK,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        let text = "waiting for the running agent to exit\n".to_owned();
-        async move { Ok::<_, Infallible>(response((status, "text/plain; charset=utf-8", text))) }
+        let reply = Reply::plain(status, "waiting for the running agent to exit");
+        async move { Ok::<_, Infallible>(response(reply)) }
     });
     loop {
         let Ok((stream, _)) = listener.accept().await else {

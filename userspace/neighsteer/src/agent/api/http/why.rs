@@ -32,19 +32,19 @@ pub(crate) type PassiveWhy = fn(WhyRequest) -> Pin<Box<dyn Future<Output = anyho
 
 /// Handler for `/why`. Requests run one at a time because each one reads the databases and traces
 /// frames.
-pub(super) struct Why {
+pub(super) struct WhyHandler {
     connection: Connection,
     state_dir: PathBuf,
-    passive: PassiveWhy,
+    run_passive_why: PassiveWhy,
     semaphore: Arc<Semaphore>,
 }
 
-impl Why {
-    pub(super) fn new(config: &Config, passive: PassiveWhy) -> Self {
+impl WhyHandler {
+    pub(super) fn new(config: &Config, run_passive_why: PassiveWhy) -> Self {
         Self {
             connection: config.connection.clone(),
             state_dir: config.state_directory.clone(),
-            passive,
+            run_passive_why,
             semaphore: Arc::new(Semaphore::new(1)),
         }
     }
@@ -64,18 +64,19 @@ impl Why {
             from,
             address,
         };
-        let passive = self.passive;
+        let run_passive_why = self.run_passive_why;
         let run_checks = move || -> anyhow::Result<Value> {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?;
-            let report = async { timeout(TIMEOUT, passive(request)).await };
+            let report = async { timeout(TIMEOUT, run_passive_why(request)).await };
             runtime.block_on(report).context("the checks timed out")?
         };
         let (sender, report) = oneshot::channel();
         thread::Builder::new().name("why".into()).spawn(move || {
             // Hold the permit until the checks finish, even if the client disconnects.
             let _permit = permit;
+            // Sending fails only if the client has gone.
             drop(sender.send(run_checks()));
         })?;
         report.await?

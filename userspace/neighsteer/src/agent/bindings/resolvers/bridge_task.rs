@@ -1,5 +1,9 @@
 //! The per-bridge resolver task. It maintains the OpenFlow connections, feeds packet-ins to the
 //! resolver, sends the resulting packet-outs and renews the leases.
+//!
+//! A lease is a flow that expires unless it is renewed. The resolver lease diverts followers'
+//! requests to the agent, and the broadcast lease copies broadcast requests from the uplink to it.
+//! The driver is the agent's main loop, which configures this task through [`Setup`].
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -12,13 +16,13 @@ use tokio::{
 
 use super::{
     Status,
-    channels::{Bridge, ResolverEvent, Setup},
+    channels::{BridgeHandle, ResolverEvent, Setup},
     flood_bypasses::Bypasses,
     leases::{LeaseHolder, MAX_BACKLOG, RENEW_INTERVAL, is_keeping_up},
     mac_change_reader::MacChangeReader,
 };
 use crate::{
-    agent::{clock::Clock, errors::chain, process::watchdog, tasks::if_any},
+    agent::{clock::Clock, errors::chain, process::watchdog, tasks::or_pending},
     datapath::MacChange,
     ids::OfPort,
     openflow::{FrameCopy, FrameWatch, Port, Switch, SwitchError},
@@ -46,6 +50,7 @@ struct Connections {
     requests: FrameWatch,
     /// Receives copies of follower requests that the bridge has already forwarded.
     copies: FrameWatch,
+    /// Receives ARP and NDP frames from the external network.
     ingress: FrameWatch,
 }
 
@@ -57,10 +62,11 @@ pub(super) struct Task {
     resolver: Resolver,
     resolver_lease: LeaseHolder,
     broadcast_lease: LeaseHolder,
+    /// Flows that let a follower bypass the agent while it floods it with requests.
     bypasses: Bypasses,
     mac_changes: MacChangeReader,
     setup: watch::Receiver<Setup>,
-    from_mirror: mpsc::Receiver<RowEvent>,
+    row_events: mpsc::Receiver<RowEvent>,
     events: mpsc::Sender<ResolverEvent>,
     status: watch::Sender<Status>,
 }
@@ -68,8 +74,8 @@ pub(super) struct Task {
 impl Task {
     pub(super) fn new(
         switch: &Switch,
-        bridge: &Bridge,
-        from_mirror: mpsc::Receiver<RowEvent>,
+        bridge: &BridgeHandle,
+        row_events: mpsc::Receiver<RowEvent>,
         events: mpsc::Sender<ResolverEvent>,
     ) -> Self {
         let group = Arc::clone(&bridge.setup.borrow().group);
@@ -83,22 +89,22 @@ impl Task {
             resolver: Resolver::new(group),
             mac_changes: MacChangeReader::default(),
             setup: bridge.setup.subscribe(),
-            from_mirror,
+            row_events,
             events,
             status: bridge.status.clone(),
         }
     }
 
-    /// Serves the bridge, reconnecting as needed, until the driver drops `Bridge::setup`.
+    /// Serves the bridge, reconnecting as needed, until the driver drops `BridgeHandle::setup`.
     pub(super) async fn run(mut self) {
-        let meters = read_meters(
+        let meter_reader = read_meters(
             self.switch.clone(),
             Arc::clone(&self.bridge),
             self.status.clone(),
         );
         tokio::select! {
             () = self.stay_connected() => {}
-            never = meters => match never {},
+            never = meter_reader => match never {},
         }
     }
 
@@ -106,15 +112,18 @@ impl Task {
         let bridge = Arc::clone(&self.bridge);
         let mut failures = 0;
         let mut last_connected = Instant::now();
+        // `has_changed` fails only once the driver has dropped the sender.
         while self.setup.has_changed().is_ok() {
             let is_down = self.status.borrow().is_down;
             match self.connect().await {
                 Ok(mut connections) => {
                     if is_down {
                         tracing::info!(%bridge, "the OpenFlow connection for packet-ins is up again");
-                        self.report_down(false).await;
+                        self.status.send_modify(|status| status.is_down = false);
+                        self.report_connection_change().await;
                     }
                     failures = 0;
+                    // `serve` returns `Ok` only when the driver wants this task to stop.
                     let Err(error) = self.serve(&mut connections).await else {
                         return self.stop(&mut connections).await;
                     };
@@ -124,7 +133,8 @@ impl Task {
                 }
                 Err(error) if last_connected.elapsed() >= OUTAGE_THRESHOLD && !is_down => {
                     tracing::warn!(%bridge, error = %chain(&error), "no OpenFlow connection for packet-ins: followers resolve neighbours without the agent");
-                    self.report_down(true).await;
+                    self.status.send_modify(|status| status.is_down = true);
+                    self.report_connection_change().await;
                 }
                 Err(_) => {}
             }
@@ -142,8 +152,7 @@ impl Task {
         })
     }
 
-    async fn report_down(&self, is_down: bool) {
-        self.status.send_modify(|status| status.is_down = is_down);
+    async fn report_connection_change(&self) {
         // Sending only fails if the agent is shutting down.
         drop(self.events.send(ResolverEvent::ConnectionChanged).await);
     }
@@ -163,8 +172,8 @@ impl Task {
                     self.apply_mac_changes(&changes);
                     Vec::new()
                 }
-                Some(event) = self.from_mirror.recv() => self.resolver.row_event(event, self.clock.now().at),
-                () = if_any(resend_at.map(sleep_until)) => self.resolver.resend(self.clock.now().at),
+                Some(event) = self.row_events.recv() => self.resolver.on_row_event(event, self.clock.now().at),
+                () = or_pending(resend_at.map(sleep_until)) => self.resolver.resend(self.clock.now().at),
                 Ok(permit) = self.events.clone().reserve_owned(), if self.resolver.has_report() => {
                     let report = self.resolver.take_report();
                     permit.send(ResolverEvent::Report(Arc::clone(&self.bridge), report));
@@ -219,6 +228,7 @@ impl Task {
         }
     }
 
+    /// Keeps answering packet-ins without renewing the leases. Returns only on an error.
     async fn linger(&mut self, connections: &mut Connections) -> Result<Infallible, SwitchError> {
         loop {
             let packet_outs = self.handle_packet_in(connections.next().await?);
@@ -231,13 +241,15 @@ impl Task {
     /// ring buffer is open.
     ///
     /// The steering lease is also renewed as long as the main loop, which drives the mirror, is
-    /// running. It is never released here, so that it survives a handover.
+    /// running. It is never released here, so that it survives an agent restart.
     fn renew_leases(&mut self, connection: &mut FrameWatch) -> Result<(), SwitchError> {
         let setup = self.setup.borrow().clone();
         self.resolver.set_group(setup.group);
         self.resolver.set_filters_requests(setup.filters_requests);
         self.mac_changes
             .reopen_if_changed(setup.ring_source.as_ref());
+        // "Lasting" flows survive ovnkube-node's flow syncs, so they depend on a lease to stop
+        // steering if the agent dies.
         if self.switch.has_lasting_flows() && !watchdog::is_stalled() {
             let (table, frame) = steering_renewal();
             connection.resubmit(table, &frame)?;
@@ -255,11 +267,11 @@ impl Task {
         let now = self.clock.now().at;
         match packet_in {
             PacketIn::Request(port, frame) => resolver
-                .request(port, frame, now)
+                .on_request(port, frame, now)
                 .into_iter()
                 .collect::<Vec<_>>(),
             PacketIn::Copy(port, frame) => resolver
-                .request_copy(port, &frame, now)
+                .on_request_copy(port, &frame, now)
                 .into_iter()
                 .collect::<Vec<_>>(),
             PacketIn::Ingress(FrameCopy { in_port, bytes }) => {
@@ -267,14 +279,15 @@ impl Task {
                 // the ordering, so apply them first.
                 let changes = self.mac_changes.take_batch();
                 self.apply_mac_changes(&changes);
-                self.resolver.ingress(in_port, bytes.into(), now)
+                self.resolver.on_ingress(in_port, bytes.into(), now)
             }
         }
     }
 
     fn apply_mac_changes(&mut self, changes: &[MacChange]) {
         for change in changes {
-            self.resolver.mac_change(&change.frame, self.clock.now().at);
+            self.resolver
+                .on_mac_change(&change.frame, self.clock.now().at);
         }
     }
 
@@ -289,7 +302,7 @@ impl Task {
                     self.status
                         .send_modify(|status| status.dropped_packet_outs += 1);
                 }
-                PacketOut::Request(port, frame) => connection.switch(port, &frame)?,
+                PacketOut::Request(port, frame) => connection.output_normal(port, &frame)?,
                 PacketOut::Reply(port, frame) => {
                     connection.output(port, &frame)?;
                     tracing::trace!(bridge = %self.bridge, to = %port, "frame relayed");

@@ -26,16 +26,18 @@ pub(super) struct Setup {
     pub(super) can_write: bool,
     /// Whether requests for the node would reach only the source without steering.
     pub(super) filters_requests: bool,
+    /// The ring buffer through which the uplink's eBPF program reports MAC changes, if any.
     pub(super) ring_source: Option<MacChangeRing>,
     /// Total number of flows the agent has added to the bridge. Leases disappear along with our
     /// flows, so a change here triggers an immediate renewal.
     pub(super) flows_added: u64,
 }
 
+/// The driver's end of the channels to one bridge's task.
 #[derive(Debug)]
-pub(super) struct Bridge {
+pub(super) struct BridgeHandle {
     /// Dropping this sender stops the bridge's task.
     pub(super) setup: watch::Sender<Setup>,
-    pub(super) from_mirror: mpsc::Sender<RowEvent>,
+    pub(super) row_events: mpsc::Sender<RowEvent>,
     pub(super) status: watch::Sender<Status>,
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};
 
 use crate::{
-    agent::{errors::chain, tasks::pass_on_panic},
+    agent::{errors::chain, tasks::propagate_panic},
     ids::OfPort,
     openflow::Switch,
     plan::{BYPASS_TIMEOUT, flood_bypass},
@@ -46,11 +46,11 @@ impl Bypasses {
         self.last_write.retain(|_, at| at.elapsed() < REWRITE_AFTER);
         self.last_write.insert(port, Instant::now());
         while let Some(result) = self.writes.try_join_next() {
-            result.unwrap_or_else(pass_on_panic);
+            result.unwrap_or_else(propagate_panic);
         }
         let switch = self.switch.clone();
         let bridge = Arc::clone(&self.bridge);
-        tracing::info!(%bridge, %port, "a gateway router floods NS: its requests bypass the resolver's queue");
+        tracing::info!(%bridge, %port, "a gateway router is flooding neighbour solicitations: its requests bypass the resolver's queue");
         self.writes.spawn(async move {
             if let Err(error) = switch.add_flows(&bridge, &[flood_bypass(port)]).await {
                 tracing::warn!(%bridge, %port, error = %chain(&error), "cannot write the bypass for a flood; other followers' requests may be lost");

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 
 use crate::{
-    agent::{errors::chain, tasks::pass_on_panic},
+    agent::{errors::chain, tasks::propagate_panic},
     openflow::{FrameWatch, Lease, Switch, SwitchError},
     plan::renewal,
 };
@@ -56,6 +56,7 @@ impl LeaseHolder {
     ) -> Result<(), SwitchError> {
         if is_wanted {
             self.is_held = true;
+            // Sending this frame through the given table renews the lease flow.
             let (table, frame) = renewal(self.lease);
             return connection.resubmit(table, &frame);
         }
@@ -77,6 +78,7 @@ impl LeaseHolder {
         let switch = self.switch.clone();
         let bridge = Arc::clone(&self.bridge);
         let cookie = self.lease.cookie;
+        // Replacing the set aborts any earlier deletion that is still running.
         self.deletion = JoinSet::new();
         self.deletion.spawn(async move {
             if let Err(error) = switch.delete_by_cookie(&bridge, cookie).await {
@@ -92,7 +94,7 @@ impl LeaseHolder {
         let mut deletion = std::mem::take(&mut self.deletion);
         async move {
             if let Some(Err(error)) = deletion.join_next().await {
-                pass_on_panic(error);
+                propagate_panic(error);
             }
         }
     }

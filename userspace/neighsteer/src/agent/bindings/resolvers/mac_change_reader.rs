@@ -90,6 +90,7 @@ impl MacChangeReader {
 
     /// Drops stale reports and updates the loss counter.
     fn discard_old(&mut self, mut changes: Vec<MacChange>) -> Vec<MacChange> {
+        // Each report carries the number of frames lost to a full buffer since the last read.
         self.lost_reports += changes
             .iter()
             .map(|change| u64::from(change.lost))
@@ -101,7 +102,8 @@ impl MacChangeReader {
                 self.lost_reports += 1;
             }
             if let Some(ring) = &mut self.ring {
-                ring.get_mut().report_again(&old);
+                // Make the eBPF program report this sender's next frame again.
+                ring.get_mut().forget_sender(&old);
             }
         }
         changes

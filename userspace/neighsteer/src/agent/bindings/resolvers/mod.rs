@@ -22,13 +22,13 @@ use tokio::{
 
 use self::{
     bridge_task::Task,
-    channels::{Bridge, Setup},
+    channels::{BridgeHandle, Setup},
 };
 pub(crate) use self::{channels::ResolverEvent, resolver_status::Status};
 use crate::{
     agent::{
         ebpf::attach::MacChangeRing, process::task_thread::TaskThread, steering::Managers,
-        tasks::pass_on_panic,
+        tasks::propagate_panic,
     },
     openflow::Switch,
     plan::ManagerSigns,
@@ -46,48 +46,49 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Resolvers {
     switch: Switch,
-    bridges: BTreeMap<Arc<str>, Bridge>,
+    bridges: BTreeMap<Arc<str>, BridgeHandle>,
     tasks: JoinSet<()>,
     thread: TaskThread,
-    sender: mpsc::Sender<ResolverEvent>,
+    event_sender: mpsc::Sender<ResolverEvent>,
     events: mpsc::Receiver<ResolverEvent>,
 }
 
 impl Resolvers {
     /// Starts the resolver thread with no bridges.
     pub(crate) fn start(switch: &Switch) -> io::Result<Self> {
-        let (sender, events) = mpsc::channel(1);
+        let (event_sender, events) = mpsc::channel(1);
         Ok(Self {
             switch: switch.clone().with_timeout(CONNECT_TIMEOUT),
             bridges: BTreeMap::new(),
             tasks: JoinSet::new(),
             thread: TaskThread::start("resolver")?,
-            sender,
+            event_sender,
             events,
         })
     }
 
     /// Runs a resolver for each of these groups, and stops all others.
     pub(crate) fn set_groups<'a>(&mut self, groups: impl Iterator<Item = &'a BridgeGroup>) {
+        // Handles left in `previous` are dropped on return, which stops their tasks.
         let mut previous = std::mem::take(&mut self.bridges);
         for group in groups {
             let bridge = previous
                 .remove(&group.bridge)
                 .unwrap_or_else(|| self.spawn(group));
             bridge.setup.send_if_modified(|setup| {
-                let is_new = *setup.group != *group;
-                if is_new {
+                let has_changed = *setup.group != *group;
+                if has_changed {
                     setup.group = Arc::new(group.clone());
                 }
-                is_new
+                has_changed
             });
             self.bridges.insert(Arc::clone(&group.bridge), bridge);
         }
     }
 
-    fn spawn(&mut self, group: &BridgeGroup) -> Bridge {
-        let (from_mirror, receiver) = mpsc::channel(MAX_ROW_EVENTS);
-        let bridge = Bridge {
+    fn spawn(&mut self, group: &BridgeGroup) -> BridgeHandle {
+        let (row_events, receiver) = mpsc::channel(MAX_ROW_EVENTS);
+        let bridge = BridgeHandle {
             setup: watch::Sender::new(Setup {
                 group: Arc::new(group.clone()),
                 can_write: false,
@@ -95,10 +96,10 @@ impl Resolvers {
                 ring_source: None,
                 flows_added: 0,
             }),
-            from_mirror,
+            row_events,
             status: watch::Sender::default(),
         };
-        let task = Task::new(&self.switch, &bridge, receiver, self.sender.clone());
+        let task = Task::new(&self.switch, &bridge, receiver, self.event_sender.clone());
         self.tasks.spawn_on(task.run(), &self.thread.runtime);
         bridge
     }
@@ -135,7 +136,7 @@ impl Resolvers {
             if target.is_some_and(|target| target != &**name) {
                 continue;
             }
-            if bridge.from_mirror.try_send(event).is_err() {
+            if bridge.row_events.try_send(event).is_err() {
                 bridge
                     .status
                     .send_modify(|status| status.dropped_row_events += 1);
@@ -143,15 +144,16 @@ impl Resolvers {
         }
     }
 
-    /// Updates which requests would reach the followers without steering.
+    /// Updates which requests would reach the followers without steering. That depends on the flows
+    /// of each bridge's manager (ovnkube-node).
     pub(crate) fn set_managers(&self, managers: &Managers) {
         for (name, bridge) in &self.bridges {
-            let filters = !managers
+            let filters_requests = !managers
                 .get(name)
                 .is_some_and(ManagerSigns::relies_on_floods);
             bridge.setup.send_if_modified(|setup| {
-                let has_changed = setup.filters_requests != filters;
-                setup.filters_requests = filters;
+                let has_changed = setup.filters_requests != filters_requests;
+                setup.filters_requests = filters_requests;
                 has_changed
             });
         }
@@ -183,13 +185,14 @@ impl Resolvers {
         loop {
             tokio::select! {
                 Some(event) = self.events.recv() => return event,
-                Some(Err(error)) = self.tasks.join_next() => pass_on_panic(error),
+                Some(Err(error)) = self.tasks.join_next() => propagate_panic(error),
             }
         }
     }
 
     /// Releases the leases and finishes serving in-flight requests.
     pub(crate) async fn stop(&mut self) {
+        // Dropping the handles makes the tasks stop.
         self.bridges.clear();
         self.events.close();
         let join_all = async { while self.tasks.join_next().await.is_some() {} };

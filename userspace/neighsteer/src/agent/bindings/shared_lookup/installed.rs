@@ -1,5 +1,8 @@
 //! Inspects and removes the shared lookup's flows and meters on the integration bridge. Used by
 //! both the agent and the CLI.
+//!
+//! The shared lookup lets a follower that has no `MAC_Binding` row use the source router's binding.
+//! Exception flows override the result for individual addresses.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -31,13 +34,15 @@ pub(crate) enum Error {
 /// Discovers OVN's table numbers by examining a source router's flows.
 pub(super) async fn discover(pipeline: &mut Pipeline, groups: &Groups) -> Result<Lookup, Error> {
     for group in groups.values() {
+        // The flows of the source's port reveal its datapath, whose flows in turn reveal the MAC
+        // binding table.
         let flows = pipeline.dump(Some(group.source), &Fields::new()).await?;
-        if let Some((ports, source)) = port_table(&flows) {
+        if let Some((port_table_id, source)) = port_table(&flows) {
             let flows = pipeline
                 .dump(None, &[(Field::Metadata, source.datapath)].into())
                 .await?;
-            let bindings = binding_table(&flows).ok_or(LookupError::NoBindingTable)?;
-            return Ok(Lookup::new(ports, bindings));
+            let binding_table_id = binding_table(&flows).ok_or(LookupError::NoBindingTable)?;
+            return Ok(Lookup::new(port_table_id, binding_table_id));
         }
     }
     Err(LookupError::NoRouterFlows.into())
@@ -45,12 +50,12 @@ pub(super) async fn discover(pipeline: &mut Pipeline, groups: &Groups) -> Result
 
 /// The flows and meters that make up the shared lookup on one bridge.
 #[derive(Debug, Default)]
-pub(crate) struct Parts {
+pub(crate) struct FlowsAndMeters {
     pub(crate) flows: Vec<Flow>,
     pub(crate) meters: BTreeSet<u32>,
 }
 
-impl Parts {
+impl FlowsAndMeters {
     /// Computes what an agent would install for `groups`, without changing anything.
     pub(crate) async fn planned(
         switch: &Switch,
@@ -59,6 +64,7 @@ impl Parts {
     ) -> Result<Self, Error> {
         let mut pipeline = Pipeline::connect(switch, bridge).await?;
         let mut lookup = discover(&mut pipeline, groups).await?;
+        // Each flow monitor returns existing flows, which may show that another one is needed.
         while let Some((table, fields)) = lookup.next_monitor() {
             pipeline.monitor(table, &fields).await?;
             for event in pipeline.take_events() {
@@ -83,8 +89,8 @@ impl Parts {
     }
 
     /// Copies installed exception flows into the plan. They can't be recomputed, because only a
-    /// running agent has the list of MACs it is retaining.
-    pub(crate) fn add_exceptions_of(&mut self, installed: &Self) {
+    /// running agent has the list of MACs that they substitute for the source's.
+    pub(crate) fn copy_exceptions_from(&mut self, installed: &Self) {
         for flow in &installed.flows {
             if is_exception(flow.table, flow.priority) && !self.flows.contains(flow) {
                 self.flows.push(flow.clone());

@@ -12,7 +12,7 @@ use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 use self::task::Task;
 use crate::{
-    agent::{clock::Clock, tasks::pass_on_panic},
+    agent::{clock::Clock, tasks::propagate_panic},
     openflow::Switch,
 };
 
@@ -20,7 +20,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The integration bridge and the groups to serve. `None` until the agent has determined which
 /// bridges to steer.
-type Wanted = Option<(Arc<str>, Groups)>;
+type DesiredLookup = Option<(Arc<str>, Groups)>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Report {
@@ -38,47 +38,48 @@ pub(crate) struct Report {
 /// restarting the agent causes no interruption.
 #[derive(Debug)]
 pub(crate) struct SharedLookup {
-    wanted: watch::Sender<Wanted>,
+    desired: watch::Sender<DesiredLookup>,
     pub(crate) report: watch::Receiver<Report>,
     task: JoinSet<()>,
 }
 
 impl SharedLookup {
     pub(crate) fn start(switch: Switch, clock: Clock) -> Self {
-        let (wanted, receiver) = watch::channel(None);
+        let (desired, receiver) = watch::channel(None);
         let (sender, report) = watch::channel(Report::default());
         let mut task = JoinSet::new();
         task.spawn(Task::new(switch, clock, receiver, sender).run());
         Self {
-            wanted,
+            desired,
             report,
             task,
         }
     }
 
     pub(crate) fn set_groups(&self, integration_bridge: Arc<str>, groups: Groups) {
-        let wanted = Some((integration_bridge, groups));
-        if *self.wanted.borrow() != wanted {
-            self.wanted.send_replace(wanted);
+        let desired = Some((integration_bridge, groups));
+        if *self.desired.borrow() != desired {
+            self.desired.send_replace(desired);
         }
     }
 
-    /// Calls `update` to modify each group's exceptions and muted followers.
+    /// Calls `update` to modify each group's exceptions (addresses that don't use the source's
+    /// binding) and muted followers (which send no packet-ins, as they have no room for more rows).
     pub(crate) fn update_groups(&self, update: impl Fn(&str, &mut Group)) {
-        self.wanted.send_if_modified(|wanted| {
+        self.desired.send_if_modified(|desired| {
             let mut has_changed = false;
-            for (bridge, group) in wanted.iter_mut().flat_map(|(_, groups)| groups) {
-                let exceptions = group.exceptions.clone();
-                let muted = group.muted.clone();
+            for (bridge, group) in desired.iter_mut().flat_map(|(_, groups)| groups) {
+                let old_exceptions = group.exceptions.clone();
+                let old_muted = group.muted.clone();
                 update(bridge, group);
-                has_changed |= group.exceptions != exceptions || group.muted != muted;
+                has_changed |= group.exceptions != old_exceptions || group.muted != old_muted;
             }
             has_changed
         });
     }
 
-    /// Removes everything that depends on a running agent: packet-ins, their meters, and retained
-    /// MACs.
+    /// Removes everything that depends on a running agent: packet-ins, their meters, and the
+    /// flows that override the source's MAC.
     pub(crate) async fn end_mirroring(&mut self) {
         self.update_groups(|_, group| group.end_mirroring());
         let completion = self.report.wait_for(|report| !report.needs_mirror);
@@ -95,7 +96,7 @@ impl SharedLookup {
         if self.report.changed().await.is_err()
             && let Some(Err(error)) = self.task.join_next().await
         {
-            pass_on_panic(error);
+            propagate_panic(error);
         }
     }
 }

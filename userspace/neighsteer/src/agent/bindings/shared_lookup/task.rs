@@ -1,5 +1,8 @@
 //! Background task that installs and verifies the shared lookup flows, renews their lease and
 //! processes their packet-ins.
+//!
+//! The shared lookup lets a follower that has no `MAC_Binding` row use the source router's binding.
+//! Its packet-ins reveal which follower and neighbour pairs are in use and should get a row.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -14,8 +17,8 @@ use tokio::{
 };
 
 use super::{
-    Report, Wanted,
-    installed::{Error, Parts, discover, installed_meters},
+    DesiredLookup, Report,
+    installed::{Error, FlowsAndMeters, discover, installed_meters},
 };
 use crate::{
     agent::{clock::Clock, errors::chain, write_rate::WriteRate},
@@ -44,7 +47,7 @@ const START_ATTEMPTS: u32 = 8;
 pub(super) struct Task {
     switch: Switch,
     clock: Clock,
-    wanted: watch::Receiver<Wanted>,
+    desired: watch::Receiver<DesiredLookup>,
     report: watch::Sender<Report>,
     failures: u32,
 }
@@ -64,13 +67,13 @@ impl Task {
     pub(super) const fn new(
         switch: Switch,
         clock: Clock,
-        wanted: watch::Receiver<Wanted>,
+        desired: watch::Receiver<DesiredLookup>,
         report: watch::Sender<Report>,
     ) -> Self {
         Self {
             switch,
             clock,
-            wanted,
+            desired,
             report,
             failures: 0,
         }
@@ -78,8 +81,8 @@ impl Task {
 
     pub(super) async fn run(mut self) {
         loop {
-            let wanted = self.wanted.borrow_and_update().clone();
-            match wanted {
+            let desired = self.desired.borrow_and_update().clone();
+            match desired {
                 Some((bridge, groups)) if !groups.is_empty() => {
                     if let Err(error) = self.maintain(&bridge, groups).await {
                         self.report_failure(&error);
@@ -95,7 +98,7 @@ impl Task {
                 None => {}
             }
             self.report.send_replace(Report::default());
-            if self.wanted.changed().await.is_err() {
+            if self.desired.changed().await.is_err() {
                 return;
             }
         }
@@ -124,7 +127,7 @@ impl Task {
 
     /// Deletes the lookup's flows and meters, if there are any.
     async fn uninstall(&self, bridge: &str) {
-        if let Ok(installed) = Parts::installed(&self.switch, bridge).await
+        if let Ok(installed) = FlowsAndMeters::installed(&self.switch, bridge).await
             && let Err(error) = installed.delete(&self.switch, bridge).await
         {
             tracing::warn!(error = %chain(&error), "cannot delete the shared lookup's flows; they will be disabled when their lease expires");
@@ -146,13 +149,15 @@ impl Task {
         };
 
         let mut rate = WriteRate::new(PLAN_INTERVAL, PLAN_BURST);
-        let mut batches = interval(BATCH_INTERVAL);
-        batches.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        batches.reset();
+        let mut batch_timer = interval(BATCH_INTERVAL);
+        batch_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // Skip the first tick, which would fire immediately.
+        batch_timer.reset();
         let mut renew_at = Instant::now();
         let mut next_meter_check = Instant::now();
         let mut is_outdated = true;
         loop {
+            // Process flow changes and packet-ins. Too many packet-ins suggest a deleted meter.
             for event in connection.pipeline.take_events() {
                 is_outdated |= connection.lookup.apply(event, self.clock.now().at)?;
             }
@@ -163,6 +168,7 @@ impl Task {
                 next_meter_check = Instant::now() + METER_CHECK_INTERVAL;
             }
 
+            // Start every flow monitor that the plan depends on, and then write the flows.
             if is_outdated {
                 connection.lookup.set_groups(&groups);
                 if let Some((table, fields)) = connection.lookup.next_monitor() {
@@ -172,6 +178,7 @@ impl Task {
                 connection.write(&self.switch, &groups).await?;
             }
 
+            // Sending a packet through the lease table renews the lease.
             if renew_at <= Instant::now() {
                 renew_at = Instant::now() + RENEW_INTERVAL;
                 connection.pipeline.resubmit(LEASE_TABLE).await?;
@@ -187,14 +194,15 @@ impl Task {
 
             tokio::select! {
                 changed = connection.pipeline.changed() => changed?,
-                Ok(()) = self.wanted.changed() => match &*self.wanted.borrow_and_update() {
-                    Some((name, wanted)) if **name == *bridge && !wanted.is_empty() => {
-                        groups = wanted.clone();
+                Ok(()) = self.desired.changed() => match &*self.desired.borrow_and_update() {
+                    Some((name, desired)) if **name == *bridge && !desired.is_empty() => {
+                        groups = desired.clone();
                         is_outdated = true;
                     }
                     _ => return Ok(()),
                 },
-                _ = batches.tick() => {
+                _ = batch_timer.tick() => {
+                    // The lookup has worked for a whole interval, so forget earlier failures.
                     self.failures = 0;
                     self.report_pairs(&mut connection.lookup, &groups);
                 }
@@ -202,18 +210,19 @@ impl Task {
         }
     }
 
+    /// Traces a randomly chosen lookup through ovs-vswitchd and checks the result.
     async fn verify_by_trace(&self, bridge: &str, lookup: &Lookup) -> Result<(), Error> {
         let Some(check) = lookup.check(fastrand::u32(..)) else {
             return Ok(());
         };
-        let control = UnixCtl::of_vswitchd(self.switch.rundir())?;
+        let control = UnixCtl::for_vswitchd(self.switch.rundir())?;
         let arguments = [bridge, &check.flow, &check.actions];
         match control.call("ofproto/trace-packet-out", &arguments).await {
             Err(error @ UnixCtlError::Timeout { .. }) => {
                 tracing::warn!(%error, "the trace of the shared lookup has timed out; keeping its flows");
                 Ok(())
             }
-            trace => Ok(check.judge(&trace?)?),
+            trace => Ok(check.verify(&trace?)?),
         }
     }
 
@@ -231,9 +240,9 @@ impl Task {
     }
 
     fn report_pairs(&self, lookup: &mut Lookup, groups: &Groups) {
-        let used = lookup.used_pairs(self.clock.now().at);
-        // Always notify while a follower is muted, so that the mirror rechecks whether it has room
-        // for rows again.
+        let used = lookup.take_used_pairs(self.clock.now().at);
+        // A muted follower has no room for more rows and sends no packet-ins. Always notify while
+        // there is one, so that the mirror rechecks whether it has room again.
         let has_muted = groups.values().any(|group| !group.muted.is_empty());
         self.report.send_if_modified(|report| {
             let has_changed = has_muted || !report.used_pairs.is_empty() || !used.is_empty();

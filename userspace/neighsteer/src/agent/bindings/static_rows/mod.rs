@@ -1,4 +1,9 @@
 //! Writes the static bindings for node IPs to the northbound database.
+//!
+//! [`StaticBindings`] is the state machine that decides what to write, and this module does its
+//! I/O. A target is a router port whose rows it manages. A foreign row is one that another program
+//! wrote. A legacy row ([`Owner::Earlier`]) was written by an earlier release, and is found by a
+//! survey, a one-off read of the table.
 
 pub mod missing_ports;
 pub(crate) mod survey;
@@ -17,14 +22,14 @@ use self::survey::Survey;
 use crate::{
     agent::{
         clock::Clock,
-        db::transact::{self, Writing},
+        db::transact::{self, TableWriter},
         errors::chain,
         state::StateFile,
     },
     ids::Mac,
     ovsdb::{Change, Client, Lock, LockState, Uuid},
     statics::{
-        Confirmations, Failovers, InTheWay, Mode, Owner, Reason, RowWrite, Settings,
+        Confirmations, ConflictingRow, Failovers, Mode, Owner, Reason, RowWrite, Settings,
         StaticBindings, StaticRow, Status, TABLE, Target, WantedBindings,
     },
     time::Millis,
@@ -34,11 +39,12 @@ use crate::{
 const MAX_LISTED_ROWS: usize = 10;
 
 /// A completed static binding transaction or a change in the northbound lock state.
-pub type Done = transact::Done<(), RowWrite, Reason>;
+/// The key is `()` because one state machine serves all bridges.
+pub type WriteEvent = transact::WriteEvent<(), RowWrite, Reason>;
 
 /// Rows left in the northbound database by previous runs, found at startup or by a later survey.
 #[derive(Debug, Default)]
-pub(crate) struct Inherited {
+pub(crate) struct InheritedRows {
     /// Ports where we own rows. Cleared once the state machine has received its targets.
     pub(crate) ports: BTreeSet<Arc<str>>,
     /// Static bindings written by an earlier release that didn't mark its UUIDs, mapped to their
@@ -49,17 +55,17 @@ pub(crate) struct Inherited {
     pub(crate) may_clear_recorded_ports: bool,
     /// Bridges where we couldn't determine whether OVN-Kubernetes was steering. `None` until a
     /// survey succeeds.
-    pub(crate) unknown_gates: Option<BTreeSet<Arc<str>>>,
+    pub(crate) inconclusive_bridges: Option<BTreeSet<Arc<str>>>,
 }
 
-impl From<Survey> for Inherited {
+impl From<Survey> for InheritedRows {
     fn from(survey: Survey) -> Self {
-        let earlier = survey.rows.iter().filter(|row| row.owner == Owner::Earlier);
+        let legacy_rows = survey.rows.iter().filter(|row| row.owner == Owner::Earlier);
         Self {
             ports: survey.ports(),
-            legacy_rows: earlier.map(|row| (row.uuid, row.mac)).collect(),
+            legacy_rows: legacy_rows.map(|row| (row.uuid, row.mac)).collect(),
             may_clear_recorded_ports: survey.is_conclusive(),
-            unknown_gates: Some(survey::inconclusive_bridges(&survey.gates)),
+            inconclusive_bridges: Some(survey::inconclusive_bridges(&survey.gates)),
         }
     }
 }
@@ -68,7 +74,7 @@ impl From<Survey> for Inherited {
 /// write them.
 #[derive(Debug)]
 pub struct StaticRows {
-    writing: Writing<(), RowWrite, Reason>,
+    writer: TableWriter<(), RowWrite, Reason>,
     clock: Clock,
     machine: StaticBindings,
     state: StateFile,
@@ -79,9 +85,9 @@ pub struct StaticRows {
     /// The lock name, if it hasn't been requested yet. The request is deferred until a transaction
     /// may be needed, so an observe-only agent never takes the lock.
     lock_to_request: Option<String>,
-    pub(crate) inherited: Inherited,
+    pub(crate) inherited: InheritedRows,
     /// The conflicting foreign rows that were last logged.
-    logged_conflicts: Vec<InTheWay>,
+    logged_conflicts: Vec<ConflictingRow>,
     /// Whether the rows or the plan have changed since the last check for conflicting and inherited
     /// rows.
     is_dirty: bool,
@@ -99,8 +105,8 @@ impl StaticRows {
         lock: Lock,
         state: StateFile,
     ) -> Self {
-        let writing = Writing::new(client, Some(lock), TABLE);
-        Self::from_writer(writing, clock, settings, state)
+        let writer = TableWriter::new(client, Some(lock), TABLE);
+        Self::from_writer(writer, clock, settings, state)
     }
 
     /// Like [`new`](Self::new), but starts from the `inherited` rows and defers requesting the lock
@@ -111,23 +117,28 @@ impl StaticRows {
         settings: Settings,
         lock: String,
         state: StateFile,
-        inherited: Inherited,
+        inherited: InheritedRows,
     ) -> Self {
         Self {
             lock_to_request: Some(lock),
             inherited,
-            ..Self::from_writer(Writing::new(client, None, TABLE), clock, settings, state)
+            ..Self::from_writer(
+                TableWriter::new(client, None, TABLE),
+                clock,
+                settings,
+                state,
+            )
         }
     }
 
     fn from_writer(
-        writing: Writing<(), RowWrite, Reason>,
+        writer: TableWriter<(), RowWrite, Reason>,
         clock: Clock,
         settings: Settings,
         state: StateFile,
     ) -> Self {
         Self {
-            writing,
+            writer,
             clock,
             machine: StaticBindings::new(settings),
             state,
@@ -135,7 +146,7 @@ impl StaticRows {
             connected: true,
             has_targets: false,
             lock_to_request: None,
-            inherited: Inherited::default(),
+            inherited: InheritedRows::default(),
             logged_conflicts: Vec::new(),
             is_dirty: false,
             bad_rows: 0,
@@ -145,23 +156,23 @@ impl StaticRows {
     /// Returns the ports where we own or may write rows, for use with
     /// [`targets`](crate::statics::targets()).
     #[must_use]
-    pub fn remembered(&self) -> BTreeSet<Arc<str>> {
-        &self.machine.remembered() | &self.inherited.ports
+    pub fn remembered_ports(&self) -> BTreeSet<Arc<str>> {
+        &self.machine.remembered_ports() | &self.inherited.ports
     }
 
     /// Merges in the result of a later survey. The caller should replan afterwards, as new ports
     /// may have been found.
-    pub(crate) fn inherit(&mut self, mut found: Inherited) {
-        for (row, mac) in &found.legacy_rows {
+    pub(crate) fn inherit(&mut self, mut surveyed: InheritedRows) {
+        for (row, mac) in &surveyed.legacy_rows {
             self.machine.adopt(*row, *mac);
         }
-        found.ports.append(&mut self.inherited.ports);
-        found.legacy_rows.append(&mut self.inherited.legacy_rows);
+        surveyed.ports.append(&mut self.inherited.ports);
+        surveyed.legacy_rows.append(&mut self.inherited.legacy_rows);
         // Another program may have written a row since the survey read it.
-        found
+        surveyed
             .legacy_rows
             .retain(|row, _| self.machine.owner(*row) != Some(Owner::Foreign));
-        self.inherited = found;
+        self.inherited = surveyed;
         self.is_dirty = true;
     }
 
@@ -180,7 +191,8 @@ impl StaticRows {
             .wanted_targets
             .iter()
             .map(|target| Arc::clone(&target.port));
-        if self.writing.cover(ports.collect()) {
+        let are_rows_loaded = self.writer.monitor_ports(ports.collect());
+        if are_rows_loaded {
             self.apply_targets();
         }
     }
@@ -204,9 +216,11 @@ impl StaticRows {
         confirmations: &mut Confirmations,
         failovers: &mut Failovers,
     ) -> bool {
-        let are_known = self.connected && self.has_targets && self.writing.covered.are_known();
+        let has_all_rows =
+            self.connected && self.has_targets && self.writer.covered_ports.has_all_rows();
+        // Finds a MAC in our rows that differs from `mac`, which indicates an earlier failover.
         let other_mac = |bridge: &str, ip, mac| self.machine.other_mac(bridge, ip, mac);
-        if !are_known {
+        if !has_all_rows {
             return false;
         }
 
@@ -226,7 +240,7 @@ impl StaticRows {
         self.inherited.ports.clear();
         self.is_dirty = true;
         if self.connected {
-            self.machine.synced(now);
+            self.machine.on_synced(now);
         }
     }
 
@@ -258,30 +272,31 @@ impl StaticRows {
                 None => self.machine.remove(change.uuid, now),
             }
         }
-        if self.writing.covered.reached(conditions) {
+        let have_awaited_rows_arrived = self.writer.covered_ports.on_batch_applied(conditions);
+        if have_awaited_rows_arrived {
             self.apply_targets();
         }
     }
 
     /// Resumes writing once the northbound database is connected and its snapshot has been applied.
-    pub fn synced(&mut self) {
+    pub fn on_synced(&mut self) {
         self.connected = true;
         if self.has_targets {
-            self.machine.synced(self.now());
+            self.machine.on_synced(self.now());
         }
     }
 
-    /// Handles a northbound disconnect. Cached rows are kept, but nothing is written until `synced`
-    /// is called.
-    pub fn disconnected(&mut self) {
+    /// Handles a northbound disconnect. Cached rows are kept, but nothing is written until
+    /// `on_synced` is called.
+    pub fn on_disconnected(&mut self) {
         self.connected = false;
-        self.machine.disconnected();
+        self.machine.on_disconnect();
     }
 
     /// Returns `true` if all target rows are loaded and the lock is either held or not yet
     /// requested.
     fn may_write(&self) -> bool {
-        self.writing.may_write() && self.writing.covered.are_known()
+        self.writer.may_write() && self.writer.covered_ports.has_all_rows()
     }
 
     /// Returns `true` if the northbound database is connected. The lock is ignored, since whichever
@@ -293,19 +308,19 @@ impl StaticRows {
 
     /// Returns the addresses that have a row on every follower on `bridge`.
     #[must_use]
-    pub fn written(&self, bridge: &str) -> BTreeSet<IpAddr> {
-        self.machine.written(bridge)
+    pub fn written_addresses(&self, bridge: &str) -> BTreeSet<IpAddr> {
+        self.machine.fully_bound_addresses(bridge)
     }
 
     /// Requests the lock when it is first needed, then sends any due transactions once it is held
     /// and all rows are loaded.
     ///
     /// When idle, also logs conflicting rows and clears the obsolete port list from the state file.
-    pub fn pump(&mut self) {
+    pub fn send_due_writes(&mut self) {
         if let Some(lock) = &self.lock_to_request
             && self.machine.may_transact()
         {
-            if let Err(error) = self.writing.request_lock(lock) {
+            if let Err(error) = self.writer.request_lock(lock) {
                 return tracing::error!(%error, "cannot request the northbound lock; no static binding is written");
             }
             self.lock_to_request = None;
@@ -316,7 +331,7 @@ impl StaticRows {
         let now = self.now();
         if self.machine.next_deadline().is_some_and(|due| due <= now) {
             while let Some(batch) = self.machine.take_batch(now) {
-                self.writing.send((), batch);
+                self.writer.send((), batch);
             }
         }
         if self.is_dirty && self.is_idle() {
@@ -327,28 +342,31 @@ impl StaticRows {
     }
 
     fn log_conflicting_rows(&mut self) {
-        let rows = self.in_the_way();
+        let rows = self.conflicting_rows();
         for row in rows
             .iter()
             .filter(|row| !self.logged_conflicts.contains(row))
         {
-            tracing::warn!(%row, "another program's static binding is in the way");
+            tracing::warn!(%row, "another program's static binding conflicts with ours");
         }
         self.logged_conflicts = rows;
     }
 
     /// Returns the first few foreign rows that prevent a follower from using a node's MAC.
     #[must_use]
-    pub fn in_the_way(&self) -> Vec<InTheWay> {
-        self.machine.in_the_way().take(MAX_LISTED_ROWS).collect()
+    pub fn conflicting_rows(&self) -> Vec<ConflictingRow> {
+        self.machine
+            .conflicting_rows()
+            .take(MAX_LISTED_ROWS)
+            .collect()
     }
 
     /// Clears an earlier release's port list from the state file once all its rows are gone, so
     /// that future rows aren't attributed to that release.
     fn clear_recorded_ports(&mut self) {
-        let mut earlier = self.inherited.legacy_rows.keys();
+        let mut legacy_rows = self.inherited.legacy_rows.keys();
         if !self.inherited.may_clear_recorded_ports
-            || earlier.any(|row| self.machine.owner(*row).is_some())
+            || legacy_rows.any(|row| self.machine.owner(*row).is_some())
         {
             return;
         }
@@ -360,8 +378,8 @@ impl StaticRows {
         }
     }
 
-    /// Returns when [`StaticRows::pump`] should next run, or `None` if nothing is scheduled or we
-    /// are waiting for the lock or rows.
+    /// Returns when [`StaticRows::send_due_writes`] should next run, or `None` if nothing is
+    /// scheduled or we are waiting for the lock or rows.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         if !self.may_write() {
@@ -371,23 +389,24 @@ impl StaticRows {
     }
 
     /// Waits until a transaction finishes or the lock changes. Cancel-safe.
-    pub async fn finished(&mut self) -> Done {
-        self.writing.finished().await
+    pub async fn next_write_event(&mut self) -> WriteEvent {
+        self.writer.next_event().await
     }
 
     /// Reports a transaction result to the state machine, or logs an OVSDB lock change.
-    pub fn settle(&mut self, done: Done) {
+    pub fn on_write_event(&mut self, event: WriteEvent) {
         let now = self.now();
-        let ((), batch, result) = match done {
-            Done::Lock(state) => return self.writing.log_lock_state(state),
-            Done::Batch(finished) => *finished,
+        let ((), batch, result) = match event {
+            WriteEvent::Lock(state) => return self.writer.log_lock_state(state),
+            WriteEvent::Batch(finished) => *finished,
         };
         self.is_dirty = true;
         let rows = batch.operations.len();
         match result {
             Ok(results) => {
+                // Operations that matched no row.
                 let missed = batch.missed(&results);
-                self.machine.committed(batch.id, &missed, now);
+                self.machine.on_commit(batch.id, &missed, now);
                 let deletes = batch
                     .operations
                     .iter()
@@ -401,12 +420,13 @@ impl StaticRows {
                     inserts,
                     deletes,
                     missed,
-                    "a transaction of static bindings was committed"
+                    "a static binding transaction was committed"
                 );
             }
             Err(error) => {
-                tracing::warn!(rows, error = %chain(&error), "a transaction of static bindings failed");
-                self.machine.failed(batch.id, &batch.failure(&error), now);
+                tracing::warn!(rows, error = %chain(&error), "a static binding transaction failed");
+                self.machine
+                    .on_failure(batch.id, &batch.failure(&error), now);
             }
         }
     }
@@ -414,7 +434,7 @@ impl StaticRows {
     /// Returns `true` if all target rows are loaded and no writes are pending.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.has_targets && self.writing.covered.are_known() && self.machine.is_idle()
+        self.has_targets && self.writer.covered_ports.has_all_rows() && self.machine.is_idle()
     }
 
     /// Returns the mode and the port, binding and transaction counts shown by `neighsteer status`.
@@ -426,7 +446,7 @@ impl StaticRows {
     /// Returns the northbound lock state, which is `Unknown` until the lock is requested.
     #[must_use]
     pub fn lock_state(&self) -> LockState {
-        self.writing.lock_state().unwrap_or_default()
+        self.writer.lock_state().unwrap_or_default()
     }
 
     /// Always returns `None`, since rows are written even if the state file is unwritable.

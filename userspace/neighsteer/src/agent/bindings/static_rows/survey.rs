@@ -1,5 +1,9 @@
 //! Scans the northbound database to work out which static bindings belong to us. Used by the agent,
 //! dry runs, `cleanup` and `doctor`.
+//!
+//! Our rows carry a marker in their UUID. An earlier release didn't mark them, and OVN-Kubernetes
+//! writes similar rows when its own steering feature gate is on. Unmarked rows are therefore
+//! attributed using each bridge's [`Gate`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +18,7 @@ use crate::{
     ovsdb::{MonitorRequest, Snapshot, SnapshotError, TableRequest},
     plan::{COOKIE, MANAGER_COOKIE, is_steered_by_others},
     rows::Table,
-    statics::{COLUMNS, Masquerade, Owner, StaticRow, TABLE, claim_earlier, marked_mac},
+    statics::{COLUMNS, Masquerade, Owner, StaticRow, TABLE, claim_unmarked_rows, marked_mac},
     topology::LocalRouter,
 };
 
@@ -40,10 +44,10 @@ impl Gate {
     }
 
     async fn read(switch: &Switch, bridge: &str) -> Result<Self, SwitchError> {
-        let manager_flows = switch.dump_flows(bridge, Some(MANAGER_COOKIE)).await?;
-        Ok(if is_steered_by_others(&manager_flows) {
+        let ovnkube_flows = switch.dump_flows(bridge, Some(MANAGER_COOKIE)).await?;
+        Ok(if is_steered_by_others(&ovnkube_flows) {
             Self::On
-        } else if manager_flows.is_empty()
+        } else if ovnkube_flows.is_empty()
             && switch.dump_flows(bridge, Some(COOKIE)).await?.is_empty()
         {
             Self::NoFlows
@@ -94,7 +98,7 @@ pub(crate) struct Survey {
     /// The rows, sorted by port and address.
     pub(crate) rows: Vec<StaticRow>,
     /// Ports referenced by `rows` that no longer exist.
-    pub(crate) gone: BTreeSet<Arc<str>>,
+    pub(crate) deleted_ports: BTreeSet<Arc<str>>,
     /// Whether OVN-Kubernetes is steering each bridge itself.
     pub(crate) gates: BTreeMap<Arc<str>, Gate>,
     /// The configured masquerade subnets, plus any found in router routes.
@@ -118,9 +122,12 @@ impl Survey {
     ) -> Result<Self, SnapshotError> {
         let routes = Table::StaticRoute.name();
         let columns = ["ip_prefix", "nexthop", "output_port"];
-        let request = request(&COLUMNS).table(TableRequest::new(routes, columns));
+        let request =
+            bindings_and_ports_request(&COLUMNS).table(TableRequest::new(routes, columns));
         let snapshot = oneshot::read(connection, request).await?;
         let ports = Ports::from_snapshot(&snapshot, local_routers);
+        // OVN-Kubernetes writes its own static bindings for addresses in the masquerade subnets.
+        // The local routers' routes show which subnets those are.
         let route_subnets = snapshot.rows(routes).filter_map(|(_, route)| {
             let port = route.optional_string("output_port").ok()??;
             if !ports.local.contains(&port) {
@@ -128,7 +135,7 @@ impl Survey {
             }
             let prefix = route.string("ip_prefix").ok()?;
             let next_hop = route.string("nexthop").ok()?;
-            Masquerade::of_route(&prefix, &next_hop)
+            Masquerade::subnet_from_route(&prefix, &next_hop)
         });
         let masquerade = masquerade.with(route_subnets);
 
@@ -138,10 +145,10 @@ impl Survey {
             .filter(|row| ports.is_local_or_deleted(&row.port))
             .collect();
         rows.sort_by(|one, other| (&one.port, one.ip).cmp(&(&other.port, other.ip)));
-        let is_off = |bridge: &str| matches!(gates.get(bridge), Some(Gate::Off));
-        claim_earlier(&mut rows, recorded, local_routers, &masquerade, is_off);
+        let is_gate_off = |bridge: &str| matches!(gates.get(bridge), Some(Gate::Off));
+        claim_unmarked_rows(&mut rows, recorded, local_routers, &masquerade, is_gate_off);
 
-        let gone = rows
+        let deleted_ports = rows
             .iter()
             .map(|row| &row.port)
             .filter(|port| !ports.local.contains(*port));
@@ -149,7 +156,7 @@ impl Survey {
             .iter()
             .filter_map(|local| Some((Arc::clone(&local.port), local.bridge.clone()?)));
         Ok(Self {
-            gone: gone.cloned().collect(),
+            deleted_ports: deleted_ports.cloned().collect(),
             bridges: bridges.collect(),
             rows,
             gates,
@@ -179,9 +186,10 @@ impl Survey {
                 .bridges
                 .get(&row.port)
                 .and_then(|bridge| self.gates.get(bridge));
-            let is_theirs = matches!(gate, Some(Gate::On))
+            let is_used_by_ovn_kubernetes = matches!(gate, Some(Gate::On))
                 || row.ip.is_some_and(|ip| self.masquerade.contains(ip));
-            row.owner == Owner::Foreign && (!is_theirs || self.gone.contains(&row.port))
+            row.owner == Owner::Foreign
+                && (!is_used_by_ovn_kubernetes || self.deleted_ports.contains(&row.port))
         })
     }
 }
@@ -197,7 +205,7 @@ pub(crate) async fn marked_ports(
     connection: &Connection,
     model: &Model,
 ) -> Result<BTreeSet<Arc<str>>, SnapshotError> {
-    let snapshot = oneshot::read(connection, request(&["logical_port"])).await?;
+    let snapshot = oneshot::read(connection, bindings_and_ports_request(&["logical_port"])).await?;
     let ports = Ports::from_snapshot(&snapshot, model.local_routers());
     let marked = snapshot
         .rows(TABLE)
@@ -210,7 +218,7 @@ pub(crate) async fn marked_ports(
 
 /// Requests static bindings and router ports in a single snapshot, so that a port newer than the
 /// model isn't mistaken for a deleted one.
-fn request(columns: &[&'static str]) -> MonitorRequest {
+fn bindings_and_ports_request(columns: &[&'static str]) -> MonitorRequest {
     MonitorRequest::new()
         .table(TableRequest::new(TABLE, columns.iter().copied()))
         .table(TableRequest::new(Table::LogicalRouterPort.name(), ["name"]))

@@ -6,7 +6,7 @@ use nix::errno::Errno;
 
 use crate::{
     plain_file,
-    representor::{Reading, SwitchPort, is_interface_name},
+    representor::{PortLookup, SwitchPort, is_interface_name},
 };
 
 #[cfg(test)]
@@ -22,7 +22,7 @@ const MAX_ATTRIBUTE_BYTES: u64 = 128;
 ///
 /// # Errors
 /// If an attribute is unreadable or invalid, or `root` is not a sysfs.
-pub(crate) fn read(root: &Path, interface: &str) -> Reading {
+pub(crate) fn read(root: &Path, interface: &str) -> PortLookup {
     if !is_interface_name(interface) {
         return Ok(None);
     }
@@ -34,7 +34,7 @@ pub(crate) fn read(root: &Path, interface: &str) -> Reading {
     } else {
         None
     };
-    let found = SwitchPort::of(interface, switch.as_deref(), port.as_deref())?;
+    let found = SwitchPort::parse(interface, switch.as_deref(), port.as_deref())?;
     if found.is_none() && !interfaces.is_dir() {
         let root = root.display();
         return Err(format!(

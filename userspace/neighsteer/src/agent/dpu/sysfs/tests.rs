@@ -1,27 +1,30 @@
 //! Tests representor discovery against fake sysfs trees modelled on real boards, simulators and
 //! broken setups.
+//!
+//! PF, VF and SF stand for physical function, virtual function and subfunction. A lane is a
+//! simulated host link, named like `rep0-3`.
 
 use std::{fs, path::Path, sync::Arc};
 
 use super::*;
 use crate::representor::Representors;
 
-// Which network the bridge passed to `host_of` carries.
+// Which network the bridge passed to `choose_host_port` carries.
 const DEFAULT_NETWORK: bool = true;
 const OTHER_NETWORK: bool = false;
 
-/// A file below `class/net`.
+/// A file to create, given as its path below `class/net` and, where applicable, its content.
 enum File {
     Text(&'static str, &'static str),
     Bytes(&'static str, &'static [u8]),
-    Long(&'static str),
+    Oversized(&'static str),
     /// A directory where a file is expected. This forces a read error even for root, which ignores
     /// file permissions.
     Directory(&'static str),
     Fifo(&'static str),
 }
 
-use File::{Bytes, Directory, Fifo, Long, Text};
+use File::{Bytes, Directory, Fifo, Oversized, Text};
 
 impl File {
     fn create(&self, root: &Path) {
@@ -33,7 +36,7 @@ impl File {
         match self {
             Text(path, text) => create(path, text.as_bytes()),
             Bytes(path, bytes) => create(path, bytes),
-            Long(path) => create(path, &vec![b'p'; 1 << 20]),
+            Oversized(path) => create(path, &vec![b'p'; 1 << 20]),
             Directory(path) => fs::create_dir_all(root.join("class/net").join(path)).unwrap(),
             Fifo(path) => {
                 let path = root.join("class/net").join(path);
@@ -49,6 +52,7 @@ struct Layout {
     files: &'static [File],
     /// The bridge's ordinary ports.
     ports: &'static [&'static str],
+    /// The values of `--host-representor`.
     configured: &'static [&'static str],
     /// The expected host port, or a substring of the expected error.
     host_port: Result<&'static str, &'static str>,
@@ -171,7 +175,7 @@ const LAYOUTS: &[Layout] = &[
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_2", "enp3s0f0_3"],
         configured: &[],
-        host_port: Err("any of enp3s0f0_2, enp3s0f0_3: name its port by --host-representor"),
+        host_port: Err("any of enp3s0f0_2, enp3s0f0_3: name its port with --host-representor"),
         uplinks: &["enp3s0f0"],
     },
     Layout {
@@ -262,7 +266,7 @@ const LAYOUTS: &[Layout] = &[
         ],
         ports: &["odd"],
         configured: &[],
-        host_port: Err("odd: its phys_port_name \"pf0vfx\" is of no known form"),
+        host_port: Err("odd: its phys_port_name \"pf0vfx\" has an unknown format"),
         uplinks: &["odd"],
     },
     Layout {
@@ -297,7 +301,7 @@ const LAYOUTS: &[Layout] = &[
     },
     Layout {
         description: "a file far larger than a page",
-        files: &[Long("pf0hpf/phys_switch_id")],
+        files: &[Oversized("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
         configured: &[],
         host_port: Err(
@@ -349,7 +353,7 @@ fn discover(root: &Path, ports: &[&str], configured: &[&str]) -> Representors {
     let configured = configured.iter().map(|text| text.parse().unwrap());
     let mut representors = Representors::new(configured.collect());
     for port in ports {
-        representors.learn(&Arc::from(*port), read(root, port));
+        representors.cache(&Arc::from(*port), read(root, port));
     }
     representors
 }
@@ -362,7 +366,7 @@ fn each_layout_yields_host_port_or_actionable_error() {
             file.create(root.path());
         }
         let representors = discover(root.path(), layout.ports, layout.configured);
-        let found = representors.host_of("br-ex", DEFAULT_NETWORK, layout.ports);
+        let found = representors.choose_host_port("br-ex", DEFAULT_NETWORK, layout.ports);
         let description = layout.description;
         match (found, layout.host_port) {
             (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{description}"),
@@ -392,11 +396,11 @@ fn unqualified_name_applies_only_to_default_network() {
     let ports = ["p1", "pf0hpf", "pf1hpf"];
     let representors = discover(root.path(), &ports, &["pf0hpf"]);
     assert_eq!(
-        representors.host_of("br-ex", DEFAULT_NETWORK, &ports),
+        representors.choose_host_port("br-ex", DEFAULT_NETWORK, &ports),
         Ok("pf0hpf")
     );
     assert_eq!(
-        representors.host_of("br-up", OTHER_NETWORK, &ports),
+        representors.choose_host_port("br-up", OTHER_NETWORK, &ports),
         Ok("pf1hpf")
     );
 }
@@ -410,10 +414,10 @@ fn removed_interface_is_forgotten() {
     let ports = ["p0", "pf0hpf"];
     let mut representors = discover(root.path(), &ports, &[]);
     representors.retain(|name| &**name != "pf0hpf");
-    assert!(!representors.knows("pf0hpf"));
+    assert!(!representors.is_cached("pf0hpf"));
     assert!(
         representors
-            .host_of("br-ex", DEFAULT_NETWORK, &ports)
+            .choose_host_port("br-ex", DEFAULT_NETWORK, &ports)
             .is_err()
     );
 }

@@ -25,6 +25,8 @@ use tokio::{
 
 use self::survey::Survey;
 pub(crate) use self::{path_maps::PathMaps, reporting::MacChangeRing};
+#[cfg(not(without_released))]
+pub use crate::released::attach::*;
 use crate::{
     agent::{config::Config, ebpf::datapath_status::DatapathStatus, errors::chain},
     datapath::{
@@ -51,7 +53,7 @@ const MAX_RENAMES: usize = 256;
 
 /// What is on the other side of an interface. This determines the program's direction and policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Behind {
+pub enum InterfacePeer {
     /// The external network. Incoming frames are classified with this policy.
     Network(Policy),
     /// Other hosts on the same bridge as OVN. Their frames are only counted.
@@ -86,10 +88,12 @@ struct Attempt {
 /// Keeps the eBPF program attached to each wanted interface, and retries failed attempts.
 #[derive(Debug)]
 pub struct Attachments {
+    /// `None` with `--datapath none`, in which case nothing is attached.
     hook: Option<Hook>,
     tag: Option<u32>,
     validate: Validate,
     bpffs: PathBuf,
+    /// The interfaces that should have a program, and the options for each.
     wanted: BTreeMap<String, AttachOptions>,
     /// Sorted member lists for multi-interface uplinks. All members share the first member's MAC
     /// change maps.
@@ -144,7 +148,7 @@ impl Attachments {
     /// Selects the interfaces to attach to from the topology: each group's uplink, its other ports
     /// and, on a DPU, the host representor. An interface that stops being an uplink keeps its
     /// program and settings until `cleanup` detaches it.
-    pub fn want(&mut self, topology: &Topology) {
+    pub fn set_topology(&mut self, topology: &Topology) {
         let groups = &topology.groups;
         self.has_hardware_offload = topology.hardware_offload;
         self.has_tc_offload =
@@ -161,25 +165,25 @@ impl Attachments {
         let representors = groups
             .iter()
             .filter_map(|group| group.counted_representor())
-            .map(|name| (Arc::clone(name), Behind::Host));
-        let others = groups
+            .map(|name| (Arc::clone(name), InterfacePeer::Host));
+        let other_ports = groups
             .iter()
             .flat_map(|group| &group.other_ports)
-            .map(|name| (Arc::clone(name), Behind::Hosts));
+            .map(|name| (Arc::clone(name), InterfacePeer::Hosts));
         let uplinks = groups.iter().flat_map(|group| {
-            let behind = Behind::Network(group.wire_policy());
+            let peer = InterfacePeer::Network(group.wire_policy());
             group
                 .counted_interfaces()
-                .map(move |name| (Arc::clone(name), behind))
+                .map(move |name| (Arc::clone(name), peer))
         });
-        self.want_only(representors.chain(others).chain(uplinks));
+        self.set_interfaces(representors.chain(other_ports).chain(uplinks));
     }
 
     /// Replaces the wanted interfaces with these. [`Attachments::check`] then attaches their
     /// programs.
-    pub fn want_only(&mut self, interfaces: impl Iterator<Item = (Arc<str>, Behind)>) {
+    pub fn set_interfaces(&mut self, interfaces: impl Iterator<Item = (Arc<str>, InterfacePeer)>) {
         let wanted = interfaces
-            .filter_map(|(name, behind)| Some((name.to_string(), self.options(&name, behind)?)));
+            .filter_map(|(name, peer)| Some((name.to_string(), self.options(&name, peer)?)));
         self.wanted = wanted.collect();
         // Discard failed attempts for interfaces we no longer need.
         let wanted = &self.wanted;
@@ -187,11 +191,11 @@ impl Attachments {
             .retain(|interface, attempt| attempt.result.is_ok() || wanted.contains_key(interface));
     }
 
-    fn options(&self, interface: &str, behind: Behind) -> Option<AttachOptions> {
-        let (policy, direction) = match behind {
-            Behind::Network(policy) => (Some(policy), Direction::Ingress),
-            Behind::Hosts => (None, Direction::Ingress),
-            Behind::Host => (None, Direction::Egress),
+    fn options(&self, interface: &str, peer: InterfacePeer) -> Option<AttachOptions> {
+        let (policy, direction) = match peer {
+            InterfacePeer::Network(policy) => (Some(policy), Direction::Ingress),
+            InterfacePeer::Hosts => (None, Direction::Ingress),
+            InterfacePeer::Host => (None, Direction::Egress),
         };
         Some(AttachOptions {
             interface: interface.to_owned(),
@@ -211,19 +215,19 @@ impl Attachments {
 
     /// Returns `true` if any of `interfaces` is wanted or has had an attach attempt, successful or
     /// not.
-    pub fn concern<'a>(&self, mut interfaces: impl Iterator<Item = &'a Arc<str>>) -> bool {
+    pub fn manages_any<'a>(&self, mut interfaces: impl Iterator<Item = &'a Arc<str>>) -> bool {
         interfaces
             .any(|name| self.wanted.contains_key(&**name) || self.attempts.contains_key(&**name))
     }
 
     /// Records an interface rename. The next survey moves the pins, preserving the program and its
     /// counters.
-    pub fn renamed(&mut self, from: &str, to: &str) {
+    pub fn on_interface_renamed(&mut self, from: &str, to: &str) {
         // A running job may be attaching to the old name.
-        let is_ours = self.attempts.contains_key(from)
+        let may_have_pins = self.attempts.contains_key(from)
             || !self.tasks.is_empty()
             || self.renames.iter().any(|(_, name)| name == from);
-        if is_ours && self.renames.len() < MAX_RENAMES {
+        if may_have_pins && self.renames.len() < MAX_RENAMES {
             self.renames.push((from.to_owned(), to.to_owned()));
         }
     }
@@ -239,23 +243,30 @@ impl Attachments {
     /// to date or backing off.
     fn options_if_due(&self, interface: &str) -> Option<AttachOptions> {
         let options = self.wanted.get(interface)?;
-        let bond = self.bond_of(interface);
-        let shared = bond
+        let bond = self.bond_members(interface);
+        let shared_maps = bond
             .first()
             .and_then(|first| self.attempts.get(first)?.maps);
-        let is_settled = self.attempts.get(interface).is_some_and(|attempt| {
+        let should_skip = self.attempts.get(interface).is_some_and(|attempt| {
             attempt.options == *options
                 && match attempt.result {
-                    Ok(_) => attempt.bond == bond && (shared.is_none() || attempt.maps == shared),
+                    Ok(_) => {
+                        attempt.bond == bond
+                            && (shared_maps.is_none() || attempt.maps == shared_maps)
+                    }
                     Err(_) => Instant::now() < attempt.retry_at,
                 }
         });
-        (!is_settled).then(|| options.clone())
+        if should_skip {
+            None
+        } else {
+            Some(options.clone())
+        }
     }
 
     /// Returns the members of the bond containing `interface`, or an empty slice if it is not
     /// bonded.
-    fn bond_of(&self, interface: &str) -> &[String] {
+    fn bond_members(&self, interface: &str) -> &[String] {
         self.bonds
             .iter()
             .find(|members| members.iter().any(|member| member == interface))
@@ -272,7 +283,7 @@ impl Attachments {
                 let Some(options) = self.options_if_due(&interface) else {
                     continue;
                 };
-                let bond = self.bond_of(&interface).to_vec();
+                let bond = self.bond_members(&interface).to_vec();
                 self.attempted_bond.clone_from(&bond);
                 let is_offloaded = self.has_tc_offload;
                 self.tasks.spawn_blocking(move || {
@@ -301,6 +312,7 @@ impl Attachments {
             wanted: self.wanted.keys().cloned().collect(),
         };
         if survey.attached.is_empty() && survey.lost.is_empty() {
+            // There is nothing to survey, so go straight to the attach attempts.
             self.waiting.extend(survey.wanted);
             return;
         }
@@ -313,13 +325,13 @@ impl Attachments {
     pub async fn attach_first(&mut self) {
         self.check();
         let deadline = Instant::now() + FIRST_ATTEMPTS_TIMEOUT;
-        while let Ok(Some(outcome)) = timeout_at(deadline, self.finished()).await {
-            self.note(outcome);
+        while let Ok(Some(outcome)) = timeout_at(deadline, self.next_outcome()).await {
+            self.on_job_finished(outcome);
         }
     }
 
     /// Waits for the running job's result; `None` if no job is running. Cancel-safe.
-    pub async fn finished(&mut self) -> Option<Outcome> {
+    pub async fn next_outcome(&mut self) -> Option<Outcome> {
         loop {
             match self.tasks.join_next().await? {
                 Ok(outcome) => return Some(outcome),
@@ -329,7 +341,7 @@ impl Attachments {
     }
 
     /// Records the result of a job, and starts the next one.
-    pub fn note(&mut self, outcome: Outcome) {
+    pub fn on_job_finished(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Attempted(options, result) => self.record_attempt(options, result),
             Outcome::Surveyed(survey) => {
@@ -340,6 +352,7 @@ impl Attachments {
                         self.attempts.insert(to, attempt);
                     }
                 }
+                // Forget successful attempts whose program is gone, so that they are repeated.
                 self.attempts.retain(|name, attempt| {
                     attempt.result.is_err() || survey.attached.contains(name)
                 });
@@ -353,7 +366,8 @@ impl Attachments {
         let interface = options.interface.clone();
         let wanted = self.wanted.get(&interface);
         let bond = mem::take(&mut self.attempted_bond);
-        if wanted.is_some_and(|wanted| *wanted != options || bond != self.bond_of(&interface)) {
+        if wanted.is_some_and(|wanted| *wanted != options || bond != self.bond_members(&interface))
+        {
             // The MAC, the VLAN or the bond changed during the attempt.
             self.waiting.insert(interface.clone());
         }
@@ -361,6 +375,7 @@ impl Attachments {
         let mut attempt = Attempt {
             options,
             bond,
+            // A placeholder; both arms below overwrite it.
             result: Err(String::new()),
             maps: None,
             failures: 0,
@@ -375,7 +390,8 @@ impl Attachments {
                 #[cfg(feature = "log")]
                 self.follow_log(&interface, attached.program_id);
                 attempt.result = Ok(attached);
-                attempt.maps = MacChangeMaps::of(&interface, &self.bpffs);
+                attempt.maps = MacChangeMaps::for_interface(&interface, &self.bpffs);
+                // The other bond members share the first member's maps, so recheck them.
                 if let [first, others @ ..] = &*attempt.bond
                     && *first == interface
                 {
@@ -385,8 +401,8 @@ impl Attachments {
             Err(error) => {
                 let message = chain(&error);
                 let previous = self.attempts.get(&interface);
-                if previous.is_none_or(|previous| previous.result.as_ref().err() != Some(&message))
-                {
+                let previous_error = previous.and_then(|previous| previous.result.as_ref().err());
+                if previous_error != Some(&message) {
                     tracing::warn!(%interface, error = %message, "cannot attach the eBPF program; continuing without it");
                 }
                 if wanted.is_none() {
@@ -397,7 +413,8 @@ impl Attachments {
                     .saturating_add(1);
                 // Skip the backoff for a missing interface, since retrying is free.
                 if !matches!(error, DatapathError::NoInterface { .. }) {
-                    attempt.retry_at += RETRY.wait(attempt.failures, 0.0);
+                    let jitter = 0.0;
+                    attempt.retry_at += RETRY.wait(attempt.failures, jitter);
                 }
                 attempt.result = Err(message);
             }
@@ -422,7 +439,7 @@ impl Attachments {
     /// `expected` is reported as nonexistent.
     #[must_use]
     pub fn status(&self, expected: &[Arc<str>]) -> Vec<DatapathStatus> {
-        let status = |interface: &str, direction: Direction| DatapathStatus {
+        let base_status = |interface: &str, direction: Direction| DatapathStatus {
             interface: interface.to_owned(),
             direction: direction.name(),
             mode: None,
@@ -430,8 +447,8 @@ impl Attachments {
             error: None,
             warnings: Vec::new(),
         };
-        let known = self.attempts.iter().map(|(interface, attempt)| {
-            let mut status = status(interface, attempt.options.direction);
+        let attempted = self.attempts.iter().map(|(interface, attempt)| {
+            let mut status = base_status(interface, attempt.options.direction);
             status.validate = attempt.options.validate.name();
             match &attempt.result {
                 Ok(attached) => {
@@ -448,8 +465,8 @@ impl Attachments {
             .filter(|name| !self.attempts.contains_key(&***name))
             .map(|interface| DatapathStatus {
                 error: Some("the interface does not exist".to_owned()),
-                ..status(interface, Direction::Ingress)
+                ..base_status(interface, Direction::Ingress)
             });
-        known.chain(absent).collect()
+        attempted.chain(absent).collect()
     }
 }

@@ -34,26 +34,32 @@ impl Attachments {
         }
         let mut maps = None;
         for interface in group.counted_interfaces() {
-            let missing = || format!("the eBPF program is not attached to {interface}");
+            let not_attached = || format!("the eBPF program is not attached to {interface}");
             let ids = self
                 .attempts
                 .get(&**interface)
                 .and_then(|attempt| attempt.maps)
-                .ok_or_else(missing)?;
+                .ok_or_else(not_attached)?;
             let first = maps.get_or_insert_with(|| PathMaps {
                 interface: interface.to_string(),
                 bpffs: self.bpffs.clone(),
                 ids,
             });
+            // A bond member with maps of its own counts as not attached.
             if first.ids != ids {
-                return Err(missing());
+                return Err(not_attached());
             }
         }
-        let not_counted = group
+        // `maps` is still `None` if the uplink has no interface that supports the program.
+        let unsupported_reason = group
             .uplink_path
             .as_ref()
             .and_then(|path| path.not_counted.as_deref());
-        maps.ok_or_else(|| not_counted.unwrap_or("it has no interface").to_owned())
+        maps.ok_or_else(|| {
+            unsupported_reason
+                .unwrap_or("it has no interface")
+                .to_owned()
+        })
     }
 
     /// Returns the reason if the uplink's programs cannot see all IP traffic in both directions.

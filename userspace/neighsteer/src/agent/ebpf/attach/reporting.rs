@@ -16,6 +16,7 @@ pub(crate) struct MacChangeRing {
     /// One of the uplink's interfaces, which all share the same maps.
     interface: String,
     bpffs: PathBuf,
+    /// The kernel's ID for the ring buffer map.
     ring: u32,
 }
 
@@ -32,10 +33,11 @@ impl Attachments {
     /// missed. Every uplink interface must have an up-to-date program that sees all broadcast
     /// frames, including their VLAN tags.
     pub(crate) fn mac_change_ring(&self, group: &BridgeGroup) -> Option<MacChangeRing> {
-        self.shared_ring_of(group.counted_interfaces().map(|name| &**name))
+        self.shared_ring(group.counted_interfaces().map(|name| &**name))
     }
 
-    pub(super) fn shared_ring_of<'a>(
+    /// Returns the ring buffer if all `interfaces` report every MAC change through the same one.
+    pub(super) fn shared_ring<'a>(
         &self,
         mut interfaces: impl Iterator<Item = &'a str>,
     ) -> Option<MacChangeRing> {
@@ -63,9 +65,10 @@ impl Attachments {
         };
         let attached = attempt.result.as_ref().ok()?;
         let sees_tags = !attached.warnings.iter().any(hides_tags);
-        let is_wanted = self.wanted.get(interface) == Some(&attempt.options)
-            && attempt.bond == self.bond_of(interface);
-        if sees_tags && is_wanted && attempt.options.policy.is_some() {
+        let is_up_to_date = self.wanted.get(interface) == Some(&attempt.options)
+            && attempt.bond == self.bond_members(interface);
+        let is_uplink = attempt.options.policy.is_some();
+        if sees_tags && is_up_to_date && is_uplink {
             attempt.maps
         } else {
             None

@@ -17,6 +17,7 @@ pub struct Survey {
     pub(super) attached: BTreeSet<String>,
     /// Interfaces that have lost their program. Their pins are kept for the next program to reuse.
     pub(super) lost: BTreeSet<String>,
+    /// The interfaces that should have a program.
     pub(super) wanted: BTreeSet<String>,
 }
 
@@ -26,11 +27,15 @@ impl Survey {
     pub(super) fn run(mut self) -> Self {
         let mut renames = mem::take(&mut self.renames).into_iter();
         while let Some((from, to)) = renames.next() {
-            let is_in_use = renames.as_slice().iter().any(|(next, _)| *next == to);
-            if is_in_use && self.attached.contains(&from) && self.attached.remove(&to) {
+            let is_target_renamed_later = renames.as_slice().iter().any(|(next, _)| *next == to);
+            if is_target_renamed_later
+                && self.attached.contains(&from)
+                && self.attached.contains(&to)
+            {
                 // The two names were swapped, so both interfaces are reattached. With TCX, that
                 // moves their pins. With clsact, each continues with the counters under its current
                 // name.
+                self.attached.remove(&to);
                 self.attached.remove(&from);
                 self.lost.extend([from, to]);
             } else {
@@ -38,6 +43,7 @@ impl Survey {
             }
         }
 
+        // List the pins, repeating until no renamed interface is left to handle.
         let pinned = loop {
             let pinned = match datapath::attachments(&self.bpffs) {
                 Ok(pinned) => pinned,
@@ -47,20 +53,22 @@ impl Survey {
                 }
             };
             // An interface may have its new name before the netlink event arrives.
-            let mut ours = pinned
+            let mut attached_pins = pinned
                 .iter()
                 .filter(|pin| self.attached.contains(&pin.interface));
-            match ours.find_map(|pin| Some((&pin.interface, pin.renamed.as_ref()?))) {
+            let Some((from, to)) =
+                attached_pins.find_map(|pin| Some((&pin.interface, pin.renamed.as_ref()?)))
+            else {
+                break pinned;
+            };
+            let is_target_renamed = pinned
+                .iter()
+                .any(|pin| pin.interface == *to && pin.renamed.is_some());
+            if is_target_renamed {
                 // Names may have been swapped: the next attempt moves all their pins.
-                Some((from, to))
-                    if pinned
-                        .iter()
-                        .any(|pin| pin.interface == *to && pin.renamed.is_some()) =>
-                {
-                    self.attached.remove(from);
-                }
-                Some((from, to)) => self.rename(from, to),
-                None => break pinned,
+                self.attached.remove(from);
+            } else {
+                self.rename(from, to);
             }
         };
 
@@ -100,6 +108,7 @@ impl Survey {
                 self.attached.insert(to.to_owned());
                 self.renames.push((from.to_owned(), to.to_owned()));
             }
+            // No pins were moved.
             Ok(false) => {}
             Err(error) => {
                 tracing::warn!(%from, interface = %to, %error, "cannot move the eBPF pins of a renamed interface");

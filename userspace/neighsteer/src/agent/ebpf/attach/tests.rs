@@ -30,7 +30,7 @@ fn attachments(interface: &str) -> Attachments {
         #[cfg(feature = "log")]
         logs: BTreeMap::new(),
     };
-    attachments.want_only([(interface.into(), Behind::Network(POLICY))].into_iter());
+    attachments.set_interfaces([(interface.into(), InterfacePeer::Network(POLICY))].into_iter());
     attachments
 }
 
@@ -42,21 +42,24 @@ async fn failed_attach_is_retried_with_exponential_backoff() {
         let interface = "nowhere0".to_owned();
         Outcome::Attempted(options.clone(), Err(DatapathError::XdpBusy { interface }))
     };
-    for wait in [5, 10, 20, 40, 80, 160, 300, 300] {
-        attachments.note(busy_error());
-        tokio::time::advance(Duration::from_secs(wait - 1)).await;
+    for backoff_secs in [5, 10, 20, 40, 80, 160, 300, 300] {
+        attachments.on_job_finished(busy_error());
+        tokio::time::advance(Duration::from_secs(backoff_secs - 1)).await;
         attachments.check();
-        assert!(attachments.tasks.is_empty(), "retried before {wait} s");
+        assert!(
+            attachments.tasks.is_empty(),
+            "retried before {backoff_secs} s"
+        );
         tokio::time::advance(Duration::from_secs(1)).await;
         attachments.check();
-        assert!(attachments.finished().await.is_some(), "{wait}");
+        assert!(attachments.next_outcome().await.is_some(), "{backoff_secs}");
     }
     assert!(attachments.status(&[])[0].error.is_some());
     // New options are tried without waiting for the backoff.
-    attachments.note(busy_error());
-    attachments.want_only([("nowhere0".into(), Behind::Host)].into_iter());
+    attachments.on_job_finished(busy_error());
+    attachments.set_interfaces([("nowhere0".into(), InterfacePeer::Host)].into_iter());
     attachments.check();
-    assert!(attachments.finished().await.is_some());
+    assert!(attachments.next_outcome().await.is_some());
 }
 
 #[tokio::test]
@@ -65,30 +68,36 @@ async fn check_does_not_duplicate_running_attempt() {
     let options = attachments.wanted["nowhere0"].clone();
     attachments.check();
     attachments.check();
-    attachments.finished().await.unwrap();
+    attachments.next_outcome().await.unwrap();
     let busy_error = Err(DatapathError::XdpBusy {
         interface: "nowhere0".to_owned(),
     });
-    attachments.note(Outcome::Attempted(options, busy_error));
+    attachments.on_job_finished(Outcome::Attempted(options, busy_error));
     assert!(attachments.tasks.is_empty());
 }
 
+/// Arbitrary kernel IDs for the maps that report MAC changes.
+const MAPS: MacChangeMaps = MacChangeMaps {
+    ring: 1,
+    last_macs: 2,
+};
+
 /// Records a successful attach with the given map IDs and the interface's current bond membership.
-fn mark_attached(attachments: &mut Attachments, interface: &str, ring: u32, last_macs: u32) {
+fn mark_attached(attachments: &mut Attachments, interface: &str, maps: MacChangeMaps) {
     let attached = Attached {
         interface: interface.to_owned(),
         interface_index: 1,
         mode: crate::datapath::Mode::Tcx,
-        program_id: last_macs,
+        program_id: maps.last_macs,
         replaced: false,
         counters_kept: false,
         warnings: Vec::new(),
     };
     let attempt = Attempt {
         options: attachments.wanted[interface].clone(),
-        bond: attachments.bond_of(interface).to_vec(),
+        bond: attachments.bond_members(interface).to_vec(),
         result: Ok(attached),
-        maps: Some(MacChangeMaps { ring, last_macs }),
+        maps: Some(maps),
         failures: 0,
         retry_at: Instant::now(),
     };
@@ -98,36 +107,45 @@ fn mark_attached(attachments: &mut Attachments, interface: &str, ring: u32, last
 #[test]
 fn reporting_requires_visibility_of_all_frames_and_tags() {
     let mut attachments = attachments("eth0");
-    let reporting = |attachments: &Attachments| attachments.shared_ring_of(["eth0"].into_iter());
-    assert_eq!(reporting(&attachments), None);
-    mark_attached(&mut attachments, "eth0", 1, 2);
-    let first = reporting(&attachments).unwrap();
-    mark_attached(&mut attachments, "eth0", 1, 3);
-    assert_eq!(reporting(&attachments).unwrap(), first, "the same ring");
-    mark_attached(&mut attachments, "eth0", 4, 5);
-    assert_ne!(reporting(&attachments).unwrap(), first);
+    let report_ring = |attachments: &Attachments| attachments.shared_ring(["eth0"].into_iter());
+    assert_eq!(report_ring(&attachments), None);
+    mark_attached(&mut attachments, "eth0", MAPS);
+    let first = report_ring(&attachments).unwrap();
+    let same_ring = MacChangeMaps {
+        last_macs: 3,
+        ..MAPS
+    };
+    mark_attached(&mut attachments, "eth0", same_ring);
+    assert_eq!(report_ring(&attachments).unwrap(), first, "the same ring");
+    let new_ring = MacChangeMaps {
+        ring: 4,
+        last_macs: 5,
+    };
+    mark_attached(&mut attachments, "eth0", new_ring);
+    assert_ne!(report_ring(&attachments).unwrap(), first);
 
+    // Offloads hide frames or VLAN tags from the program, so its reports would be incomplete.
     attachments.has_hardware_offload = true;
-    assert_eq!(reporting(&attachments), None);
+    assert_eq!(report_ring(&attachments), None);
     attachments.has_hardware_offload = false;
     let attempt = attachments.attempts.get_mut("eth0").unwrap();
     let interface = "eth0".to_owned();
     let warning = crate::datapath::Warning::RxVlanOffload { interface };
     attempt.result.as_mut().unwrap().warnings.push(warning);
-    assert_eq!(reporting(&attachments), None);
+    assert_eq!(report_ring(&attachments), None);
 }
 
 #[test]
 fn status_shows_drop_only_for_uplinks() {
     let mut attachments = attachments("eth0");
     attachments.validate = Validate::Drop;
-    for (behind, expected) in [
-        (Behind::Network(POLICY), "drop"),
-        (Behind::Hosts, "count"),
-        (Behind::Host, "count"),
+    for (peer, expected) in [
+        (InterfacePeer::Network(POLICY), "drop"),
+        (InterfacePeer::Hosts, "count"),
+        (InterfacePeer::Host, "count"),
     ] {
-        attachments.want_only([("eth0".into(), behind)].into_iter());
-        mark_attached(&mut attachments, "eth0", 1, 2);
+        attachments.set_interfaces([("eth0".into(), peer)].into_iter());
+        mark_attached(&mut attachments, "eth0", MAPS);
         assert_eq!(attachments.status(&[])[0].validate, expected);
     }
 }
@@ -136,27 +154,33 @@ fn status_shows_drop_only_for_uplinks() {
 fn bond_reports_once_all_members_share_maps() {
     let members = ["eth0", "eth1"];
     let mut attachments = attachments("eth0");
-    mark_attached(&mut attachments, "eth0", 1, 2);
-    attachments.want_only(
+    mark_attached(&mut attachments, "eth0", MAPS);
+    attachments.set_interfaces(
         members
-            .map(|member| (member.into(), Behind::Network(POLICY)))
+            .map(|member| (member.into(), InterfacePeer::Network(POLICY)))
             .into_iter(),
     );
     attachments.bonds = vec![members.map(str::to_owned).into()];
-    // Returns whether each member is due for an attach, and whether the bond reports MAC changes.
-    let state = |attachments: &Attachments| {
-        let due = members.map(|member| attachments.options_if_due(member).is_some());
-        (
-            due,
-            attachments.shared_ring_of(members.into_iter()).is_some(),
-        )
+    let members_to_attach = |attachments: &Attachments| -> Vec<&str> {
+        members
+            .into_iter()
+            .filter(|member| attachments.options_if_due(member).is_some())
+            .collect()
     };
-    assert_eq!(state(&attachments), ([true, true], false));
+    let reports_mac_changes =
+        |attachments: &Attachments| attachments.shared_ring(members.into_iter()).is_some();
+    assert_eq!(members_to_attach(&attachments), members);
+    assert!(!reports_mac_changes(&attachments));
+
+    // Each time the first member gets new maps, the second must be reattached to share them.
     for last_macs in [3, 4] {
-        mark_attached(&mut attachments, "eth0", 1, last_macs);
-        assert_eq!(state(&attachments), ([false, true], false));
-        mark_attached(&mut attachments, "eth1", 1, last_macs);
-        assert_eq!(state(&attachments), ([false, false], true));
+        let maps = MacChangeMaps { last_macs, ..MAPS };
+        mark_attached(&mut attachments, "eth0", maps);
+        assert_eq!(members_to_attach(&attachments), ["eth1"]);
+        assert!(!reports_mac_changes(&attachments));
+        mark_attached(&mut attachments, "eth1", maps);
+        assert_eq!(members_to_attach(&attachments).len(), 0);
+        assert!(reports_mac_changes(&attachments));
     }
 }
 
@@ -171,11 +195,11 @@ fn failure_is_cleared_when_uplink_is_removed() {
             Err(DatapathError::NoInterface { interface }),
         )
     };
-    attachments.note(failure());
+    attachments.on_job_finished(failure());
     assert_eq!(attachments.status(&[]).len(), 1);
-    attachments.want(&Topology::default());
+    attachments.set_topology(&Topology::default());
     assert_eq!(attachments.status(&[]).len(), 0);
-    attachments.note(failure());
+    attachments.on_job_finished(failure());
     assert_eq!(
         attachments.status(&[]).len(),
         0,

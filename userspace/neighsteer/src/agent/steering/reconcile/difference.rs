@@ -1,5 +1,9 @@
 //! Describes the writes needed to make a bridge match its plan, as computed by a reconciliation
 //! pass.
+//!
+//! The *manager* is ovnkube-node. The *steering lease* is a flow with a short timeout that the
+//! agent keeps renewing. If it expires, Open vSwitch deletes our steering flows. The *fallback*
+//! flows then keep ARP and NDP reaching every router.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -54,10 +58,10 @@ pub struct Difference {
     /// How many ports should have no-flood.
     pub(crate) no_flood_ports: usize,
     /// The write that adds the wanted static FDB entry, if it is missing.
-    pub(super) fdb_missing: Option<FdbWrite>,
+    pub(super) fdb_addition: Option<FdbWrite>,
     /// Writes that undo our static FDB entries. Each is an `Add` if there is a previous entry to
     /// restore, or a `Delete` otherwise.
-    pub(super) fdb_undone: Vec<FdbWrite>,
+    pub(super) fdb_reverts: Vec<FdbWrite>,
     /// Whether another program steers the bridge.
     pub(super) taken_over: bool,
     /// With `--flows complete`, a description of OVN-Kubernetes' flows if the bridge has any.
@@ -81,7 +85,7 @@ impl Difference {
     }
 
     /// Whether the steering lease is to be deleted.
-    pub(super) fn ends_lease(&self) -> bool {
+    pub(super) fn deletes_lease(&self) -> bool {
         self.fallback
             .delete
             .iter()
@@ -104,13 +108,13 @@ impl Difference {
     }
 
     /// Whether our flows must be removed regardless of the plan.
-    pub(crate) fn withdraws(&self) -> bool {
+    pub(crate) fn must_withdraw_flows(&self) -> bool {
         self.awaits_manager || self.managed.is_some() || self.stands_down()
     }
 
     /// Changes to static FDB entries.
     pub fn fdb(&self) -> impl Iterator<Item = &FdbWrite> {
-        self.fdb_missing.iter().chain(&self.fdb_undone)
+        self.fdb_addition.iter().chain(&self.fdb_reverts)
     }
 
     /// Whether installation is on hold until ovnkube-node has installed its flows.

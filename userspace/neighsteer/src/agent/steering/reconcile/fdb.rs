@@ -1,4 +1,6 @@
 //! Reconciles a bridge's static FDB entry. When ours is removed, any entry it replaced is restored.
+//!
+//! The entry pins the node's MAC to the host's port in the bridge's forwarding database (FDB).
 
 use super::{Bridge, Difference, FdbWrite};
 use crate::{
@@ -14,9 +16,10 @@ impl Bridge<'_> {
     /// Connects to ovs-vswitchd's control socket. The path is looked up each time, because it
     /// contains the daemon's pid.
     async fn connect_unixctl(&self) -> Result<UnixCtlSession, UnixCtlError> {
-        UnixCtl::of_vswitchd(self.switch.rundir())?.connect().await
+        UnixCtl::for_vswitchd(self.switch.rundir())?.connect().await
     }
 
+    /// Adds the necessary FDB writes to `difference`, and updates its record of the entries we own.
     pub(super) async fn compare_fdb(
         &self,
         plan: &BridgePlan,
@@ -36,56 +39,61 @@ impl Bridge<'_> {
             vlan: fdb.vlan,
             port: fdb.port.to_string(),
         });
-        let ours = std::mem::take(&mut record.static_fdb);
+        let own_entries = std::mem::take(&mut record.static_fdb);
         let replaced = std::mem::take(&mut record.static_fdb_replaced);
-        let is_wanted = |candidate: &FdbEntry| {
+        let has_wanted_key = |candidate: &FdbEntry| {
             wanted
                 .as_ref()
-                .is_some_and(|wanted| wanted.is_about(candidate))
+                .is_some_and(|wanted| wanted.has_same_key(candidate))
         };
 
-        for entry in &ours {
-            if is_wanted(entry) || !present.contains(entry) {
+        // Revert our entries that are no longer in the plan.
+        for entry in &own_entries {
+            if has_wanted_key(entry) || !present.contains(entry) {
                 continue;
             }
             // Restore the entry that ours replaced, if its port still exists.
             let has_port = |port: &str| port == self.name || self.desired.ports.contains_key(port);
             let theirs = replaced
                 .iter()
-                .find(|candidate| candidate.is_about(entry) && has_port(&candidate.port));
+                .find(|candidate| candidate.has_same_key(entry) && has_port(&candidate.port));
             // Up to v1.3, ovnkube-node puts its entry in VLAN 0 even when a gateway VLAN is
             // configured.
-            let has_other_entry = !difference.manager.uses_no_flood()
+            let manager_has_own_entry = !difference.manager.uses_no_flood()
                 && present.iter().any(|other| {
-                    other.mac == entry.mac && other.vlan == 0 && !ours.contains(other)
+                    other.mac == entry.mac && other.vlan == 0 && !own_entries.contains(other)
                 });
-            let may_be_shared = wanted.is_none() && !has_other_entry;
-            difference.fdb_undone.push(match theirs {
+            // Without an entry of its own, ovnkube-node (the manager) may depend on ours, which
+            // must then stay.
+            let may_be_shared = wanted.is_none() && !manager_has_own_entry;
+            difference.fdb_reverts.push(match theirs {
                 Some(theirs) => FdbWrite::Add(theirs.clone()),
-                None if may_be_shared && self.manager_writes_entry().await? => continue,
+                None if may_be_shared && self.manager_relies_on_entry().await? => continue,
                 None => FdbWrite::Delete(entry.clone()),
             });
         }
 
+        // Install the planned entry, and remember any entry that it replaces.
         let Some(entry) = wanted else {
             return Ok(());
         };
         let is_installed = present.contains(&entry);
-        if is_installed && !ours.contains(&entry) {
+        if is_installed && !own_entries.contains(&entry) {
+            // Another program installed the same entry, so it is not ours to remove later.
             return Ok(());
         }
         let theirs = present
             .iter()
-            .find(|candidate| candidate.is_about(&entry) && !ours.contains(candidate));
+            .find(|candidate| candidate.has_same_key(&entry) && !own_entries.contains(candidate));
         let replaced = replaced
             .into_iter()
-            .filter(|candidate| candidate.is_about(&entry));
+            .filter(|candidate| candidate.has_same_key(&entry));
         record.static_fdb_replaced = match theirs {
             Some(theirs) if !is_installed => [theirs.clone()].into(),
             _ => replaced.collect(),
         };
         record.static_fdb = [entry.clone()].into();
-        difference.fdb_missing = if is_installed {
+        difference.fdb_addition = if is_installed {
             None
         } else {
             Some(FdbWrite::Add(entry))
@@ -98,15 +106,15 @@ impl Bridge<'_> {
     ///
     /// ovnkube-node only writes the entry at startup, possibly after we did, and would not restore
     /// it if we deleted it.
-    async fn manager_writes_entry(&self) -> anyhow::Result<bool> {
+    async fn manager_relies_on_entry(&self) -> anyhow::Result<bool> {
         if self.desired.is_egress_gateway() {
             return Ok(false);
         }
-        let theirs = self
+        let manager_flows = self
             .switch
             .dump_flows(self.name, Some(MANAGER_COOKIE))
             .await?;
-        Ok(!theirs.is_empty())
+        Ok(!manager_flows.is_empty())
     }
 
     pub(super) async fn write_fdb(&self, writes: &[FdbWrite]) -> anyhow::Result<()> {

@@ -1,4 +1,7 @@
 //! Reconciles no-flood flags, and records which of them we changed.
+//!
+//! Open vSwitch skips a port with the no-flood flag when it floods a frame. We set the flag on the
+//! followers, so that only the source router receives broadcasts. The *manager* is ovnkube-node.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,22 +21,24 @@ impl Bridge<'_> {
     /// back a newer ovnkube-node also leaves them behind.
     pub(super) async fn compare_flags(
         &self,
-        wanted: &BridgePlan,
+        plan: &BridgePlan,
         adopt_flags: bool,
         difference: &mut Difference,
     ) -> anyhow::Result<()> {
         let record = &mut difference.record;
         let manager = &difference.manager;
         let adopt_flags = adopt_flags && manager.relies_on_floods();
-        let has_flags = !record.no_flood_set.is_empty() || !record.no_flood_cleared.is_empty();
-        if !adopt_flags && !has_flags && wanted.no_flood.is_empty() && wanted.flood.is_empty() {
+        let has_recorded_flags =
+            !record.no_flood_set.is_empty() || !record.no_flood_cleared.is_empty();
+        if !adopt_flags && !has_recorded_flags && plan.no_flood.is_empty() && plan.flood.is_empty()
+        {
             return Ok(());
         }
 
         let ports = self.switch.ports(self.name).await?;
-        let mut writes = port_changes(wanted, &ports).no_flood;
-        let is_shared = manager.uses_no_flood();
-        if is_shared {
+        let mut writes = port_changes(plan, &ports).no_flood;
+        let manager_sets_flags = manager.uses_no_flood();
+        if manager_sets_flags {
             // The manager needs the same flags, so we must never undo the ones we set before it
             // started.
             record.no_flood_set.clear();
@@ -44,21 +49,27 @@ impl Bridge<'_> {
                 record.no_flood_set.insert(name.to_string());
             }
         }
-        record_flag_changes(wanted, &ports, &self.desired.ports, record, &mut writes);
+        record_flag_changes(plan, &ports, &self.desired.ports, record, &mut writes);
         difference.no_flood = writes;
-        if is_shared {
+        if manager_sets_flags {
             // Likewise for the flags set in this pass.
             record.no_flood_set.clear();
         }
         Ok(())
     }
 
+    /// Applies the changes in `flags` that set no-flood.
+    pub(super) async fn set_flags(&self, flags: &BTreeMap<OfPort, bool>) -> anyhow::Result<()> {
+        self.write_flags(flags, true).await
+    }
+
+    /// Applies the changes in `flags` that clear no-flood.
+    pub(super) async fn clear_flags(&self, flags: &BTreeMap<OfPort, bool>) -> anyhow::Result<()> {
+        self.write_flags(flags, false).await
+    }
+
     /// Applies only the entries in `flags` that equal `value`.
-    pub(super) async fn write_flags(
-        &self,
-        flags: &BTreeMap<OfPort, bool>,
-        value: bool,
-    ) -> anyhow::Result<()> {
+    async fn write_flags(&self, flags: &BTreeMap<OfPort, bool>, value: bool) -> anyhow::Result<()> {
         let flags: BTreeMap<OfPort, bool> = flags
             .iter()
             .filter(|(_, no_flood)| **no_flood == value)
@@ -100,10 +111,12 @@ fn record_flag_changes(
                 record.no_flood_set.insert(name.to_string());
             }
         } else if plan.flood.contains(ofport) {
+            // Remember that we cleared another program's flag, so that it can be restored.
             if cleared_by_us || (no_flood && !set_by_us) {
                 record.no_flood_cleared.insert(name.to_string());
             }
         } else if (set_by_us && no_flood) || (cleared_by_us && !no_flood) {
+            // The port has left the plan, and our change is still in effect: revert it.
             writes.insert(*ofport, !no_flood);
         }
     }

@@ -1,4 +1,8 @@
 //! A single reconciliation pass. It compares a bridge with its plan and writes only what differs.
+//!
+//! The *manager* is ovnkube-node, which owns the bridge's other flows. The *steering lease* is a
+//! flow with a short timeout that the agent keeps renewing. If it expires, Open vSwitch deletes our
+//! steering flows. The *fallback* flows then keep ARP and NDP reaching every router.
 
 mod bridge;
 mod difference;
@@ -125,19 +129,21 @@ impl Bridge<'_> {
             self.dump_foreign_flows(&record, purpose)
         )?;
         let has_own_flows = !ours.is_empty();
-        let all_planned = plan::diff(&[], &ours).delete;
+        let flows_to_withdraw = plan::diff(&[], &ours).delete;
         let installed: Vec<_> = ours.into_iter().chain(theirs).collect();
-        let manager = ManagerSigns::of(&installed);
+        let manager = ManagerSigns::from_flows(&installed);
 
-        let mut plan = self.desired.plan.beside(&manager);
+        // Adapt the plan to this release of ovnkube-node, and add the flows for services.
+        let mut plan = self.desired.plan.adapted_to(&manager);
         let has_plan = !plan.flows.is_empty();
         let services = plan.service_flows(&installed);
-        let wanted = services.after(&plan.flows);
+        let wanted = services.appended_to(&plan.flows);
         let mut flows = plan::diff(&wanted, &installed);
         if flows.add.is_empty() && flows.foreign.is_empty() {
             flows.add = self.flows_without_meter(&wanted).await?;
         }
 
+        // Lasting flows are written in a form that survives ovnkube-node's periodic syncs.
         let mut fallback = Vec::new();
         if self.switch.has_lasting_flows() {
             fallback = plan.flows_for_crash(&manager);
@@ -147,10 +153,12 @@ impl Bridge<'_> {
             plan.no_flood.clear();
         }
 
+        let taken_over = flows.foreign.iter().any(is_steering)
+            || (!has_plan && is_steered_by_others(&installed));
+        let is_complete_mode = self.desired.alone;
         let mut difference = Difference {
-            taken_over: flows.foreign.iter().any(is_steering)
-                || (!has_plan && is_steered_by_others(&installed)),
-            managed: if has_plan && self.desired.alone {
+            taken_over,
+            managed: if has_plan && is_complete_mode {
                 manager_flows(&installed)
             } else {
                 None
@@ -165,7 +173,7 @@ impl Bridge<'_> {
             record,
             ..Difference::default()
         };
-        if difference.ends_lease() {
+        if difference.deletes_lease() {
             // Deleting a previous agent's lease also deletes our flows, even though this agent does
             // not use a lease, so add them back.
             let mut remaining = installed.clone();
@@ -175,11 +183,11 @@ impl Bridge<'_> {
 
         // Remove the no-flood flags and FDB entry along with the flows. Otherwise they would stop
         // replies from reaching the routers.
-        if difference.withdraws() {
+        if difference.must_withdraw_flows() {
             plan = BridgePlan::empty(&plan.bridge);
             difference.services = ServiceFlows::default();
             difference.flows.add.clear();
-            difference.flows.delete = all_planned;
+            difference.flows.delete = flows_to_withdraw;
             difference.fallback = fallback_diff(&[], &installed);
         }
         difference.no_flood_ports = plan.no_flood.len();
@@ -251,15 +259,18 @@ impl Bridge<'_> {
     /// Whether to wait for ovnkube-node to install its flows first. This applies in overlay mode on
     /// the default network's bridge.
     const fn is_bootstrapped_by_manager(&self) -> bool {
-        self.desired.plan.shares_no_flood && !self.desired.alone
+        let carries_default_network = self.desired.plan.shares_no_flood;
+        let is_overlay_mode = !self.desired.alone;
+        carries_default_network && is_overlay_mode
     }
 
-    /// Checks [`awaits_manager`]. Looking at flows from the source's port is usually enough, which
-    /// avoids a full dump.
+    /// Whether ovnkube-node has yet to install its flows; see [`awaits_manager`]. The flows from the
+    /// source router's port usually show that it has, which avoids a full dump.
     async fn awaits_manager(&self) -> anyhow::Result<bool> {
         if !self.is_bootstrapped_by_manager() {
             return Ok(false);
         }
+        // The source router's port is the one that the plan keeps flooding to.
         let from_source = Match {
             in_port: self.desired.plan.flood.first().map(|port| (*port).into()),
             ..Match::default()
@@ -301,9 +312,9 @@ impl Bridge<'_> {
         let before = self.state.bridge(self.name);
         self.state
             .record(self.name, merge_records(&before, record))?;
-        self.write_fdb(difference.fdb_missing.as_slice()).await?;
-        self.write_flags(no_flood, false).await?;
-        if difference.ends_lease() {
+        self.write_fdb(difference.fdb_addition.as_slice()).await?;
+        self.clear_flags(no_flood).await?;
+        if difference.deletes_lease() {
             // ovs-vswitchd may abort if the bundle that deletes the lease also adds flows.
             self.switch
                 .delete_by_cookie(self.name, LEASE_COOKIE)
@@ -314,9 +325,9 @@ impl Bridge<'_> {
         self.switch
             .delete_meters(self.name, &difference.meters)
             .await?;
-        self.write_flags(no_flood, true).await?;
-        self.write_fdb(&difference.fdb_undone).await?;
-        self.state.settle(self.name, record.clone());
+        self.set_flags(no_flood).await?;
+        self.write_fdb(&difference.fdb_reverts).await?;
+        self.state.record_applied(self.name, record.clone());
         Ok(())
     }
 }

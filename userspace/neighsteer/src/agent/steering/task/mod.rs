@@ -1,5 +1,8 @@
 //! The per-bridge steering task. It reconciles the bridge when the plan changes, when flow or port
 //! events show drift, and on a timer.
+//!
+//! One reconciliation is called a *pass*. The *steering lease* is a flow with a short timeout that
+//! the agent keeps renewing. If it expires, Open vSwitch deletes our steering flows.
 
 mod repair_flows;
 mod schedule;
@@ -27,7 +30,7 @@ use crate::{
         model::{Desired, DesiredBridge},
         process::watchdog,
         steering::reconcile::{AwaitsManager, Bridge, Difference},
-        tasks::if_any,
+        tasks::or_pending,
         write_rate::WriteRate,
     },
     openflow::{Flow, FlowKey},
@@ -57,6 +60,7 @@ pub(super) struct BridgeTask {
     status: BridgeSteering,
     /// The ovnkube-node behaviour detected by the last comparison.
     manager: ManagerSigns,
+    /// Publishes each bridge's `manager` to the rest of the agent.
     managers: watch::Sender<Managers>,
     /// How long the last comparison took.
     comparison_time: Duration,
@@ -74,13 +78,13 @@ pub(super) struct BridgeTask {
     is_installed: bool,
     /// Until this time, flow deletions are attributed to steering lease expiry rather than to
     /// another program.
-    expired_until: Option<Instant>,
+    lease_expiry_window_end: Option<Instant>,
     /// Number of consecutive failed passes.
     failures: u32,
     /// Whether the last pass withdrew our flows. If so, the resulting deletion events are not
     /// blamed on another program.
     is_withdrawn: bool,
-    /// When the next full comparison is due; `None` if the bridge needs no periodic check.
+    /// When the next pass is due; `None` if the bridge needs no periodic check.
     next_pass_at: Option<Instant>,
 }
 
@@ -107,7 +111,7 @@ impl BridgeTask {
             contended_until: None,
             restored_flows: HashSet::new(),
             is_installed: false,
-            expired_until: None,
+            lease_expiry_window_end: None,
             failures: 0,
             is_withdrawn: false,
             next_pass_at: None,
@@ -130,7 +134,7 @@ impl BridgeTask {
                     Ok(()) => self.update_desired(&all_desired.borrow_and_update()),
                     Err(_) => return,
                 },
-                () = if_any(due.map(sleep_until)) => self.run_pass().await,
+                () = or_pending(due.map(sleep_until)) => self.run_pass().await,
                 wake = self.next_wake() => self.on_wake(wake).await,
             }
             self.publish_status();
@@ -164,6 +168,7 @@ impl BridgeTask {
         self.next_pass_at = Some(Instant::now());
     }
 
+    /// Makes sure that the next pass runs no later than `time`.
     fn schedule_pass_by(&mut self, time: Instant) {
         self.next_pass_at = Some(self.next_pass_at.map_or(time, |due| due.min(time)));
     }
@@ -190,6 +195,7 @@ impl BridgeTask {
         Ok(difference)
     }
 
+    /// Compares the bridge with its plan, then writes and returns the difference.
     async fn converge(&mut self) -> anyhow::Result<Difference> {
         let steering = Arc::clone(&self.steering);
         let name = Arc::clone(&self.bridge);
@@ -209,7 +215,7 @@ impl BridgeTask {
         self.managers.send_modify(|managers| {
             managers.insert(Arc::clone(&name), self.manager.clone());
         });
-        self.is_withdrawn = difference.withdraws();
+        self.is_withdrawn = difference.must_withdraw_flows();
         let has_flows = !self.is_withdrawn && !self.wanted_flows.is_empty();
         if !has_flows {
             self.is_installed = false;
@@ -217,7 +223,8 @@ impl BridgeTask {
         let difference = bridge.write(difference).await?;
         if has_flows && !self.is_installed {
             self.is_installed = true;
-            if !self.desired.alone {
+            let is_overlay_mode = !self.desired.alone;
+            if is_overlay_mode {
                 // Rewrite the flows, since a previous agent may have installed them in a different
                 // form or with a timeout.
                 self.write_flows(&difference.wanted).await;
@@ -226,6 +233,7 @@ impl BridgeTask {
         Ok(difference)
     }
 
+    /// Reconciles the bridge, records the result and schedules the next pass.
     async fn run_pass(&mut self) {
         if watchdog::is_stalled() {
             // Mirroring is stalled too, so don't restore flows that expired with the steering lease
@@ -235,37 +243,43 @@ impl BridgeTask {
         }
         self.next_pass_at = None;
         let result = self.converge().await;
-        let time = Instant::now();
-        let longest = self.steering.check_interval;
-        let next = match &result {
+        let now = Instant::now();
+        let check_interval = self.steering.check_interval;
+        let next_check_at = match &result {
             Ok(changes) => {
                 self.failures = 0;
                 // Stop checking bridges with no plan and no routers. Our flows won't appear there
                 // spontaneously, and dumping br-int costs more than all other bridges combined.
-                let is_done = self.desired.plan.is_empty()
+                let needs_no_checks = self.desired.plan.is_empty()
                     && !self.desired.may_be_taken_over()
                     && !changes.stands_down();
                 // Without its flow monitor, a steered bridge is repaired only by comparisons.
                 let is_unwatched = !self.wanted_flows.is_empty() && !self.watches.is_watching();
                 let interval = if is_unwatched {
-                    longest
+                    check_interval
                 } else {
-                    schedule::comparison_interval(longest, changes.flows_read)
+                    schedule::comparison_interval(check_interval, changes.flows_read)
                 };
-                (!is_done).then(|| time + interval)
+                (!needs_no_checks).then(|| now + interval)
             }
             Err(error) if error.is::<AwaitsManager>() => {
                 self.failures = 0;
-                Some(time + MANAGER_POLL)
+                Some(now + MANAGER_POLL)
             }
             Err(_) => {
                 self.failures += 1;
-                let first = Duration::from_millis(100);
-                let wait = Backoff { first, longest }.wait(self.failures, fastrand::f64());
-                Some(time + wait)
+                let backoff = Backoff {
+                    first: Duration::from_millis(100),
+                    longest: check_interval,
+                };
+                let jitter = fastrand::f64();
+                let wait = backoff.wait(self.failures, jitter);
+                Some(now + wait)
             }
         };
-        self.next_pass_at = self.next_pass_at.into_iter().chain(next).min();
-        self.status.note(&self.desired, result);
+        if let Some(time) = next_check_at {
+            self.schedule_pass_by(time);
+        }
+        self.status.record_pass(&self.desired, result);
     }
 }

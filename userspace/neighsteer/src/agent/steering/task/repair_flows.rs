@@ -1,5 +1,9 @@
 //! Restores our flows as soon as another program deletes or changes them, or the steering lease has
 //! expired.
+//!
+//! The *steering lease* is a flow with a short timeout that the agent keeps renewing. If it
+//! expires, Open vSwitch deletes our steering flows. A *repair* only adds the lost flows again,
+//! whereas a *pass* compares the whole bridge with its plan and writes every difference.
 
 use std::{mem, time::Duration};
 
@@ -7,24 +11,24 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{BridgeTask, schedule};
 use crate::{
-    agent::{errors::chain, process::watchdog, steering::watches::Event, tasks::if_any},
+    agent::{errors::chain, process::watchdog, steering::watches::Event, tasks::or_pending},
     openflow::{Flow, FlowEvent},
     plan::{COOKIE, LEASE_COOKIE, steering_renewal},
 };
 
-/// Minimum delay before the full comparison that follows a quick repair or service change. Further
-/// changes in this window share one comparison.
-const VERIFY_AFTER: Duration = Duration::from_millis(250);
+/// Minimum delay before the pass that follows a quick repair or service change. Further
+/// changes in this window share one pass.
+const PASS_DELAY: Duration = Duration::from_millis(250);
 /// How long a bridge is reported as contended after a repair is rate-limited.
-const CONTENDED_FOR: Duration = Duration::from_secs(2);
+const CONTENTION_WINDOW: Duration = Duration::from_secs(2);
 /// How long flow deletion events may keep arriving after the steering lease expires.
-const EXPIRY_EVENTS_FOR: Duration = Duration::from_secs(2);
+const LEASE_EXPIRY_WINDOW: Duration = Duration::from_secs(2);
 /// A long write renews the steering lease after this many bundles, which take about 0.1 s.
 const BUNDLES_PER_RENEWAL: usize = 8;
 /// The maximum number of queued flow and port events that are read before a repair.
 const MAX_EVENTS_AT_ONCE: usize = 16_384;
 
-/// An event that is handled without waiting for a comparison to finish.
+/// An event that is handled without waiting for a pass to finish.
 pub(super) enum Wake {
     Event(Box<Event>),
     Repair,
@@ -34,11 +38,11 @@ pub(super) enum Wake {
 impl BridgeTask {
     /// Waits until [`Self::on_wake`] is due. Cancel-safe.
     pub(super) async fn next_wake(&mut self) -> Wake {
-        let at = |time: Option<Instant>| if_any(time.map(sleep_until));
+        let sleep_if_set = |time: Option<Instant>| or_pending(time.map(sleep_until));
         tokio::select! {
             event = self.watches.next() => Wake::Event(Box::new(event)),
-            () = at(self.repair_at) => Wake::Repair,
-            () = at(self.contended_until) => Wake::ContentionEnded,
+            () = sleep_if_set(self.repair_at) => Wake::Repair,
+            () = sleep_if_set(self.contended_until) => Wake::ContentionEnded,
         }
     }
 
@@ -71,11 +75,12 @@ impl BridgeTask {
         let mut first = Some(first);
         for _ in 0..MAX_EVENTS_AT_ONCE {
             let next = match first.take() {
+                Some(event) => Some(event),
                 None => self.watches.try_next().await,
-                first => first,
             };
             let Some(event) = next else { break };
             match event {
+                // We deleted these flows ourselves.
                 Event::Flow(FlowEvent::Deleted(flow))
                     if self.is_withdrawn && flow.cookie.is_own() => {}
                 Event::Flow(event) => {
@@ -94,6 +99,7 @@ impl BridgeTask {
                 // Events may have been missed.
                 Event::Connected => self.schedule_full_rewrite(),
                 Event::Ended(error) => {
+                    // An exiting ovs-vswitchd reports every flow as deleted; those are not losses.
                     self.damage.losses = 0;
                     let bridge = &self.bridge;
                     let error = chain(&error);
@@ -105,8 +111,10 @@ impl BridgeTask {
                 }
             }
         }
+
+        // Flows that expired with the lease were not removed by another program.
         if self
-            .expired_until
+            .lease_expiry_window_end
             .is_some_and(|until| Instant::now() < until)
         {
             self.damage.losses = 0;
@@ -116,18 +124,18 @@ impl BridgeTask {
             self.status.flows_lost += mem::take(&mut self.damage.losses);
         }
         if mem::take(&mut self.damage.dependencies_changed) {
-            self.verify_soon();
+            self.schedule_pass_soon();
         }
     }
 
     fn on_lease_expired(&mut self) {
         if self
-            .expired_until
+            .lease_expiry_window_end
             .is_none_or(|until| until <= Instant::now())
         {
             tracing::info!(bridge = %self.bridge, "the steering lease has expired, because the agent or ovs-vswitchd has stalled; our flows will be restored");
         }
-        self.expired_until = Some(Instant::now() + EXPIRY_EVENTS_FOR);
+        self.lease_expiry_window_end = Some(Instant::now() + LEASE_EXPIRY_WINDOW);
     }
 
     /// Repairs the damage now, or as soon as the rate limit allows.
@@ -140,12 +148,12 @@ impl BridgeTask {
             None => self.repair().await,
             Some(delay) => {
                 self.repair_at = Some(now + delay);
-                self.contended_until = Some(now + CONTENDED_FOR);
+                self.contended_until = Some(now + CONTENTION_WINDOW);
             }
         }
     }
 
-    /// Adds the lost flows again, and schedules a full comparison.
+    /// Adds the lost flows again, and schedules a pass.
     async fn repair(&mut self) {
         self.repair_at = None;
         let damage = mem::take(&mut self.damage);
@@ -163,7 +171,7 @@ impl BridgeTask {
             let planned = lost.iter().filter(|flow| flow.cookie == COOKIE);
             self.status.flows_added += planned.count() as u64;
             self.restored_flows.extend(lost);
-            self.verify_soon();
+            self.schedule_pass_soon();
         }
         // On exit, ovs-vswitchd reports every flow as deleted and then disconnects. Don't count
         // those as losses.
@@ -172,14 +180,15 @@ impl BridgeTask {
         }
     }
 
-    /// Writes `flows` and returns `true` on success. On failure, schedules a full pass.
+    /// Writes `flows` and returns `true` on success. On failure, schedules a pass.
     pub(super) async fn write_flows(&mut self, flows: &[Flow]) -> bool {
         let bundles = schedule::bundles(flows, self.wanted_flows.values());
         let result = async {
             for (index, bundle) in bundles.iter().enumerate() {
                 self.watches.write(bundle).await?;
                 // Renew the lease here because the resolver task, which normally does so, only
-                // starts after the first pass.
+                // starts after the first pass. There is only a lease with lasting flows, which
+                // survive ovnkube-node's syncs. Sending a frame through its table renews it.
                 let switch = &self.steering.switch;
                 if switch.has_lasting_flows() && index.is_multiple_of(BUNDLES_PER_RENEWAL) {
                     let (table, frame) = steering_renewal();
@@ -192,14 +201,14 @@ impl BridgeTask {
         if let Err(error) = &result {
             tracing::debug!(bridge = %self.bridge, error = %chain(&**error), "cannot write flows");
             self.is_installed = false;
-            self.verify_soon();
+            self.schedule_pass_soon();
         }
         result.is_ok()
     }
 
-    /// Schedules a comparison. The delay prevents back-to-back flow dumps on nodes with many
+    /// Schedules a pass. The delay prevents back-to-back flow dumps on nodes with many
     /// services and networks.
-    fn verify_soon(&mut self) {
-        self.schedule_pass_by(Instant::now() + VERIFY_AFTER.max(2 * self.comparison_time));
+    fn schedule_pass_soon(&mut self) {
+        self.schedule_pass_by(Instant::now() + PASS_DELAY.max(2 * self.comparison_time));
     }
 }

@@ -1,6 +1,13 @@
 //! Parses a single line of hex, either plain bytes or a dump row from tcpdump, Wireshark, xxd,
 //! hexdump or od.
 
+/// The offset width of od and of plain hexdump, in digits.
+pub(super) const OD_OFFSET_DIGITS: usize = 7;
+/// The offset width of `od -Ax`, in digits.
+const OD_HEX_OFFSET_DIGITS: usize = 6;
+/// The widest ASCII column: 16 characters between two delimiters.
+const MAX_ASCII_COLUMN: usize = 18;
+
 /// A hex dump row: an offset, groups of bytes and an optional ASCII column.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row<'a> {
@@ -26,19 +33,28 @@ impl<'a> Row<'a> {
         }
         let group = rest.split_whitespace().next().unwrap_or_default();
         let has_wide_gap = rest.starts_with("  ") || rest.starts_with('\t');
-        let is_zero = offset.bytes().all(|digit| digit == b'0');
-        // Allow for the ASCII column, which covers at most 16 bytes.
-        let has_single_bytes = rest
+        let is_zero_offset = offset.bytes().all(|digit| digit == b'0');
+
+        // A run of hex digits that is too long for the ASCII column must be plain hex.
+        let has_only_short_groups = rest
             .split_whitespace()
-            .all(|group| group.len() <= 18 || !is_hex(group));
+            .all(|group| group.len() <= MAX_ASCII_COLUMN || !is_hex(group));
+
+        // The number of digits in the first group indicates the tool.
         let is_row = match group.len() {
             // hexdump and od end with a row that contains only the total length.
             0 => in_dump,
             _ if !is_hex(group) => false,
-            _ if first.ends_with(':') || offset.len() == 7 => true,
-            2 => in_dump || has_wide_gap || is_zero && has_single_bytes,
-            8 => offset.len() == 6 && (in_dump || is_zero),
-            4 => has_wide_gap && (in_dump || is_zero) || offset.len() == 6 && is_zero,
+            _ if first.ends_with(':') || offset.len() == OD_OFFSET_DIGITS => true,
+            // Single bytes, as in Wireshark and `hexdump -C`.
+            2 => in_dump || has_wide_gap || (is_zero_offset && has_only_short_groups),
+            // 32-bit words from od.
+            8 => offset.len() == OD_HEX_OFFSET_DIGITS && (in_dump || is_zero_offset),
+            // 16-bit groups, as in tcpdump and od.
+            4 => {
+                (has_wide_gap && (in_dump || is_zero_offset))
+                    || (offset.len() == OD_HEX_OFFSET_DIGITS && is_zero_offset)
+            }
             _ => false,
         };
         if is_row {
@@ -52,7 +68,9 @@ impl<'a> Row<'a> {
     /// order depends on the machine that printed them.
     pub(super) fn has_words(self) -> bool {
         let group = self.rest.split_whitespace().next().unwrap_or_default();
-        matches!(self.offset.len(), 6 | 7) && group.len() > 2 && !self.rest.starts_with("  ")
+        matches!(self.offset.len(), OD_HEX_OFFSET_DIGITS | OD_OFFSET_DIGITS)
+            && group.len() > 2
+            && !self.rest.starts_with("  ")
     }
 
     /// Decodes the row's bytes, ignoring the offset and ASCII column.
@@ -64,6 +82,7 @@ impl<'a> Row<'a> {
             if !is_hex(group) || !group.len().is_multiple_of(2) {
                 // Pasting through a web page or chat can collapse the gap before the ASCII column.
                 let count = rest.chars().count();
+                // That column has one character per byte, and may have two delimiters.
                 if count == bytes.len() || count == bytes.len() + 2 {
                     break;
                 }
@@ -75,7 +94,8 @@ impl<'a> Row<'a> {
             // mid-row.
             let is_middle = group.len() == 2 && bytes.len() % 16 == 8;
             let max_gap = if is_middle { 2 } else { 1 };
-            if after.len() - rest.len() > max_gap {
+            let gap = after.len() - rest.len();
+            if gap > max_gap {
                 break;
             }
         }
@@ -87,22 +107,24 @@ impl<'a> Row<'a> {
 /// prefixed with `0x` or `\x`.
 pub(super) fn parse_plain(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    let mut high = None;
+    let mut high_nibble = None;
     // Append a space so that a trailing lone digit is detected.
     let mut characters = (1..).zip(text.chars().chain([' '])).peekable();
     while let Some((column, character)) = characters.next() {
-        let is_prefix = high.is_none() && matches!(character, '0' | '\\');
-        if is_prefix
+        let may_start_prefix = high_nibble.is_none() && matches!(character, '0' | '\\');
+        if may_start_prefix
             && characters
                 .next_if(|(_, next)| matches!(next, 'x' | 'X'))
                 .is_some()
         {
             continue;
         }
-        match (character.to_digit(16), high.take()) {
-            (Some(digit), None) => high = Some(digit),
+        match (character.to_digit(16), high_nibble.take()) {
+            (Some(digit), None) => high_nibble = Some(digit),
             // Two hex digits are at most 0xff.
-            (Some(low), Some(high)) => bytes.push(u8::try_from(high * 16 + low).unwrap_or(u8::MAX)),
+            (Some(low_nibble), Some(high_nibble)) => {
+                bytes.push(u8::try_from(high_nibble * 16 + low_nibble).unwrap_or(u8::MAX))
+            }
             (None, _) if !character.is_whitespace() && !":-.,".contains(character) => {
                 return Err(format!("column {column} holds {character:?}"));
             }
@@ -120,24 +142,24 @@ pub(super) fn parse_plain(text: &str) -> Result<Vec<u8>, String> {
 
 /// The format of a hex dump without offsets, which wraps one frame over several lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wrapped {
+pub(super) enum WrapStyle {
     /// `xxd -p`: 30 bytes per line, without separators.
     Digits,
     /// `od -An -tx1`: 16 space-separated bytes per line.
     Bytes,
 }
 
-impl Wrapped {
+impl WrapStyle {
     /// Detects a full-width line of `xxd -p` or `od -An -tx1` output. No ARP or NDP frame is that
     /// short, so the frame may continue on the next line.
     pub(super) fn detect_full_line(line: &str) -> Option<Self> {
         let digits = line.bytes().filter(u8::is_ascii_hexdigit).count();
-        let shape = match digits {
+        let style = match digits {
             60 => Self::Digits,
             32 => Self::Bytes,
             _ => return None,
         };
-        if shape.fits(line) { Some(shape) } else { None }
+        if style.fits(line) { Some(style) } else { None }
     }
 
     /// Returns `true` if `line` is a full or partial line in this format.

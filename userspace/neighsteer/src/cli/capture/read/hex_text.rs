@@ -1,10 +1,13 @@
 //! Reads frames from hex text, written either one per line or as multi-line dumps. `#` starts a
 //! comment.
+//!
+//! Tools such as tcpdump print a *description* of each frame above its dump. Lines that are not hex
+//! are therefore held back, and only reported as errors if no dump follows.
 
 use std::{collections::VecDeque, io};
 
 use super::{
-    hex_line::{Row, Wrapped, parse_plain},
+    hex_line::{OD_OFFSET_DIGITS, Row, WrapStyle, parse_plain},
     input::{CaptureError, Input, MAX_FRAME, hex},
     link::{CapturedFrame, Link},
 };
@@ -19,6 +22,9 @@ const MAX_DESCRIPTION_LINES: usize = 1_000;
 const ARP_BYTES: std::ops::RangeInclusive<usize> = 42..=64;
 /// Length of an Ethernet header in hex digits.
 const HEADER_DIGITS: usize = 28;
+/// Hex text does not record a frame's on-wire length.
+const UNKNOWN_WIRE_LENGTH: usize = 0;
+const XXD_ARRAY_BYTES_PER_LINE: usize = 12;
 const ETHERTYPE_FIELD: std::ops::Range<usize> = 12..14;
 const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
 /// The first bytes of a little-endian pcap file.
@@ -32,12 +38,12 @@ pub(super) struct HexText<'a> {
     lines: Lines<Input<'a>>,
     /// The first bytes of the input in hex, for errors.
     start: String,
-    line: u64,
+    line_number: u64,
     /// Set until the first hex line is seen, since up to then the input could be unrelated text.
     may_be_other_format: bool,
     /// Pending errors for recent non-hex lines. If a dump follows, the lines were just its
     /// description and the errors are discarded.
-    description: Vec<String>,
+    pending_errors: Vec<String>,
     /// Whether the description indicates that the frame was truncated during capture.
     is_cut: bool,
     /// Whether the previous line was a tcpdump heading for an NDP option.
@@ -47,6 +53,7 @@ pub(super) struct HexText<'a> {
     short_line: Option<u64>,
     has_warned: bool,
     current_dump: Option<Dump>,
+    /// Frames and errors waiting to be returned.
     ready: VecDeque<FrameResult>,
 }
 
@@ -66,7 +73,7 @@ struct Dump {
 enum Layout {
     /// Rows that begin with an offset in this radix.
     Rows(u32),
-    Wrapped(Wrapped),
+    Wrapped(WrapStyle),
     /// A C array, as written by `xxd -i` and Wireshark.
     Array,
     /// A C array without braces, as written by `xxd -i` when reading from a pipe.
@@ -79,9 +86,9 @@ impl<'a> HexText<'a> {
         Ok(Self {
             lines: Lines::new(input, encoding, MAX_LINE),
             start: hex(start),
-            line: 0,
+            line_number: 0,
             may_be_other_format: true,
-            description: Vec::new(),
+            pending_errors: Vec::new(),
             is_cut: false,
             after_option_heading: false,
             short_line: None,
@@ -93,13 +100,13 @@ impl<'a> HexText<'a> {
 
     pub(super) fn next_frame(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
         while self.ready.is_empty() {
-            self.line += 1;
+            self.line_number += 1;
             match self.lines.next_line() {
                 Ok(Some(Line::Text(text))) => self.push_line(&without_formatting(text)),
                 Ok(Some(Line::TooLong)) => self.add_plain_line(Err(too_long())),
                 Ok(None) => {
                     self.finish_dump();
-                    self.reject_description();
+                    self.report_pending_errors();
                     break;
                 }
                 Err(error) => {
@@ -112,21 +119,22 @@ impl<'a> HexText<'a> {
     }
 
     fn push_line(&mut self, line: &str) {
+        // `text` lacks the comment. Rows need the whole `line`: their ASCII column may contain `#`.
         let text = line.split('#').next().unwrap_or_default();
-        let layout = self.current_dump.as_ref().map(|dump| dump.layout);
+        let previous_layout = self.current_dump.as_ref().map(|dump| dump.layout);
         // `tcpdump -vv` prints some options as separate dumps, indented further than the frame.
         let is_option = line.trim_start().starts_with("0x")
             && (line.starts_with("\t ") || line.starts_with(&" ".repeat(12)));
-        if is_option && self.after_option_heading && !self.description.is_empty() {
+        if is_option && self.after_option_heading && !self.pending_errors.is_empty() {
             return;
         }
         if let Some(dump) = &mut self.current_dump
-            && dump.push_line(line, text, self.line)
+            && dump.push_line(line, text, self.line_number)
         {
             let is_last = match dump.layout {
                 Layout::Rows(_) => false,
                 Layout::Wrapped(_) => {
-                    Wrapped::detect_full_line(text).is_none() && text.trim() != "*"
+                    WrapStyle::detect_full_line(text).is_none() && text.trim() != "*"
                 }
                 Layout::Array => line.contains('}'),
                 Layout::BareArray => !text.trim_end().ends_with(','),
@@ -139,72 +147,87 @@ impl<'a> HexText<'a> {
 
         // The line does not continue a dump, so check whether it starts one.
         self.finish_dump();
-        if let Some(row) = Row::parse(line, matches!(layout, Some(Layout::Rows(_)))) {
-            let radix = if row.offset.len() == 7 { 8 } else { 16 };
-            self.description.clear();
+        let follows_row = matches!(previous_layout, Some(Layout::Rows(_)));
+        if let Some(row) = Row::parse(line, follows_row) {
+            let radix = if row.offset.len() == OD_OFFSET_DIGITS {
+                8
+            } else {
+                16
+            };
+            self.pending_errors.clear();
             self.begin_dump(Layout::Rows(radix), line, text);
         } else if text.contains("char ") && text.trim_end().ends_with('{') {
-            self.description.clear();
+            self.pending_errors.clear();
+            // The line that declares the array contains no bytes.
             self.begin_dump(Layout::Array, "", "");
         } else if text.starts_with("  0x")
             && text.trim_end().ends_with(',')
-            && text.matches(',').count() == 12
+            && text.matches(',').count() == XXD_ARRAY_BYTES_PER_LINE
         {
             self.may_be_other_format = false;
-            self.reject_description();
+            self.report_pending_errors();
             self.begin_dump(Layout::BareArray, line, text);
-        } else if let Some(shape) = Wrapped::detect_full_line(text) {
+        } else if let Some(style) = WrapStyle::detect_full_line(text) {
             self.may_be_other_format = false;
-            self.reject_description();
-            self.begin_dump(Layout::Wrapped(shape), line, text);
+            self.report_pending_errors();
+            self.begin_dump(Layout::Wrapped(style), line, text);
         } else if !is_summary(text.trim()) {
-            self.after_option_heading = line.starts_with([' ', '\t']) && line.contains(" option ");
-            // A line with over 80% hex digits is a frame with a typo, not another format.
-            let count = |predicate: fn(&u8) -> bool| text.bytes().filter(predicate).count();
-            let digits = count(u8::is_ascii_hexdigit);
-            let alphanumerics = count(u8::is_ascii_alphanumeric);
-            self.may_be_other_format &= 10 * digits <= 8 * alphanumerics;
-            self.is_cut |= line.contains("[|");
-            self.add_plain_line(parse_plain(text));
-            // A frame with a typo (over 95% hex digits) is an error, not the description of the
-            // dump that follows.
-            if digits >= HEADER_DIGITS
-                && 20 * digits > 19 * alphanumerics
-                && !line.starts_with([' ', '\t'])
-            {
-                self.reject_description();
-            }
+            self.push_standalone_line(line, text);
         }
     }
 
+    /// Handles a line outside any dump, which is either a whole frame or part of a description.
+    fn push_standalone_line(&mut self, line: &str, text: &str) {
+        self.after_option_heading = line.starts_with([' ', '\t']) && line.contains(" option ");
+        // A line with over 80% hex digits is a frame with a typo, not another format.
+        let count = |predicate: fn(&u8) -> bool| text.bytes().filter(predicate).count();
+        let digits = count(u8::is_ascii_hexdigit);
+        let alphanumerics = count(u8::is_ascii_alphanumeric);
+        if 100 * digits > 80 * alphanumerics {
+            self.may_be_other_format = false;
+        }
+        // tcpdump marks a truncated packet with `[|protocol]`.
+        self.is_cut |= line.contains("[|");
+        self.add_plain_line(parse_plain(text));
+        // A frame with a typo (over 95% hex digits) is an error, not the description of the
+        // dump that follows.
+        if digits >= HEADER_DIGITS
+            && 100 * digits > 95 * alphanumerics
+            && !line.starts_with([' ', '\t'])
+        {
+            self.report_pending_errors();
+        }
+    }
+
+    /// Queues a line of plain hex as a frame, or holds its error back in `pending_errors`.
     fn add_plain_line(&mut self, bytes: Result<Vec<u8>, String>) {
         self.finish_dump();
         match bytes {
             Ok(bytes) if bytes.is_empty() => {}
             Ok(bytes) if bytes.len() <= MAX_FRAME => {
                 self.may_be_other_format = false;
-                self.reject_description();
-                if let Some(line) = self.short_line.filter(|line| line + 1 == self.line) {
+                self.report_pending_errors();
+                if let Some(line) = self.short_line.filter(|line| line + 1 == self.line_number) {
                     self.warn(format_args!(
                         "line {line} is too short for ARP or NDP, and is read as a frame of its \
                          own; if one frame is wrapped over several lines, join them"
                     ));
                 }
                 self.short_line = if bytes.len() < *ARP_BYTES.start() {
-                    Some(self.line)
+                    Some(self.line_number)
                 } else {
                     None
                 };
-                let frame = Link::Ethernet.frame(&bytes, 0);
+                let frame = Link::Ethernet.frame(&bytes, UNKNOWN_WIRE_LENGTH);
                 self.ready.push_back(frame.map_err(CaptureError::Frame));
             }
             other => {
-                let line = self.line;
+                let line = self.line_number;
                 let problem = other.err().unwrap_or_else(too_long);
                 let error = format!("line {line} is not a frame in hex: {problem}");
-                self.description.push(error);
-                if self.description.len() > MAX_DESCRIPTION_LINES {
-                    self.reject_description();
+                self.pending_errors.push(error);
+                if self.pending_errors.len() > MAX_DESCRIPTION_LINES {
+                    self.report_pending_errors();
                 }
             }
         }
@@ -214,13 +237,13 @@ impl<'a> HexText<'a> {
         self.may_be_other_format = false;
         let mut dump = Dump {
             layout,
-            first_line: self.line,
+            first_line: self.line_number,
             is_cut: std::mem::take(&mut self.is_cut),
             bytes: Ok(Vec::new()),
             last_row: Vec::new(),
             repeats: false,
         };
-        dump.push_line(line, text, self.line);
+        dump.push_line(line, text, self.line_number);
         self.current_dump = Some(dump);
     }
 
@@ -250,9 +273,9 @@ impl<'a> HexText<'a> {
     }
 
     /// Reports the pending lines that are not hex as errors, because no dump follows them.
-    fn reject_description(&mut self) {
+    fn report_pending_errors(&mut self) {
         self.is_cut = false;
-        let mut errors = self.description.drain(..);
+        let mut errors = self.pending_errors.drain(..);
         if !self.may_be_other_format {
             self.ready.extend(errors.map(CaptureError::Frame).map(Err));
         } else if let Some(first) = errors.next() {
@@ -265,7 +288,7 @@ impl<'a> HexText<'a> {
         if self.may_be_other_format && error.kind() == io::ErrorKind::InvalidData {
             unknown_format(&format!("it starts with the bytes {}", self.start))
         } else {
-            CaptureError::File(format!("cannot read line {}: {error}", self.line))
+            CaptureError::File(format!("cannot read line {}: {error}", self.line_number))
         }
     }
 }
@@ -273,12 +296,13 @@ impl<'a> HexText<'a> {
 impl Dump {
     /// Adds a line to the dump, or returns `false` if the line is not part of it. `text` is the
     /// line without its comment.
-    fn push_line(&mut self, line: &str, text: &str, number: u64) -> bool {
+    fn push_line(&mut self, line: &str, text: &str, line_number: u64) -> bool {
         let bytes = match self.layout {
             Layout::BareArray if !text.trim_start().starts_with("0x") => return false,
             // A web page may add blank lines. Offset 0 begins the next frame.
             Layout::Rows(_) if line.trim().is_empty() => return true,
             Layout::Array | Layout::BareArray => {
+                // Stop at a C comment or the closing brace.
                 parse_plain(line.split(['/', '}']).next().unwrap_or_default())
             }
             Layout::Rows(_) if text.trim() == "*" => {
@@ -288,14 +312,15 @@ impl Dump {
             Layout::Wrapped(_) if text.trim() == "*" => {
                 Err("`*` hides how many rows are left out: use `od -v`".to_owned())
             }
-            Layout::Wrapped(shape) if shape.fits(text) => parse_plain(text),
+            Layout::Wrapped(style) if style.fits(text) => parse_plain(text),
             Layout::Wrapped(_) => return false,
             Layout::Rows(radix) => {
-                let Some(row) = Row::parse(line, true) else {
+                let follows_row = true;
+                let Some(row) = Row::parse(line, follows_row) else {
                     return false;
                 };
                 let offset = usize::from_str_radix(row.offset, radix).ok();
-                if offset == Some(0) && number != self.first_line {
+                if offset == Some(0) && line_number != self.first_line {
                     return false;
                 }
                 self.parse_row(row, offset)
@@ -309,7 +334,7 @@ impl Dump {
                 }
                 other => {
                     let problem = other.err().unwrap_or_else(too_long);
-                    self.bytes = Err(format!("cannot be read at line {number}: {problem}"));
+                    self.bytes = Err(format!("cannot be read at line {line_number}: {problem}"));
                 }
             }
         }
@@ -326,7 +351,7 @@ impl Dump {
         }
         if let Ok(frame) = &mut self.bytes {
             // Old versions of xxd print seven-digit offsets like od, but in hex.
-            let in_hex = usize::from_str_radix(row.offset, 16).ok();
+            let hex_offset = usize::from_str_radix(row.offset, 16).ok();
             if std::mem::take(&mut self.repeats) {
                 let missing = offset
                     .unwrap_or(0)
@@ -334,7 +359,7 @@ impl Dump {
                     .saturating_sub(frame.len());
                 frame.extend(self.last_row.iter().cycle().take(missing));
             }
-            if offset != Some(frame.len()) && in_hex != Some(frame.len()) {
+            if offset != Some(frame.len()) && hex_offset != Some(frame.len()) {
                 let offset = row.offset;
                 let length = frame.len();
                 return Err(format!(
@@ -355,7 +380,7 @@ impl Dump {
             }
             let link = Link::detect(&bytes, self.is_cut)
                 .ok_or("has no link-layer header: use tcpdump's -xx or -XX, not -x or -X")?;
-            let frame = link.frame(&bytes, 0)?;
+            let frame = link.frame(&bytes, UNKNOWN_WIRE_LENGTH)?;
             Ok(CapturedFrame {
                 is_cut: self.is_cut,
                 ..frame

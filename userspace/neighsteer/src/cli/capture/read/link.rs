@@ -6,6 +6,10 @@ use pcap_parser::Linktype;
 
 use crate::ids::Mac;
 
+const LINKTYPE_ETHERNET: i32 = 1;
+const LINKTYPE_LINUX_SLL: i32 = 113;
+const LINKTYPE_LINUX_SLL2: i32 = 276;
+
 /// A frame read from a capture.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CapturedFrame {
@@ -41,9 +45,9 @@ impl Link {
     pub(super) fn from_link_type(link_type: Linktype) -> Result<Self, String> {
         // The upper bits describe a frame check sequence.
         match link_type.0 & 0xffff {
-            1 => Ok(Self::Ethernet),
-            113 => Ok(Self::Sll),
-            276 => Ok(Self::Sll2),
+            LINKTYPE_ETHERNET => Ok(Self::Ethernet),
+            LINKTYPE_LINUX_SLL => Ok(Self::Sll),
+            LINKTYPE_LINUX_SLL2 => Ok(Self::Sll2),
             other => Err(format!(
                 "has link type {other}, which is not supported: capture on an Ethernet \
                  interface or on `any`"
@@ -56,7 +60,7 @@ impl Link {
     pub(super) fn detect(bytes: &[u8], is_cut: bool) -> Option<Self> {
         let length_matches = |high, low, header: usize| {
             let length = header + usize::from(u16::from_be_bytes([high, low]));
-            length == bytes.len() || is_cut && length > bytes.len()
+            length == bytes.len() || (is_cut && length > bytes.len())
         };
         // IPv4, ARP, IPv6, 802.1Q or 802.1ad.
         let has_ethertype = matches!(
@@ -74,11 +78,12 @@ impl Link {
             {
                 None
             }
-            // Packet type, hardware type (Ethernet, loopback, none) and the length of the address.
+            // SLL: packet type, hardware type (Ethernet, loopback, none) and address length.
             [0, 0..=4, 0, 1, 0, 6, ..]
             | [0, 0..=4, 3, 4, 0, 6, ..]
             | [0, 0..=4, 0xff, 0xfe, 0, 0, ..] => Some(Self::Sll),
-            // Protocol, two reserved bytes, the interface, and the three fields above.
+            // SLL2: protocol (2 bytes), reserved (2), interface index (4), hardware type (2),
+            // packet type (1) and address length (1).
             [
                 0x08 | 0x81 | 0x86 | 0x88,
                 _,
@@ -101,7 +106,7 @@ impl Link {
     /// Converts captured bytes to an Ethernet frame. `length` is the on-wire length. Fails on a
     /// truncated SLL or SLL2 header, with a message phrased to follow "the record …".
     pub(super) fn frame(self, captured: &[u8], length: usize) -> Result<CapturedFrame, String> {
-        let mac = |at: usize| captured.get(at..)?.first_chunk().copied().map(Mac);
+        let mac_at = |at: usize| captured.get(at..)?.first_chunk().copied().map(Mac);
         let missing = length.saturating_sub(captured.len());
         // Offsets of the protocol field, the address length field (followed by the address) and the
         // payload.
@@ -111,8 +116,8 @@ impl Link {
                     bytes: captured.to_vec(),
                     length: captured.len() + missing,
                     is_cut: missing > 0,
-                    source: mac(6),
-                    destination: mac(0),
+                    source: mac_at(6),
+                    destination: mac_at(0),
                     ..CapturedFrame::default()
                 });
             }
@@ -123,18 +128,15 @@ impl Link {
             .get(protocol_at..protocol_at + 2)
             .zip(captured.get(payload_at..))
             .ok_or("ends inside its link-layer header")?;
-        let source = if captured.get(address_length_at) == Some(&6) {
-            mac(address_length_at + 1)
+        let address_is_mac = captured.get(address_length_at) == Some(&6);
+        let source = if address_is_mac {
+            mac_at(address_length_at + 1)
         } else {
             None
         };
-        let bytes = [
-            &[0; 6],
-            &source.map_or([0; 6], |mac| mac.0),
-            protocol,
-            payload,
-        ]
-        .concat();
+        let unknown_mac = [0; 6];
+        let source_bytes = source.map_or(unknown_mac, |mac| mac.0);
+        let bytes = [&unknown_mac, &source_bytes, protocol, payload].concat();
         Ok(CapturedFrame {
             length: bytes.len() + missing,
             bytes,

@@ -35,7 +35,7 @@ const SWAPPED_BOM_MAGIC: u32 = 0x4d3c_2b1a;
 type ParseRecord = fn(&[u8]) -> nom::IResult<&[u8], LegacyPcapBlock<'_>, PcapError<&[u8]>>;
 
 /// Reads a pcap or pcapng file one record at a time.
-struct Records<'a> {
+struct RecordReader<'a> {
     input: Input<'a>,
     format: &'static str,
     record: Vec<u8>,
@@ -43,7 +43,7 @@ struct Records<'a> {
     offset: u64,
 }
 
-impl<'a> Records<'a> {
+impl<'a> RecordReader<'a> {
     fn new(input: Input<'a>, format: &'static str) -> Self {
         Self {
             input,
@@ -69,11 +69,11 @@ impl<'a> Records<'a> {
             .read_to_end(&mut self.record)
             .map_err(|error| self.fatal(&format!("cannot be read: {error}")))?;
         match self.record.len() {
-            left if (1..needed).contains(&left) => Err(CaptureError::File(format!(
-                "the {} file is cut short: the record at offset {} needs {needed} bytes, {left} are left",
+            available if (1..needed).contains(&available) => Err(CaptureError::File(format!(
+                "the {} file is cut short: the record at offset {} needs {needed} bytes, {available} are left",
                 self.format, self.offset
             ))),
-            left => Ok(left > 0),
+            available => Ok(available > 0),
         }
     }
 
@@ -118,21 +118,21 @@ impl<'a> Records<'a> {
 }
 
 /// Builds a timestamp from `seconds` since the epoch plus `ticks`.
-fn time(seconds: i64, ticks: u64, ticks_per_second: u64) -> Option<Timestamp> {
-    let fraction = (i128::from(ticks) * 1_000_000_000).checked_div(ticks_per_second.into())?;
-    let seconds = seconds.checked_add((fraction / 1_000_000_000).try_into().ok()?)?;
-    Timestamp::new(seconds, (fraction % 1_000_000_000).try_into().ok()?).ok()
+fn timestamp(seconds: i64, ticks: u64, ticks_per_second: u64) -> Option<Timestamp> {
+    let nanos = (i128::from(ticks) * 1_000_000_000).checked_div(ticks_per_second.into())?;
+    let seconds = seconds.checked_add((nanos / 1_000_000_000).try_into().ok()?)?;
+    Timestamp::new(seconds, (nanos % 1_000_000_000).try_into().ok()?).ok()
 }
 
 /// A pcap file reader.
 pub(super) struct Pcap<'a> {
-    file: Records<'a>,
+    file: RecordReader<'a>,
     header: PcapHeader,
 }
 
 impl<'a> Pcap<'a> {
     pub(super) fn new(input: Input<'a>) -> Result<Self, CaptureError> {
-        let mut file = Records::new(input, "pcap");
+        let mut file = RecordReader::new(input, "pcap");
         file.advance(PcapHeader::new().size())?;
         let (_, header) = parse_pcap_header(&file.record)
             .map_err(|_| file.malformed("its magic number is unknown"))?;
@@ -142,6 +142,7 @@ impl<'a> Pcap<'a> {
 
     pub(super) fn next_frame(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
         let Self { file, header } = self;
+        // The "modified" pcap format of some old Linux tools has a longer record header.
         let (parse, header_length): (ParseRecord, _) =
             match (header.is_modified_format(), header.is_bigendian()) {
                 (true, _) => (parse_pcap_frame_modified, 24),
@@ -151,25 +152,31 @@ impl<'a> Pcap<'a> {
         if !file.advance(header_length)? {
             return Ok(None);
         }
-        if let Err(nom::Err::Incomplete(nom::Needed::Size(captured))) = parse(&file.record) {
-            file.check_length(captured.get(), MAX_FRAME)?;
-            file.fill(header_length + captured.get())?;
+
+        // Given only the record header, the parser reports how many more bytes it needs.
+        if let Err(nom::Err::Incomplete(nom::Needed::Size(captured_length))) = parse(&file.record) {
+            file.check_length(captured_length.get(), MAX_FRAME)?;
+            file.fill(header_length + captured_length.get())?;
         }
         let (_, record) =
-            parse(&file.record).map_err(|_| file.malformed("its length is impossible"))?;
-        let per_second = if header.is_nanosecond_precision() {
+            parse(&file.record).map_err(|_| file.malformed("its length is invalid"))?;
+        let ticks_per_second = if header.is_nanosecond_precision() {
             1_000_000_000
         } else {
             1_000_000
         };
-        let time = time(record.ts_sec.into(), record.ts_usec.into(), per_second);
+        let time = timestamp(
+            record.ts_sec.into(),
+            record.ts_usec.into(),
+            ticks_per_second,
+        );
         file.frame(header.network, record.data, record.origlen, time)
     }
 }
 
 /// A pcapng file reader.
 pub(super) struct Pcapng<'a> {
-    file: Records<'a>,
+    file: RecordReader<'a>,
     big_endian: bool,
     /// Interfaces declared in the current section.
     interfaces: Vec<Interface>,
@@ -188,7 +195,7 @@ struct Interface {
 impl<'a> Pcapng<'a> {
     pub(super) fn new(input: Input<'a>) -> Self {
         Self {
-            file: Records::new(input, "pcapng"),
+            file: RecordReader::new(input, "pcapng"),
             big_endian: false,
             interfaces: Vec::new(),
         }
@@ -196,6 +203,7 @@ impl<'a> Pcapng<'a> {
 
     pub(super) fn next_frame(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
         while let Some(kind) = self.next_block()? {
+            // SHB: section header. IDB: interface description. SPB, EPB: simple or enhanced packet.
             match kind {
                 SHB_MAGIC => self.interfaces.clear(),
                 IDB_MAGIC | SPB_MAGIC | EPB_MAGIC => {
@@ -220,22 +228,24 @@ impl<'a> Pcapng<'a> {
             return Ok(None);
         }
         // The type of a section header reads the same in either byte order.
-        let kind = self.word(0);
-        match (kind, self.word(BOM_OFFSET)) {
+        let kind = self.u32_at(0);
+        match (kind, self.u32_at(BOM_OFFSET)) {
             (SHB_MAGIC, SWAPPED_BOM_MAGIC) => self.big_endian = !self.big_endian,
             (SHB_MAGIC, magic) if magic != pcap_parser::BOM_MAGIC => {
                 return Err(self.file.malformed("its byte-order magic is unknown"));
             }
             _ => {}
         }
-        let length = self.word(LENGTH_OFFSET) as usize;
+        let length = self.u32_at(LENGTH_OFFSET) as usize;
         self.file.check_length(length, MAX_BLOCK)?;
         if length < MIN_BLOCK || !length.is_multiple_of(4) {
-            return Err(self.file.malformed("its length is impossible"));
+            return Err(self.file.malformed("its length is invalid"));
         }
         self.file.fill(length)?;
-        if self.word(length - 4) != self.word(LENGTH_OFFSET) {
-            return Err(self.file.malformed("its two lengths differ"));
+        if self.u32_at(length - 4) != self.u32_at(LENGTH_OFFSET) {
+            return Err(self
+                .file
+                .malformed("its leading and trailing lengths differ"));
         }
         Ok(Some(kind))
     }
@@ -251,28 +261,28 @@ impl<'a> Pcapng<'a> {
             parse_block_le(&file.record)
         };
         let (_, block) = block.map_err(|_| file.malformed("its content exceeds its length"))?;
-        let interface = |index: u32| {
+        let interface_at = |index: u32| {
             let interface = self.interfaces.get(index as usize);
-            interface.ok_or_else(|| file.malformed("it names an interface that no block described"))
+            interface.ok_or_else(|| file.malformed("it names an undeclared interface"))
         };
         // A block's data includes its padding.
         let unpadded =
             |data: &[u8], length: u32| data.get(..length as usize).unwrap_or(data).to_vec();
         match block {
             Block::EnhancedPacket(packet) => {
-                let from = interface(packet.if_id)?;
+                let interface = interface_at(packet.if_id)?;
                 let ticks = u64::from(packet.ts_high) << 32 | u64::from(packet.ts_low);
-                let time = time(from.time_offset, ticks, from.ticks_per_second);
+                let time = timestamp(interface.time_offset, ticks, interface.ticks_per_second);
                 let captured = unpadded(packet.data, packet.caplen);
-                file.frame(from.link_type, &captured, packet.origlen, time)
+                file.frame(interface.link_type, &captured, packet.origlen, time)
             }
             Block::SimplePacket(packet) => {
-                let from = interface(0)?;
-                let captured = match from.snapshot_length {
+                let interface = interface_at(0)?;
+                let captured = match interface.snapshot_length {
                     0 => unpadded(packet.data, packet.origlen),
                     limit => unpadded(packet.data, packet.origlen.min(limit)),
                 };
-                file.frame(from.link_type, &captured, packet.origlen, None)
+                file.frame(interface.link_type, &captured, packet.origlen, None)
             }
             Block::InterfaceDescription(_) if self.interfaces.len() == MAX_INTERFACES => {
                 Err(file.malformed("its section describes more than 65536 interfaces"))
@@ -280,11 +290,11 @@ impl<'a> Pcapng<'a> {
             Block::InterfaceDescription(block) => {
                 // `pcap-parser` always reads the time offset as little-endian, so it cannot be
                 // trusted in a big-endian section.
-                let is_swapped = self.big_endian && block.ts_offset() != 0;
+                let is_time_unknown = self.big_endian && block.ts_offset() != 0;
                 self.interfaces.push(Interface {
                     link_type: block.linktype,
                     snapshot_length: block.snaplen,
-                    ticks_per_second: if is_swapped {
+                    ticks_per_second: if is_time_unknown {
                         0
                     } else {
                         block.ts_resolution().unwrap_or(0)
@@ -298,7 +308,7 @@ impl<'a> Pcapng<'a> {
     }
 
     /// The 32-bit number at byte `at` of the current block, in the section's byte order.
-    fn word(&self, at: usize) -> u32 {
+    fn u32_at(&self, at: usize) -> u32 {
         let bytes = self.file.record.get(at..).and_then(<[u8]>::first_chunk);
         let bytes = bytes.copied().unwrap_or_default();
         if self.big_endian {

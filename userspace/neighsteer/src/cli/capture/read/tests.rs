@@ -4,17 +4,26 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A byte order, represented by its `u32` encoder (`.0`) and `u16` encoder (`.1`).
+/// The byte order of a capture file.
 #[derive(Clone, Copy)]
-pub(crate) struct Order(pub(crate) fn(u32) -> [u8; 4], pub(crate) fn(u16) -> [u8; 2]);
+pub(crate) enum Order {
+    Little,
+    Big,
+}
 
 impl Order {
-    fn encode_u32(self, value: u32) -> [u8; 4] {
-        self.0(value)
+    pub(crate) fn encode_u32(self, value: u32) -> [u8; 4] {
+        match self {
+            Self::Little => value.to_le_bytes(),
+            Self::Big => value.to_be_bytes(),
+        }
     }
 
-    fn encode_u16(self, value: u16) -> [u8; 2] {
-        self.1(value)
+    pub(crate) fn encode_u16(self, value: u16) -> [u8; 2] {
+        match self {
+            Self::Little => value.to_le_bytes(),
+            Self::Big => value.to_be_bytes(),
+        }
     }
 }
 
@@ -30,30 +39,36 @@ const INTERFACE_BLOCK: u32 = 1;
 const SIMPLE_PACKET_BLOCK: u32 = 3;
 const ENHANCED_PACKET_BLOCK: u32 = 6;
 
-pub(crate) const LITTLE: Order = Order(u32::to_le_bytes, u16::to_le_bytes);
-pub(crate) const BIG: Order = Order(u32::to_be_bytes, u16::to_be_bytes);
+pub(crate) const LITTLE: Order = Order::Little;
+pub(crate) const BIG: Order = Order::Big;
 
 pub(crate) fn pcap(order: Order, magic: u32, link_type: u32, frames: &[&[u8]]) -> Vec<u8> {
     let mut file = Vec::new();
     file.extend(order.encode_u32(magic));
+
+    // Version 2.4.
     file.extend(order.encode_u16(2));
     file.extend(order.encode_u16(4));
+
+    // Time zone, timestamp accuracy, snapshot length and link type.
     for word in [0, 0, 65_535, link_type] {
         file.extend(order.encode_u32(word));
     }
     for frame in frames {
-        record(order, frame, frame.len(), &mut file);
+        append_record(order, frame, frame.len(), &mut file);
     }
     file
 }
 
-fn record(order: Order, frame: &[u8], length: usize, file: &mut Vec<u8>) {
+fn append_record(order: Order, frame: &[u8], length: usize, file: &mut Vec<u8>) {
+    // Seconds, fraction of a second, captured length and on-wire length.
     for word in [1_700_000_000, 0, frame.len() as u32, length as u32] {
         file.extend(order.encode_u32(word));
     }
     file.extend(frame);
 }
 
+/// Builds a pcapng block. The type and two length fields add 12 bytes to the padded body.
 pub(crate) fn block(order: Order, kind: u32, body: &[u8]) -> Vec<u8> {
     let padded = body.len().next_multiple_of(4);
     let length = order.encode_u32(padded as u32 + 12);
@@ -67,6 +82,7 @@ pub(crate) fn block(order: Order, kind: u32, body: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn section(order: Order) -> Vec<u8> {
+    // Byte-order magic, version 1.0 and an unspecified section length.
     let mut body = order.encode_u32(0x1a2b_3c4d).to_vec();
     body.extend(order.encode_u16(1));
     body.extend(order.encode_u16(0));
@@ -81,7 +97,9 @@ pub(crate) fn interface(order: Order, link_type: u16, snapshot_length: u32) -> V
     block(order, INTERFACE_BLOCK, &body)
 }
 
+/// Builds an Enhanced Packet Block. `length` is the on-wire length.
 pub(crate) fn enhanced(order: Order, interface: u32, frame: &[u8], length: u32) -> Vec<u8> {
+    // The two zeros are the timestamp.
     let words = [interface, 0, 0, frame.len() as u32, length];
     let mut body: Vec<u8> = words
         .into_iter()
@@ -96,7 +114,7 @@ fn ethernet_interface(order: Order) -> Vec<u8> {
 }
 
 /// Builds a packet block with an untruncated frame on the first interface.
-fn whole_packet(order: Order, frame: &[u8]) -> Vec<u8> {
+fn packet_block(order: Order, frame: &[u8]) -> Vec<u8> {
     enhanced(order, 0, frame, frame.len() as u32)
 }
 
@@ -122,16 +140,16 @@ fn read_all(file: &[u8]) -> (Vec<Vec<u8>>, Vec<String>) {
     }
 }
 
-fn read_good(file: &[u8]) -> Vec<Vec<u8>> {
+fn read_valid(file: &[u8]) -> Vec<Vec<u8>> {
     let (frames, errors) = read_all(file);
     assert_eq!(errors, Vec::<String>::new());
     frames
 }
 
 /// A reader that yields one byte at a time, like a slow pipe.
-struct Trickle<'a>(&'a [u8]);
+struct OneByteReader<'a>(&'a [u8]);
 
-impl Read for Trickle<'_> {
+impl Read for OneByteReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match (self.0.split_first(), buffer.first_mut()) {
             (Some((byte, rest)), Some(space)) => {
@@ -144,15 +162,15 @@ impl Read for Trickle<'_> {
     }
 }
 
-const ONE: &[u8] = b"frame one";
-const TWO: &[u8] = b"and two";
+const FRAME_ONE: &[u8] = b"frame one";
+const FRAME_TWO: &[u8] = b"and two";
 
 #[test]
 fn reads_pcap_in_either_byte_order_and_precision() {
     for order in [LITTLE, BIG] {
         for magic in [MICROSECOND_MAGIC, NANOSECOND_MAGIC] {
-            let file = pcap(order, magic, ETHERNET, &[ONE, TWO, b""]);
-            assert_eq!(read_good(&file), [ONE, TWO, b""]);
+            let file = pcap(order, magic, ETHERNET, &[FRAME_ONE, FRAME_TWO, b""]);
+            assert_eq!(read_valid(&file), [FRAME_ONE, FRAME_TWO, b""]);
         }
     }
 }
@@ -162,22 +180,22 @@ fn reads_pcapng_with_mixed_byte_order_sections() {
     let file = [
         section(LITTLE),
         ethernet_interface(LITTLE),
-        whole_packet(LITTLE, ONE),
+        packet_block(LITTLE, FRAME_ONE),
         block(LITTLE, 0x0bad, b"a block that nobody knows"),
         section(BIG),
         ethernet_interface(BIG),
-        whole_packet(BIG, TWO),
+        packet_block(BIG, FRAME_TWO),
     ]
     .concat();
-    assert_eq!(read_good(&file), [ONE, TWO]);
+    assert_eq!(read_valid(&file), [FRAME_ONE, FRAME_TWO]);
 }
 
 #[test]
 fn simple_packet_block_respects_snapshot_length() {
     let snapshot_length = 5;
     let simple = || {
-        let length = ONE.len() as u32;
-        let body = [LITTLE.encode_u32(length).as_slice(), ONE].concat();
+        let length = FRAME_ONE.len() as u32;
+        let body = [LITTLE.encode_u32(length).as_slice(), FRAME_ONE].concat();
         block(LITTLE, SIMPLE_PACKET_BLOCK, &body)
     };
     let file = [
@@ -186,24 +204,24 @@ fn simple_packet_block_respects_snapshot_length() {
         simple(),
     ]
     .concat();
-    assert_eq!(read_good(&file), [&ONE[..snapshot_length as usize]]);
+    assert_eq!(read_valid(&file), [&FRAME_ONE[..snapshot_length as usize]]);
     let file = [section(LITTLE), ethernet_interface(LITTLE), simple()].concat();
-    assert_eq!(read_good(&file), [ONE]);
+    assert_eq!(read_valid(&file), [FRAME_ONE]);
 }
 
 #[test]
 fn wire_length_is_preserved() {
     let mut file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[]);
-    record(LITTLE, ONE, 1500, &mut file);
+    append_record(LITTLE, FRAME_ONE, 1500, &mut file);
     let mut capture = Capture::new(file.as_slice()).unwrap();
     let frame = capture.next_frame().unwrap().unwrap();
-    assert_eq!((&*frame.bytes, frame.length), (ONE, 1500));
+    assert_eq!((&*frame.bytes, frame.length), (FRAME_ONE, 1500));
 }
 
 #[test]
 fn hex_lines_may_have_separators_comments_and_a_prefix() {
     let text = "# two frames\n\n0a0B0c\n  0x0a:0b:0c # the same\r\n0a-0b 0c\t\n0a0b.0c";
-    assert_eq!(read_good(text.as_bytes()), vec![[10, 11, 12]; 4]);
+    assert_eq!(read_valid(text.as_bytes()), vec![[10, 11, 12]; 4]);
 }
 
 /// A 20-byte frame in Wireshark's dump format.
@@ -214,13 +232,13 @@ const ROWS: [&str; 2] = [
 
 #[test]
 fn reads_dumps_with_blank_lines_and_bare_c_arrays() {
-    let frame = read_good(ROWS.join("\n").as_bytes());
+    let frame = read_valid(ROWS.join("\n").as_bytes());
     assert_eq!(frame[0].len(), 20);
-    assert_eq!(read_good(ROWS.join("\n\n").as_bytes()), frame);
+    assert_eq!(read_valid(ROWS.join("\n\n").as_bytes()), frame);
     let array = "  0x00, 0x01, 0x02, 0x03, 0x04, 0x05, 0x06, 0x07, 0x08, 0x09, 0x0a, 0x0b,\n  \
                  0x08, 0x06, 0x0e, 0x0f, 0x10, 0x11, 0x12, 0x13\n";
     assert_eq!(
-        read_good(array.repeat(2).as_bytes()),
+        read_valid(array.repeat(2).as_bytes()),
         [&frame[..], &frame].concat()
     );
 }
@@ -238,7 +256,7 @@ fn rejects_32_bit_words_but_accepts_mac_with_leading_zeros() {
     let (frames, errors) = read_all(b"000000 ffffffff 4202ffff\n000008 030012ac\n00000c\n");
     assert_eq!((frames.len(), errors.len()), (0, 1), "{errors:?}");
     let line = format!("0000 5e 00 01 01 {}", "02".repeat(36));
-    assert_eq!(read_good(line.as_bytes())[0][..3], [0, 0, 0x5e]);
+    assert_eq!(read_valid(line.as_bytes())[0][..3], [0, 0, 0x5e]);
 }
 
 #[test]
@@ -270,7 +288,7 @@ fn oversized_line_is_rejected() {
 
 #[test]
 fn empty_input_yields_no_frames() {
-    assert_eq!(read_good(b""), Vec::<Vec<u8>>::new());
+    assert_eq!(read_valid(b""), Vec::<Vec<u8>>::new());
 }
 
 #[test]
@@ -284,7 +302,12 @@ fn unknown_format_is_rejected() {
 
 #[test]
 fn pcap_with_unsupported_link_type_is_rejected() {
-    let (_, errors) = read_all(&pcap(LITTLE, MICROSECOND_MAGIC, RAW_IP.into(), &[ONE]));
+    let (_, errors) = read_all(&pcap(
+        LITTLE,
+        MICROSECOND_MAGIC,
+        RAW_IP.into(),
+        &[FRAME_ONE],
+    ));
     assert_eq!(
         errors,
         [
@@ -301,12 +324,12 @@ fn unsupported_pcapng_frames_are_reported_and_skipped() {
         section(LITTLE),
         ethernet_interface(LITTLE),
         interface(LITTLE, RAW_IP, NO_SNAPSHOT_LIMIT),
-        enhanced(LITTLE, raw_ip_interface, TWO, TWO.len() as u32),
-        whole_packet(LITTLE, ONE),
+        enhanced(LITTLE, raw_ip_interface, FRAME_TWO, FRAME_TWO.len() as u32),
+        packet_block(LITTLE, FRAME_ONE),
     ]
     .concat();
     let (frames, errors) = read_all(&file);
-    assert_eq!(frames, [ONE]);
+    assert_eq!(frames, [FRAME_ONE]);
     assert!(
         errors[0].contains("at offset 68 has link type 101"),
         "{errors:?}"
@@ -315,16 +338,16 @@ fn unsupported_pcapng_frames_are_reported_and_skipped() {
 
 #[test]
 fn truncated_file_yields_complete_frames_then_error() {
-    // The second record starts at 49: file header (24), record header (16) and `ONE` (9).
-    let file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[ONE, TWO]);
+    // The second record starts at 49: file header (24), record header (16) and `FRAME_ONE` (9).
+    let file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[FRAME_ONE, FRAME_TWO]);
     let (frames, errors) = read_all(&file[..file.len() - 1]);
-    assert_eq!(frames, [ONE]);
+    assert_eq!(frames, [FRAME_ONE]);
     assert_eq!(
         errors,
         ["the pcap file is cut short: the record at offset 49 needs 23 bytes, 22 are left"]
     );
     let (frames, errors) = read_all(&file[..file.len() - 20]);
-    assert_eq!(frames, [ONE]);
+    assert_eq!(frames, [FRAME_ONE]);
     assert_eq!(
         errors,
         ["the pcap file is cut short: the record at offset 49 needs 16 bytes, 3 are left"]
@@ -338,12 +361,12 @@ fn truncated_file_yields_complete_frames_then_error() {
     let file = [
         section(BIG),
         ethernet_interface(BIG),
-        whole_packet(BIG, ONE),
-        whole_packet(BIG, TWO),
+        packet_block(BIG, FRAME_ONE),
+        packet_block(BIG, FRAME_TWO),
     ]
     .concat();
     let (frames, errors) = read_all(&file[..file.len() - 4]);
-    assert_eq!(frames, [ONE]);
+    assert_eq!(frames, [FRAME_ONE]);
     assert_eq!(
         errors,
         ["the pcapng file is cut short: the record at offset 92 needs 40 bytes, 36 are left"]
@@ -352,7 +375,7 @@ fn truncated_file_yields_complete_frames_then_error() {
 
 #[test]
 fn corrupt_length_is_rejected_before_reading_body() {
-    let mut file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[ONE]);
+    let mut file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[FRAME_ONE]);
     // The high byte of the captured length, after the 24-byte file header.
     file[24 + 11] = 0x7f;
     let (_, errors) = read_all(&file);
@@ -362,37 +385,34 @@ fn corrupt_length_is_rejected_before_reading_body() {
     // The length of the block after the 28-byte section header. It must be a multiple of 4.
     file[28 + 4] = 21;
     let (_, errors) = read_all(&file);
-    assert!(errors[0].contains("its length is impossible"), "{errors:?}");
+    assert!(errors[0].contains("its length is invalid"), "{errors:?}");
 }
 
 #[test]
 fn frame_on_undeclared_interface_is_rejected() {
-    let file = [section(LITTLE), whole_packet(LITTLE, ONE)].concat();
+    let file = [section(LITTLE), packet_block(LITTLE, FRAME_ONE)].concat();
     let (_, errors) = read_all(&file);
-    assert!(
-        errors[0].contains("an interface that no block described"),
-        "{errors:?}"
-    );
+    assert!(errors[0].contains("an undeclared interface"), "{errors:?}");
 }
 
 #[test]
 fn single_byte_reads_yield_same_frames() {
     for file in [
-        pcap(BIG, MICROSECOND_MAGIC, ETHERNET, &[ONE, TWO]),
+        pcap(BIG, MICROSECOND_MAGIC, ETHERNET, &[FRAME_ONE, FRAME_TWO]),
         [
             section(LITTLE),
             ethernet_interface(LITTLE),
-            whole_packet(LITTLE, ONE),
+            packet_block(LITTLE, FRAME_ONE),
         ]
         .concat(),
         b"0a0b\n0c".to_vec(),
     ] {
-        let mut capture = Capture::new(Trickle(&file)).unwrap();
+        let mut capture = Capture::new(OneByteReader(&file)).unwrap();
         let mut frames = Vec::new();
         while let Some(frame) = capture.next_frame().unwrap() {
             frames.push(frame.bytes);
         }
-        assert_eq!(frames, read_good(&file));
+        assert_eq!(frames, read_valid(&file));
     }
 }
 
@@ -404,7 +424,7 @@ proptest! {
             Vec::new(),
             pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[]),
             [section(BIG), ethernet_interface(BIG)].concat(),
-            [section(LITTLE), ethernet_interface(LITTLE), whole_packet(LITTLE, ONE)].concat(),
+            [section(LITTLE), ethernet_interface(LITTLE), packet_block(LITTLE, FRAME_ONE)].concat(),
         ]),
         kind in prop::sample::select(vec![1u32, 2, 3, 4, 5, 6, 10, 0x0bad, 0x0a0d_0d0a]),
         body in prop::collection::vec(any::<u8>(), 0..64),
@@ -423,13 +443,13 @@ proptest! {
 fn section_with_too_many_interfaces_is_rejected() {
     let mut file = section(LITTLE);
     let interface = ethernet_interface(LITTLE);
-    let frame = enhanced(LITTLE, 65_535, ONE, ONE.len() as u32);
+    let frame = enhanced(LITTLE, 65_535, FRAME_ONE, FRAME_ONE.len() as u32);
     file.extend(interface.repeat(65_536));
     file.extend(&frame);
-    assert_eq!(read_good(&file), [ONE]);
+    assert_eq!(read_valid(&file), [FRAME_ONE]);
     // Each section has its own interfaces.
     file.extend([section(LITTLE), interface.clone()].concat());
-    assert_eq!(read_good(&file).len(), 1);
+    assert_eq!(read_valid(&file).len(), 1);
     file.extend(interface.repeat(65_536));
     let (frames, errors) = read_all(&file);
     assert_eq!(frames.len(), 1);

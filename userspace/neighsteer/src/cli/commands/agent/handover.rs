@@ -98,24 +98,27 @@ impl Handover {
             "another agent runs on this node: checking that this one could take its place"
         );
         tokio::select! {
-            () = wait_while(|| self.is_taken()) => return Ok(()),
-            checked = timeout(CHECK_TIMEOUT, check(config)) => checked
+            // The running agent exited during the checks.
+            () = wait_while(|| self.is_locked_or_requested()) => return Ok(()),
+            checked = timeout(CHECK_TIMEOUT, run_preflight_checks(config)) => checked
                 .context("the checks timed out")
                 .flatten()
                 .context("this agent cannot replace the running one, which keeps running")?,
         }
         tracing::info!(
-            "the checks have passed: waiting for the running agent to hand over or to end"
+            "the checks have passed: waiting for the running agent to hand over or exit"
         );
         let released = wait_while(|| {
-            // Retry on every poll, since the other agent briefly locks the file to check for
-            // requests.
-            drop(self.request_file.as_ref().map(File::try_lock));
+            // Locking the file makes the request. Retry on every poll, since the other agent
+            // briefly locks it to check for requests.
+            if let Some(request_file) = &self.request_file {
+                let _ = request_file.try_lock();
+            }
             is_locked(config)
         });
         tokio::select! {
             () = released => Ok(()),
-            never = probes::answer_if_free(config.http) => match never {},
+            never = probes::serve_if_port_is_free(config.http) => match never {},
         }
     }
 
@@ -128,7 +131,7 @@ impl Handover {
         // After this delay we hold the node lock, so the request is no longer needed to stop a
         // standby agent from taking it.
         sleep(REQUEST_INTERVAL).await;
-        drop(request_file.unlock());
+        let _ = request_file.unlock();
         while !self.is_requested() {
             sleep(REQUEST_INTERVAL).await;
         }
@@ -147,7 +150,7 @@ impl Handover {
     }
 
     /// Whether another agent holds the node's lock, or is about to take it.
-    fn is_taken(&self) -> bool {
+    fn is_locked_or_requested(&self) -> bool {
         // A reload can begin between the first two checks.
         self.is_requested() || is_locked(&self.config) || self.is_requested()
     }
@@ -157,7 +160,7 @@ impl Handover {
     pub(super) fn is_requested(&self) -> bool {
         self.request_file.as_ref().is_some_and(|request_file| {
             let lock_attempt = request_file.try_lock_shared();
-            drop(request_file.unlock());
+            let _ = request_file.unlock();
             matches!(lock_attempt, Err(TryLockError::WouldBlock))
         })
     }
@@ -167,10 +170,10 @@ impl Handover {
         tracing::info!("standing by until the new agent ends");
         let serve_probes = async {
             sleep(PORT_GRACE).await;
-            probes::answer_if_free(self.config.http).await
+            probes::serve_if_port_is_free(self.config.http).await
         };
         tokio::select! {
-            () = wait_while(|| self.is_taken()) => {}
+            () = wait_while(|| self.is_locked_or_requested()) => {}
             never = serve_probes => match never {},
         }
         tracing::warn!("the new agent has ended: taking the node back");
@@ -211,7 +214,7 @@ fn is_locked(config: &Config) -> bool {
     matches!(lock, Err(LockError::Held { .. }))
 }
 
-async fn check(config: &Config) -> anyhow::Result<()> {
+async fn run_preflight_checks(config: &Config) -> anyhow::Result<()> {
     dry_run::check_with_bridges(config).await?;
     let Some(hook) = config.hook else {
         return Ok(());
@@ -219,6 +222,7 @@ async fn check(config: &Config) -> anyhow::Result<()> {
     // The agent can run without its eBPF program, so don't block the upgrade if the kernel already
     // rejected the running agent's program.
     let running = request_as::<AgentStatus>(&config.state_directory, Command::Status).await;
+    // An interface has no attach `mode` if the program is not attached to it.
     let lacks_program = |status: AgentStatus| {
         !status.datapath.is_empty()
             && status

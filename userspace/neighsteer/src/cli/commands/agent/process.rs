@@ -51,10 +51,12 @@ pub(super) async fn run(
         signal_hook::flag::register(signal as i32, Arc::clone(&shutting_down))
             .context("cannot catch SIGTERM and SIGINT")?;
     }
+    // After a reload, the signals are still blocked; see `restart`.
     handled_signals()
         .thread_unblock()
         .context("cannot catch signals")?;
 
+    // `reload` completes on the first SIGHUP after which the settings are valid.
     let old_config = config.clone();
     let should_restart = Cell::new(false);
     let reload = async {
@@ -78,14 +80,20 @@ pub(super) async fn run(
     };
 
     watchdog::start().context("cannot start the watchdog's thread")?;
+    // In standby, an agent that has handed over waits to take the node back.
     let enter_standby = Cell::new(false);
     let lock_request = Cell::new(None);
+
+    // If another agent follows this one, our flows are left in place for it.
     let has_successor =
         || enter_standby.get() || (should_restart.get() && !shutting_down.load(Ordering::SeqCst));
-    let running = async {
+    // `why::run_passive` is the handler for the HTTP endpoint `/why`.
+    let run_agent = async {
         if !waits_for_lock {
             return agent::run_with(config, why::run_passive, stop, has_successor).await;
         }
+
+        // Wait for the node lock, then run until a signal arrives or a new agent requests the lock.
         let handover = Handover::new(&config);
         let mut stop = pin!(stop);
         loop {
@@ -105,29 +113,31 @@ pub(super) async fn run(
                     () = handover.wait_for_request() => enter_standby.set(true),
                 }
                 if should_restart.get() {
+                    // Reserve the lock for our own restart. If a new agent got there first, stand by.
                     match handover.request_for_reload().await {
                         None => enter_standby.set(handover.is_requested()),
-                        file => lock_request.set(file),
+                        Some(file) => lock_request.set(Some(file)),
                     }
                 }
             };
-            let is_held = |error: &anyhow::Error| {
+            let is_lock_conflict = |error: &anyhow::Error| {
                 matches!(error.downcast_ref(), Some(LockError::Held { .. }))
             };
             match agent::run_with(config.clone(), why::run_passive, stop, has_successor).await {
                 // Another agent grabbed the lock after we saw that it was free, so go back to
                 // waiting.
-                Err(error) if is_held(&error) && !has_stopped.get() => {}
+                Err(error) if is_lock_conflict(&error) && !has_stopped.get() => {}
                 result => return result,
             }
         }
     };
-    watchdog::task("running the main loop", running).await?;
+    watchdog::task("running the main loop", run_agent).await?;
 
     if should_restart.get() || enter_standby.get() {
         // Entering standby also requires an `exec`, so that none of our threads can keep writing.
         let mut command = current_command_line();
         if let Some(lock_request) = lock_request.take() {
+            // As standard input, the request file stays open and locked across `exec`.
             command.stdin(lock_request);
         }
         if enter_standby.get() {
@@ -160,7 +170,9 @@ fn restart(command: &mut Command, shutting_down: &AtomicBool) -> io::Result<()> 
     // Signals are only blocked on this thread. If another thread handled one by setting the flag,
     // `exec` would lose it, so exit immediately instead.
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
-        signal_hook::flag::register_conditional_shutdown(signal as i32, 0, Arc::new(true.into()))?;
+        let exit_code = 0;
+        let always = Arc::new(AtomicBool::new(true));
+        signal_hook::flag::register_conditional_shutdown(signal as i32, exit_code, always)?;
     }
     handled_signals().thread_block()?;
     if shutting_down.load(Ordering::SeqCst) {

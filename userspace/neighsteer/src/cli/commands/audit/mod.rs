@@ -1,5 +1,9 @@
 //! Implements `neighsteer audit`, which compares each bridge with its intended configuration and
 //! reports problems such as ARP/NDP fan-out or too many resubmits.
+//!
+//! *Fan-out* means that a frame is copied to every gateway router. Each copy costs *resubmits*
+//! (OpenFlow table lookups), which Open vSwitch limits per frame. The *resolver* is the part of the
+//! agent that handles the followers' ARP requests and NS; its *lease* shows that it is running.
 
 #[cfg(test)]
 mod tests;
@@ -14,21 +18,23 @@ use super::plural::count;
 use crate::{
     agent::{
         api::{agent_status::AgentStatus, answers::bridge_audit, socket::Command},
-        monitor::resubmits::{Cached, measure, measure_frames, trace_node_requests},
+        monitor::resubmits::{TraceCache, measure, measure_frames, trace_node_requests},
     },
     audit::{self, BridgeAudit, FollowerNoFlood, RESUBMIT_LIMIT},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::{
-            node_checks::{bridge_faults, controller_fault, subject_of},
+            node_checks::{bridge_faults, controller_fault, read_subject},
             source::{FromArgs, NotTraced, Source},
         },
-        output::{Finding, print::Output, terminal::say},
+        output::{Finding, print::Output, terminal::print_to_stderr},
     },
     diagnosis::incidents::Cause,
     mirror::GroupMembers,
     openflow::Flow,
-    plan::{BYPASS_PRIORITY, Gates, Install, MANAGER_COOKIE, is_steered_by_others, plan},
+    plan::{
+        BYPASS_PRIORITY, GateError, Gates, Install, MANAGER_COOKIE, is_steered_by_others, plan,
+    },
     topology::{BridgeGroup, Topology},
 };
 
@@ -39,8 +45,10 @@ use crate::{
 /// flows are installed shortly after its port appears.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 const MAX_REPEATS: usize = 3;
+/// How many skipped objects an error message lists.
+const MAX_SKIP_REASONS: usize = 3;
 
-const FIRST_RELEASE_NOTE: &str = "the agent is version 0.1.0, which does not steer the host's ARP replies: this fan-out \
+const V0_1_0_NOTE: &str = "the agent is version 0.1.0, which does not steer the host's ARP replies: this fan-out \
      is not a problem with the node, and upgrading removes it";
 const OBSERVING_NOTE: &str =
     "the agent does not steer, so the fan-out is expected, and the exit code is 0";
@@ -77,13 +85,13 @@ struct Report {
     no_flood: Option<FollowerNoFlood>,
     node_faults: Vec<Fault>,
     /// A note if not all followers were traced.
-    untraced: Option<String>,
+    untraced_note: Option<String>,
     /// Whether the bridge is steered but no-flood is intentionally left unset on the followers.
-    keeps_floods: bool,
+    floods_by_design: bool,
     /// Whether another program steers the bridge and the only findings are service ARP bypass flows
     /// that stay within the resubmit limit. OVN-Kubernetes keeps these flows when it does the
     /// steering itself.
-    has_only_bypasses: bool,
+    has_only_service_fan_out: bool,
 }
 
 /// A finding of any type.
@@ -101,14 +109,15 @@ enum AnyFinding<'a> {
 impl From<BridgeAudit> for Report {
     fn from(audit: BridgeAudit) -> Self {
         Self {
+            // Without traces or costs of service ARP, the verdict rests on the audit alone.
             verdict: verdict(&audit, None, &[]),
             audit,
             resolver_lease: None,
             no_flood: None,
             node_faults: Vec::new(),
-            untraced: None,
-            keeps_floods: false,
-            has_only_bypasses: false,
+            untraced_note: None,
+            floods_by_design: false,
+            has_only_service_fan_out: false,
         }
     }
 }
@@ -177,7 +186,7 @@ impl Report {
 /// steering, fan-out within the resubmit limit does not affect the result.
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let caveat =
-        "a bundle cannot show whether a finding lasted, or the agent was just restoring a flow";
+        "a bundle cannot show whether a finding persisted or the agent was just restoring a flow";
     let source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let bridge_filter = args.bridge.as_deref();
     let mut audits = audit_once(&source, bridge_filter).await?;
@@ -200,33 +209,25 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
     if let Some(fault) = controller_fault(&source).await {
         for report in &mut audits {
             report.node_faults.insert(0, fault.clone());
-            report.has_only_bypasses = false;
+            report.has_only_service_fan_out = false;
         }
     }
 
-    let is_fan_out_expected =
-        has_faults(&audits) && audits.iter().all(has_only_expected_findings) && {
-            let status = source.query_agent::<AgentStatus>(Command::Status).await;
-            status.is_ok_and(|status| !status.steering_gate)
-        };
-    let is_first_release = has_faults(&audits) && audits.iter().all(lacks_only_inner_steering) && {
-        let status = source
-            .query_agent::<serde_json::Value>(Command::Status)
-            .await;
-        status.is_ok_and(|status| {
-            status
-                .get("version")
-                .is_some_and(|version| version == "0.1.0")
-        })
-    };
+    // Fan-out is not a fault if the agent is not meant to prevent it.
+    let is_fan_out_expected = has_faults(&audits)
+        && audits.iter().all(has_only_expected_findings)
+        && is_agent_observing(&source).await;
+    let is_v0_1_0_limitation = has_faults(&audits)
+        && audits.iter().all(has_only_host_arp_fan_out)
+        && is_agent_v0_1_0(&source).await;
 
     let json: Vec<_> = audits.iter().map(Report::json).collect();
     output.report(&json, |output| {
         print_verdicts(&audits, output)?;
         print(&audits, output)?;
-        if is_first_release {
+        if is_v0_1_0_limitation {
             writeln!(output)?;
-            writeln!(output, "{FIRST_RELEASE_NOTE}")?;
+            writeln!(output, "{V0_1_0_NOTE}")?;
         }
         if is_fan_out_expected {
             writeln!(output)?;
@@ -235,57 +236,76 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         Ok(())
     })?;
     Ok(Finding::if_any(
-        has_faults(&audits) && !is_fan_out_expected && !is_first_release,
+        has_faults(&audits) && !is_fan_out_expected && !is_v0_1_0_limitation,
     ))
+}
+
+async fn is_agent_observing(source: &Source) -> bool {
+    let status = source.query_agent::<AgentStatus>(Command::Status).await;
+    status.is_ok_and(|status| !status.steering_gate)
+}
+
+async fn is_agent_v0_1_0(source: &Source) -> bool {
+    let status = source
+        .query_agent::<serde_json::Value>(Command::Status)
+        .await;
+    status.is_ok_and(|status| {
+        status
+            .get("version")
+            .is_some_and(|version| version == "0.1.0")
+    })
 }
 
 /// Whether the bridge is either healthy, or unsteered with only `NotSteered` and `FanOut` findings.
 fn has_only_expected_findings(report: &Report) -> bool {
     let audit = &report.audit;
-    report.has_only_bypasses
-        || report.no_flood.is_none()
-            && report.node_faults.is_empty()
-            && audit.findings.iter().all(|finding| {
-                !audit.steered
-                    && matches!(
-                        finding,
-                        audit::Finding::NotSteered | audit::Finding::FanOut(_)
-                    )
-            })
+    if report.has_only_service_fan_out {
+        return true;
+    }
+    let is_expected = |finding: &audit::Finding| {
+        !audit.steered
+            && matches!(
+                finding,
+                audit::Finding::NotSteered | audit::Finding::FanOut(_)
+            )
+    };
+    report.no_flood.is_none()
+        && report.node_faults.is_empty()
+        && audit.findings.iter().all(is_expected)
 }
 
 /// Whether the bridge is steered and the only findings are fan-out of unicast ARP sent from inside
 /// the node.
-fn lacks_only_inner_steering(report: &Report) -> bool {
+fn has_only_host_arp_fan_out(report: &Report) -> bool {
     /// The priority of the OVN-Kubernetes flow for the shared MAC. External frames never reach it
     /// because the steering flows match first.
     const SHARED_MAC_PRIORITY: u16 = 10;
-    let is_inner = |finding: &AnyFinding<'_>| match finding {
-        AnyFinding::Bridge(audit::Finding::FanOut(found)) => {
-            found.flow.priority == SHARED_MAC_PRIORITY
+    let is_host_arp_fan_out = |finding: &AnyFinding<'_>| match finding {
+        AnyFinding::Bridge(audit::Finding::FanOut(fan_out)) => {
+            fan_out.flow.priority == SHARED_MAC_PRIORITY
         }
         _ => false,
     };
-    report.audit.steered && report.findings().iter().all(is_inner)
+    report.audit.steered && report.findings().iter().all(is_host_arp_fan_out)
 }
 
 fn has_faults(audits: &[Report]) -> bool {
     audits
         .iter()
-        .any(|report| !report.has_only_bypasses && !report.findings().is_empty())
+        .any(|report| !report.has_only_service_fan_out && !report.findings().is_empty())
 }
 
 async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Result<Vec<Report>> {
     let model = source.model().await?;
-    let mut left_out = audit::left_out(model.topology(), model.rows());
-    left_out.retain(|audit| bridge_filter.is_none_or(|name| *audit.bridge == *name));
+    let mut skipped_bridges = audit::skipped_bridges(model.topology(), model.rows());
+    skipped_bridges.retain(|audit| bridge_filter.is_none_or(|name| *audit.bridge == *name));
     let groups = match select_groups(model.topology(), bridge_filter) {
         // The findings already explain why there is no group.
-        Err(_) if !left_out.is_empty() => Vec::new(),
+        Err(_) if !skipped_bridges.is_empty() => Vec::new(),
         chosen => chosen?,
     };
     let mut control = source.control().await?;
-    let gates = Gates::new(true, true)?;
+    let gates = steering_gates()?;
     let meters = source.meters().await;
     let status: AgentStatus = source
         .query_agent(Command::Status)
@@ -294,11 +314,12 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
     let mut audits = Vec::with_capacity(groups.len());
     for group in groups {
         let observed = control.observe(group, &model).await?;
-        let mut control = Cached::new(&mut control);
+        let mut control = TraceCache::new(&mut control);
+        // Trace sample frames to count their resubmits.
         let lookups = match measure(group, &observed.names, &mut control).await {
             Err(error) if error.is::<NotTraced>() => {
                 let bridge = &group.bridge;
-                say(&format!(
+                print_to_stderr(&format!(
                     "warning: the bundle lacks a trace on bridge {bridge}, so resubmits are not \
                      checked there"
                 ));
@@ -311,30 +332,40 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
         // installs everything except the steering flows.
         let plan = plan(group, gates, Install::Complete);
         let mut audit = audit::audit(group, &plan, &observed, lookups);
-        let mut has_only_bypasses = false;
-        let mut costs = Vec::new();
+        let mut has_only_service_fan_out = false;
+        let mut bypass_costs = Vec::new();
         if is_steered_by_others(&observed.flows) {
             // Check the rows mirrored by the other program. Our own rows are covered by
             // `neighsteer bindings`.
-            let members = GroupMembers::of(group, Arc::default());
+            let members = GroupMembers::for_group(group, Arc::default());
             let rows = source.binding_rows(&model, [&members]).await?;
             let ports = group
                 .followers
                 .iter()
                 .map(|follower| &follower.external_port);
-            let statics = source.static_rows(&model, ports).await?;
+            let static_rows = source.static_rows(&model, ports).await?;
             let rows: Vec<_> = rows.iter().collect();
             let now = source.now();
-            let mirrored = audit::mirrored(group, &rows, &statics, now);
-            audit.findings.extend(mirrored);
-            let requests = audit::bypass_probes(group, &audit.findings);
-            costs = match measure_frames(group, &observed.names, requests, &mut control).await {
+            let row_findings = audit::check_mirrored_rows(group, &rows, &static_rows, now);
+            audit.findings.extend(row_findings);
+
+            // ARP requests for service addresses still fan out. That is only a fault once it
+            // exceeds the resubmit limit.
+            let service_requests = audit::bypass_probes(group, &audit.findings);
+            bypass_costs = match measure_frames(
+                group,
+                &observed.names,
+                service_requests,
+                &mut control,
+            )
+            .await
+            {
                 Err(error) if error.is::<NotTraced>() => Vec::new(),
-                costs => costs?,
+                bypass_costs => bypass_costs?,
             };
-            has_only_bypasses = !costs.is_empty();
-            for cost in costs.iter().filter(|cost| cost.over_limit) {
-                has_only_bypasses = false;
+            has_only_service_fan_out = !bypass_costs.is_empty();
+            for cost in bypass_costs.iter().filter(|cost| cost.over_limit) {
+                has_only_service_fan_out = false;
                 audit.findings.push(audit::Finding::LookupLimit {
                     frame: cost.frame,
                     lookups: cost.lookups,
@@ -344,8 +375,9 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
 
         // Check the port flags, and trace probe frames through the bridge.
         let no_flood = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
-        let mut subject = subject_of(source, group, model.rows()).await;
-        subject.setup = meters.of(group);
+        let mut subject = read_subject(source, group, model.rows()).await;
+        // The verdict also uses OVN's meter settings and what the running agent has observed.
+        subject.setup = meters.setup_for_bridge(group);
         subject.observed = status.observed(&group.bridge);
         let (mut traces, mut node_faults) =
             bridge_faults(&subject, &observed.flows, no_flood.as_ref(), &mut control).await?;
@@ -355,27 +387,34 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
             _ => {}
         }
         // On a steered bridge, the audit findings explain dropped frames more precisely.
-        if audit.steered && !audit.findings.is_empty() && !has_only_bypasses {
+        if audit.steered && !audit.findings.is_empty() && !has_only_service_fan_out {
             node_faults.retain(|fault| !fault.is(Cause::FramesDropped));
         }
 
         let is_flooded = |cost: &audit::Lookups| cost.frame.is_multicast() && cost.routers > 1;
-        let keeps_floods =
+        let floods_by_design =
             audit.steered && audit::needs_floods(&observed) && audit.lookups.iter().any(is_flooded);
         let resolver_lease = audit::resolver_lease(&observed);
         audits.push(Report {
-            verdict: verdict(&audit, Some((&subject, &traces)), &costs),
+            verdict: verdict(&audit, Some((&subject, &traces)), &bypass_costs),
             audit,
             resolver_lease,
             no_flood,
-            has_only_bypasses: has_only_bypasses && node_faults.is_empty(),
+            has_only_service_fan_out: has_only_service_fan_out && node_faults.is_empty(),
             node_faults,
-            untraced: traces.untraced_followers(group),
-            keeps_floods,
+            untraced_note: traces.untraced_followers(group),
+            floods_by_design,
         });
     }
-    audits.extend(left_out.into_iter().map(Report::from));
+    audits.extend(skipped_bridges.into_iter().map(Report::from));
     Ok(audits)
+}
+
+/// Returns the feature gates of a steered node, which the audit compares against.
+const fn steering_gates() -> Result<Gates, GateError> {
+    let segmentation = true;
+    let steering = true;
+    Gates::new(segmentation, steering)
 }
 
 /// Returns the group for `bridge`, or all groups if it is `None`. Fails if nothing matches.
@@ -392,7 +431,7 @@ pub(crate) fn select_groups<'a>(
         let reasons: String = topology
             .skipped
             .iter()
-            .take(3)
+            .take(MAX_SKIP_REASONS)
             .map(|skipped| format!("; left out: {skipped}"))
             .collect();
         anyhow::bail!(
@@ -432,7 +471,7 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
             count => writeln!(output, "bridge {bridge}: {count} findings")?,
         }
         output.lines("  ", &findings)?;
-        output.lines("  note: ", &report.untraced)?;
+        output.lines("  note: ", &report.untraced_note)?;
         let fallback = format!("cookie={}", crate::plan::FALLBACK_COOKIE);
         if findings.iter().any(|finding| finding.contains(&fallback)) {
             writeln!(
@@ -441,14 +480,14 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
                  start the agent, or run `neighsteer cleanup`; do not delete them by hand"
             )?;
         }
-        if report.has_only_bypasses {
+        if report.has_only_service_fan_out {
             writeln!(
                 output,
-                "  note: another program steers, and keeps the ARP bypass of services; no \
+                "  note: another program steers, and keeps the ARP bypass for services; no \
                  request exceeds the limit, so this fan-out is not a fault yet"
             )?;
         }
-        if report.keeps_floods {
+        if report.floods_by_design {
             writeln!(
                 output,
                 "  note: broadcasts still reach the followers, as with --no-lasting-flows; do \
@@ -459,9 +498,9 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
         if report.lacks_lease() {
             writeln!(
                 output,
-                "  note: the bridge has flows of ours, but no agent holds the resolver's lease, \
+                "  note: the bridge has our flows, but no agent holds the resolver's lease, \
                  so each follower sends its own requests; to do: see `neighsteer status`, and \
-                 start the agent if none runs"
+                 start the agent if it is not running"
             )?;
         }
         if audit.lookups.is_empty() {
@@ -479,7 +518,8 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
         });
         let header = format!("frame by the uplink|resubmits of {RESUBMIT_LIMIT}|routers|");
         writeln!(output)?;
-        output.table(&header, rows, [1, 2])?;
+        let numeric_columns = [1, 2];
+        output.table(&header, rows, numeric_columns)?;
     }
     Ok(())
 }

@@ -3,13 +3,14 @@
 
 use super::*;
 use crate::{
-    audit::{FanOut, Finding as Found, Lookups, TrafficKind, left_out},
+    audit::{FanOut, Finding as AuditFinding, Lookups, TrafficKind, skipped_bridges},
     cli::output::tests::printed,
     fixtures::Recorded,
     openflow::InstalledFlow,
     plan::COOKIE,
 };
 
+/// A traced `frame` that took `lookups` resubmits and reached `routers` gateway routers.
 fn lookups(frame: TrafficKind, lookups: usize, routers: usize) -> Lookups {
     Lookups {
         frame,
@@ -35,14 +36,14 @@ fn audits() -> Vec<Report> {
         bridge: "breth0".into(),
         steered: false,
         findings: vec![
-            Found::NotSteered,
-            Found::FanOut(fan_out),
-            Found::FdbMissing {
+            AuditFinding::NotSteered,
+            AuditFinding::FanOut(fan_out),
+            AuditFinding::FdbMissing {
                 mac: "02:42:ac:12:00:03".parse().unwrap(),
                 vlan: 5,
                 port: "breth0".into(),
             },
-            Found::LookupLimit {
+            AuditFinding::LookupLimit {
                 frame: TrafficKind::UnicastArp,
                 lookups: 4_097,
             },
@@ -66,6 +67,7 @@ fn findings_and_lookups_are_shown_bridge_by_bridge() {
     insta::assert_snapshot!(printed(|output| print(&audits(), output)));
 }
 
+/// In JSON, each finding is tagged with the name of its kind.
 #[test]
 fn json_tells_findings_apart_by_name() {
     let audits = audits();
@@ -73,20 +75,24 @@ fn json_tells_findings_apart_by_name() {
     insta::assert_snapshot!(serde_json::to_string_pretty(&json).unwrap());
 }
 
+/// The audit of each recorded node matches its snapshot.
 #[test]
 fn recorded_nodes_are_audited_as_it_was_reviewed() {
     for (name, node) in Recorded::ALL {
         let topology = node.topology();
         let audits = topology.groups.iter().map(|group| {
-            let plan = plan(group, Gates::new(true, true).unwrap(), Install::Complete);
+            let plan = plan(group, steering_gates().unwrap(), Install::Complete);
             audit::audit(group, &plan, &node.observed(&plan), Vec::new())
         });
-        let left_out = left_out(&topology, &node.rows());
-        let audits: Vec<_> = audits.chain(left_out).map(Report::from).collect();
+        let skipped_bridges = skipped_bridges(&topology, &node.rows());
+        let audits: Vec<_> = audits.chain(skipped_bridges).map(Report::from).collect();
         let text = printed(|output| print(&audits, output));
         insta::assert_snapshot!(format!("recorded_{name}"), text);
     }
 }
+
+/// The priority of OVN-Kubernetes' flows for incoming IP traffic.
+const IP_FLOW_PRIORITY: u16 = 50;
 
 const RECORDED: [Recorded; 6] = [
     Recorded::WITHOUT_AGENT,
@@ -101,18 +107,18 @@ const RECORDED: [Recorded; 6] = [
 fn fan_out_counts_routers_once_covers_host_arp_and_ignores_ipv4() {
     for node in RECORDED {
         for group in &node.topology().groups {
-            let plan = plan(group, Gates::new(true, true).unwrap(), Install::Complete);
+            let plan = plan(group, steering_gates().unwrap(), Install::Complete);
             let findings = audit::audit(group, &plan, &node.observed(&plan), Vec::new()).findings;
             let fan_outs: Vec<&FanOut> = findings
                 .iter()
                 .filter_map(|finding| match finding {
-                    Found::FanOut(fan_out) => Some(fan_out),
+                    AuditFinding::FanOut(fan_out) => Some(fan_out),
                     _ => None,
                 })
                 .collect();
             for fan_out in &fan_outs {
                 assert!(fan_out.routers <= group.routers().count(), "{fan_out}");
-                assert_ne!(fan_out.flow.priority, 50, "{fan_out}");
+                assert_ne!(fan_out.flow.priority, IP_FLOW_PRIORITY, "{fan_out}");
             }
             let is_from_host = |fan_out: &&FanOut| {
                 fan_out.traffic.contains(&TrafficKind::UnicastArp)
@@ -146,26 +152,33 @@ fn applying_plan_clears_findings_on_recorded_nodes() {
     let mut service_addresses = Vec::new();
     for node in RECORDED {
         for group in &node.topology().groups {
-            let gates = Gates::new(true, true).unwrap();
+            let gates = steering_gates().unwrap();
             let complete = plan(group, gates, Install::Complete);
             let mut observed = node.observed(&complete);
             observed
                 .flows
                 .retain(|installed| installed.flow.cookie != COOKIE);
             let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
-            let is_known =
-                |finding: &Found| matches!(finding, Found::NotSteered | Found::FanOut(_));
-            assert!(findings.iter().all(is_known), "{findings:?}");
+            let is_expected = |finding: &AuditFinding| {
+                matches!(finding, AuditFinding::NotSteered | AuditFinding::FanOut(_))
+            };
+            assert!(findings.iter().all(is_expected), "{findings:?}");
             // On an Uplink bridge, the recorded port flags were set by the agent and depend on its
             // flows.
-            let flags = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
-            assert_eq!(flags.is_none(), group.source.network.is_none(), "{flags:?}");
+            let no_flood_fault = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
+            let is_default_network = group.source.network.is_none();
+            assert_eq!(
+                no_flood_fault.is_none(),
+                is_default_network,
+                "{no_flood_fault:?}"
+            );
 
-            let manager = crate::plan::ManagerSigns::of(&observed.flows);
-            let overlay = plan(group, gates, Install::Overlay).beside(&manager);
+            // Installing the overlay plan clears all findings.
+            let manager = crate::plan::ManagerSigns::from_flows(&observed.flows);
+            let overlay = plan(group, gates, Install::Overlay).adapted_to(&manager);
             let services = overlay.service_flows(&observed.flows);
             service_addresses.push(services.addresses);
-            let ours = services.after(&overlay.flows).into_iter();
+            let ours = services.appended_to(&overlay.flows).into_iter();
             observed.flows.extend(ours.map(|flow| InstalledFlow {
                 flow,
                 packets: 0,
@@ -181,7 +194,7 @@ fn applying_plan_clears_findings_on_recorded_nodes() {
             let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
             let stray = findings
                 .iter()
-                .filter(|finding| matches!(finding, Found::StrayFlow { .. }));
+                .filter(|finding| matches!(finding, AuditFinding::StrayFlow { .. }));
             assert_eq!(stray.count(), services.flows.len());
         }
     }

@@ -29,7 +29,7 @@ pub struct BindingsArgs {
         value_name = "IP"
     )]
     pub(crate) node_address: Vec<IpAddr>,
-    /// Also list followers whose rows are all right
+    /// Also list followers whose rows are all correct
     #[arg(long, conflicts_with = "watch")]
     pub(crate) all: bool,
     /// Print the state of each bridge, then one line for each change. Changes within 100 ms are one

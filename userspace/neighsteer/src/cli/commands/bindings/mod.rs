@@ -1,5 +1,9 @@
 //! Implements `neighsteer bindings`, which checks that the followers on each bridge have the same
 //! `MAC_Binding` rows as the source.
+//!
+//! On each bridge, the *source* is the gateway router that receives ARP and NDP. Its MAC bindings
+//! are mirrored to the other routers, the *followers*. The [`Source`] type is unrelated: it is where
+//! the command reads its data, either the live node or a support bundle.
 
 mod args;
 mod not_mirrored;
@@ -24,7 +28,7 @@ use std::{
 
 use tokio::time::sleep;
 
-use self::{not_mirrored::NotMirrored, report::Difference};
+use self::{not_mirrored::MirrorExclusions, report::Difference};
 use super::audit::select_groups;
 use crate::{
     agent::api::{agent_status::AgentStatus, answers::Neighbor, socket::Command},
@@ -73,6 +77,9 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     let mut reports = read_reports(&source, bridge, node_addresses).await?;
     let is_unmirrored = is_unmirrored(&source, &reports).await;
     let mut persistent_faults = faulty_rows(&reports, is_unmirrored);
+
+    // A difference may be a write in flight, so reread and keep only those that persist.
+    // A bundle cannot be reread, but may hold a second, later snapshot of the rows.
     let deadline = Instant::now() + IN_FLIGHT_TIMEOUT;
     while !persistent_faults.is_empty() {
         if source.bundle().is_none() && Instant::now() < deadline {
@@ -84,21 +91,22 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         persistent_faults = &persistent_faults & &differences(&reports);
     }
 
-    let shared = rows_with_valid_other_mac(&source, &reports, is_unmirrored).await;
-    persistent_faults.retain(|fault| !shared.contains(fault));
-    let controller = controller_fault(&source).await;
+    let valid_rows = rows_with_valid_other_mac(&source, &reports, is_unmirrored).await;
+    persistent_faults.retain(|fault| !valid_rows.contains(fault));
+    let controller_problem = controller_fault(&source).await;
     output.report(&reports, |output| {
         table::print(&reports, args.all, output)?;
-        if let Some(fault) = &controller {
+        if let Some(fault) = &controller_problem {
             writeln!(output, "the routers may not use these rows: {fault}")?;
         }
-        for ip in shared.iter().map(|row| row.ip).collect::<BTreeSet<_>>() {
+        for ip in valid_rows.iter().map(|row| row.ip).collect::<BTreeSet<_>>() {
             writeln!(
                 output,
                 "several MACs answer for {ip}: a row with any of them is valid"
             )?;
         }
-        if !persistent_faults.is_empty() || differences(&reports).is_subset(&shared) {
+        // If the table shows differences that are not faults, explain why.
+        if !persistent_faults.is_empty() || differences(&reports).is_subset(&valid_rows) {
             return Ok(());
         }
         if is_unmirrored {
@@ -109,7 +117,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         } else {
             writeln!(
                 output,
-                "the rows that differ are in flight: every earlier difference has gone"
+                "the rows that differ are in flight: every earlier difference was resolved"
             )
         }
     })?;
@@ -140,37 +148,38 @@ async fn rows_with_valid_other_mac(
     reports: &[BindingsReport],
     is_unmirrored: bool,
 ) -> BTreeSet<DifferingRow> {
-    let mut shared = BTreeSet::new();
+    let mut valid_rows = BTreeSet::new();
     if reports.iter().all(|report| report.total.wrong == 0) {
-        return shared;
+        return valid_rows;
     }
     let entries = source
         .query_agent::<Vec<Neighbor>>(Command::Neighbours)
         .await;
     let entries = entries.unwrap_or_default();
     for report in reports {
-        let mut current = BTreeSet::new();
+        let mut valid_bindings = BTreeSet::new();
         for entry in entries
             .iter()
             .filter(|entry| *entry.bridge == *report.bridge)
         {
-            let macs = &entry.record.current;
+            let current_macs = &entry.record.current;
+            // The shared lookup gives this MAC to followers that have no row of their own.
             if let Some(mac) = entry.record.shared_lookup {
-                current.insert((entry.address, Some(mac)));
+                valid_bindings.insert((entry.address, Some(mac)));
             }
-            if is_unmirrored && entry.source.is_some_and(|mac| macs.contains(&mac)) {
-                current.extend(macs.iter().map(|mac| (entry.address, Some(*mac))));
+            if is_unmirrored && entry.source.is_some_and(|mac| current_macs.contains(&mac)) {
+                valid_bindings.extend(current_macs.iter().map(|mac| (entry.address, Some(*mac))));
             }
         }
-        let is_shared = |row: &&Difference| {
-            row.state == RowState::Wrong && current.contains(&(row.ip, row.mac))
+        let has_valid_mac = |row: &&Difference| {
+            row.state == RowState::Wrong && valid_bindings.contains(&(row.ip, row.mac))
         };
         for follower in &report.followers {
-            let rows = follower.differences.iter().filter(is_shared);
-            shared.extend(rows.map(|row| DifferingRow::new(follower, row)));
+            let rows = follower.differences.iter().filter(has_valid_mac);
+            valid_rows.extend(rows.map(|row| DifferingRow::new(follower, row)));
         }
     }
-    shared
+    valid_rows
 }
 
 /// Returns every follower row that differs from the source.
@@ -191,7 +200,8 @@ fn differences(reports: &[BindingsReport]) -> BTreeSet<DifferingRow> {
 /// flows. Returns `false` if the agent or a bridge is unreachable.
 async fn is_unmirrored(source: &Source, reports: &[BindingsReport]) -> bool {
     let status = source.query_agent::<AgentStatus>(Command::Status).await;
-    if !status.is_ok_and(|status| !status.steering_gate) {
+    let is_only_observing = status.is_ok_and(|status| !status.steering_gate);
+    if !is_only_observing {
         return false;
     }
     for report in reports {
@@ -210,7 +220,7 @@ async fn read_reports(
 ) -> anyhow::Result<Vec<BindingsReport>> {
     let model = source.model().await?;
     let groups = select_groups(model.topology(), bridge)?;
-    let exclusions = NotMirrored::new(
+    let exclusions = MirrorExclusions::new(
         source.query_agent(Command::Nodes).await.unwrap_or_default(),
         source
             .query_agent(Command::Status)
@@ -236,7 +246,7 @@ async fn read_reports(
             .filter_map(|(other, members)| Some((*other, members.source.as_ref()?)))
             .collect();
         let is_default = group.source.network.is_none();
-        let others = OtherSources::of(&others, &rows).for_the_default_router(is_default);
+        let others = OtherSources::new(&others, &rows).with_default_router(is_default);
         let members = members.get(bridge)?;
         let mut report = report(
             bridge,
@@ -246,12 +256,12 @@ async fn read_reports(
             &exclusions.settings(bridge),
             now,
         );
-        report.left_out = exclusions.neighbours_over_limit(bridge);
+        report.over_limit = exclusions.neighbours_over_limit(bridge);
         if exclusions.shared_lookup_bridges.contains(bridge) {
             let by_neighbour = report.bindings.iter_mut().map(|row| &mut row.followers);
             let by_follower = report.followers.iter_mut().map(|router| &mut router.rows);
-            for tally in by_neighbour.chain(by_follower).chain([&mut report.total]) {
-                tally.count_as_shared();
+            for counts in by_neighbour.chain(by_follower).chain([&mut report.total]) {
+                counts.count_as_shared();
             }
         }
         Some(report)

@@ -25,24 +25,24 @@ use crate::{
 /// The addresses and followers that the running agent excludes from mirroring. Empty if the agent
 /// is unreachable.
 #[derive(Clone, Debug, Default)]
-pub(super) struct NotMirrored {
+pub(super) struct MirrorExclusions {
     /// Node IPs, keyed by bridge.
     nodes: BTreeMap<Arc<str>, NodeIps>,
     /// Mirror status, keyed by bridge.
     mirrors: BTreeMap<String, mirror::Status>,
-    /// The bridges whose shared lookup is active.
+    /// The bridges whose shared lookup is active, so that followers need no rows of their own.
     pub(super) shared_lookup_bridges: BTreeSet<Arc<str>>,
 }
 
-impl NotMirrored {
+impl MirrorExclusions {
     /// Queries the running agent.
     pub(super) async fn query(state: &StateArgs) -> Self {
-        let log = |error: &ControlError| tracing::debug!(%error, "cannot query the agent for what it mirrors");
+        let log_error = |error: &ControlError| tracing::debug!(%error, "cannot query the agent for what it mirrors");
         let nodes = request_as(&state.state_dir, Command::Nodes).await;
         let status = request_as::<AgentStatus>(&state.state_dir, Command::Status).await;
         Self::new(
-            nodes.inspect_err(log).unwrap_or_default(),
-            status.inspect_err(log).unwrap_or_default(),
+            nodes.inspect_err(log_error).unwrap_or_default(),
+            status.inspect_err(log_error).unwrap_or_default(),
         )
     }
 
@@ -63,13 +63,14 @@ impl NotMirrored {
     /// Returns the group's members with the agent's exclusions applied. `extra_exclusions` holds
     /// the addresses passed to `--node-address`.
     pub(super) fn members(&self, group: &BridgeGroup, extra_exclusions: &[IpAddr]) -> GroupMembers {
-        let mut known = self.nodes.get(&group.bridge).cloned().unwrap_or_default();
-        known.not_mirrored.extend(extra_exclusions);
+        let mut node_ips = self.nodes.get(&group.bridge).cloned().unwrap_or_default();
+        node_ips.not_mirrored.extend(extra_exclusions);
         let mirror = self.mirrors.get(&*group.bridge);
         GroupMembers {
-            nodes: Arc::new(known.asked),
+            // Node IPs whose static bindings await confirmation. Not copied to all followers yet.
+            nodes: Arc::new(node_ips.asked),
             recipients: mirror.map(|mirror| mirror.recipients).unwrap_or_default(),
-            ..GroupMembers::of(group, Arc::new(known.not_mirrored))
+            ..GroupMembers::for_group(group, Arc::new(node_ips.not_mirrored))
         }
     }
 

@@ -1,5 +1,8 @@
 //! Recognises `MAC_Binding` rows that a gateway router learned on another bridge, and kept when it
 //! moved.
+//!
+//! On each bridge, the *source* is the gateway router that receives ARP and NDP. Its MAC bindings
+//! are mirrored to the other routers, the *followers*.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -10,7 +13,7 @@ use crate::{
 
 /// The maximum delay between a source row's timestamp and its copy's, in ms. Copies are timestamped
 /// when the mirror writes them.
-const WRITTEN_WITHIN_MS: i64 = 5_000;
+const MAX_COPY_DELAY_MS: i64 = 5_000;
 
 /// A binding held by the source router on `bridge`.
 #[derive(Clone, Debug)]
@@ -34,7 +37,7 @@ impl<'a> OtherSources<'a> {
     /// Collects the rows that belong to `sources`, which are pairs of a bridge and its source
     /// router.
     #[must_use]
-    pub fn of(sources: &[(&'a str, &Member)], rows: &[&BindingRow]) -> Self {
+    pub fn new(sources: &[(&'a str, &Member)], rows: &[&BindingRow]) -> Self {
         let mut result = Self::default();
         for row in rows {
             let source = sources.iter().find(|(_, source)| row.belongs_to(source));
@@ -53,7 +56,7 @@ impl<'a> OtherSources<'a> {
     /// Sets whether the source on the examined bridge is the default network's gateway router. That
     /// router is never a follower, so its rows cannot be copies, regardless of their timestamps.
     #[must_use]
-    pub fn for_the_default_router(mut self, is_default: bool) -> Self {
+    pub fn with_default_router(mut self, is_default: bool) -> Self {
         self.is_default_router = is_default;
         self
     }
@@ -62,7 +65,7 @@ impl<'a> OtherSources<'a> {
     /// bridge must have a row with the same address and MAC that is no more than 5 s older than
     /// `row`.
     pub(super) fn learned_on(&self, row: &BindingRow) -> Option<&'a str> {
-        self.newest_matching_bridge(row, |delay_ms| delay_ms <= WRITTEN_WITHIN_MS)
+        self.newest_matching_bridge(row, |delay_ms| delay_ms <= MAX_COPY_DELAY_MS)
     }
 
     /// Returns the other bridge that a source's `row` was copied from, if any. `row` is considered
@@ -75,7 +78,7 @@ impl<'a> OtherSources<'a> {
             return None;
         }
         let is_copy =
-            |delay_ms| delay_ms < -WRITTEN_WITHIN_MS || (0..=WRITTEN_WITHIN_MS).contains(&delay_ms);
+            |delay_ms| delay_ms < -MAX_COPY_DELAY_MS || (0..=MAX_COPY_DELAY_MS).contains(&delay_ms);
         self.newest_matching_bridge(row, is_copy)
     }
 

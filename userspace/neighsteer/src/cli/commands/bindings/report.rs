@@ -1,5 +1,8 @@
 //! Builds the `neighsteer bindings` report for one bridge by comparing each follower's
 //! `MAC_Binding` rows against the source. This module does no I/O.
+//!
+//! On each bridge, the *source* is the gateway router that receives ARP and NDP. Its MAC bindings
+//! are mirrored to the other routers, the *followers*.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -8,16 +11,17 @@ use serde::Serialize;
 use super::other_bridges::OtherSources;
 use crate::{
     ids::Mac,
-    mirror::{BindingRow, Compared, GroupMembers, RowState, Settings, Skip, compare_rows},
+    mirror::{BindingRow, GroupMembers, RowComparison, RowState, Settings, Skip, compare_rows},
     time::Now,
 };
 
 /// Follower row counts, grouped by how each row compares with the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Tally {
+pub(super) struct RowCounts {
     /// Rows with the source's MAC that are not due for a refresh. They may still be about to
     /// expire.
-    pub(super) right: usize,
+    #[serde(rename = "right")]
+    pub(super) correct: usize,
     /// Absent rows that are not needed, because the follower uses the shared lookup.
     pub(super) shared: usize,
     /// Rows with the source's MAC that are due for a refresh.
@@ -27,21 +31,22 @@ pub(super) struct Tally {
     /// Absent rows that are not written, because the source's row is about to expire.
     pub(super) expiring: usize,
     /// Absent rows that are not written, because the follower resolves the neighbour on demand.
-    pub(super) unasked: usize,
+    #[serde(rename = "unasked")]
+    pub(super) not_requested: usize,
     /// Rows whose MAC is invalid or does not match the source.
     pub(super) wrong: usize,
     /// Rows left behind by a deleted router with the same port name.
     pub(super) other_datapath: usize,
 }
 
-impl Tally {
+impl RowCounts {
     pub(super) fn count(&mut self, state: RowState) {
         let counter = match state {
-            RowState::Right => &mut self.right,
+            RowState::Right => &mut self.correct,
             RowState::Stale => &mut self.stale,
             RowState::Missing => &mut self.missing,
             RowState::Expiring => &mut self.expiring,
-            RowState::Unasked => &mut self.unasked,
+            RowState::Unasked => &mut self.not_requested,
             RowState::Wrong => &mut self.wrong,
             RowState::OtherDatapath => &mut self.other_datapath,
         };
@@ -50,26 +55,26 @@ impl Tally {
 
     /// Reclassifies intentionally absent rows as served by the shared lookup.
     pub(super) fn count_as_shared(&mut self) {
-        self.shared += std::mem::take(&mut self.unasked) + std::mem::take(&mut self.expiring);
+        self.shared += std::mem::take(&mut self.not_requested) + std::mem::take(&mut self.expiring);
     }
 
     /// Whether no row needs to be written.
-    pub(super) const fn is_settled(&self) -> bool {
+    pub(super) const fn is_in_sync(&self) -> bool {
         self.stale == 0 && self.missing == 0 && self.wrong == 0 && self.other_datapath == 0
     }
 }
 
-impl std::iter::Sum for Tally {
-    fn sum<I: Iterator<Item = Self>>(tallies: I) -> Self {
-        tallies.fold(Self::default(), |sum, tally| Self {
-            right: sum.right + tally.right,
-            shared: sum.shared + tally.shared,
-            stale: sum.stale + tally.stale,
-            missing: sum.missing + tally.missing,
-            expiring: sum.expiring + tally.expiring,
-            unasked: sum.unasked + tally.unasked,
-            wrong: sum.wrong + tally.wrong,
-            other_datapath: sum.other_datapath + tally.other_datapath,
+impl std::iter::Sum for RowCounts {
+    fn sum<I: Iterator<Item = Self>>(all_counts: I) -> Self {
+        all_counts.fold(Self::default(), |sum, counts| Self {
+            correct: sum.correct + counts.correct,
+            shared: sum.shared + counts.shared,
+            stale: sum.stale + counts.stale,
+            missing: sum.missing + counts.missing,
+            expiring: sum.expiring + counts.expiring,
+            not_requested: sum.not_requested + counts.not_requested,
+            wrong: sum.wrong + counts.wrong,
+            other_datapath: sum.other_datapath + counts.other_datapath,
         })
     }
 }
@@ -88,12 +93,13 @@ pub(super) struct SourceBinding {
     pub(super) origin: &'static str,
     /// Why the row's address or MAC is never mirrored; `None` if it may be mirrored, or if `mac` is
     /// `None`.
-    pub(super) refused: Option<Skip>,
+    #[serde(rename = "refused")]
+    pub(super) skip_reason: Option<Skip>,
     /// The other bridge on which the router learned this row before it moved here, if any. See
     /// [`report()`].
     pub(super) learned_on: Option<String>,
     /// Follower row counts for this neighbour.
-    pub(super) followers: Tally,
+    pub(super) followers: RowCounts,
 }
 
 /// A follower's row that is missing, stale, wrong, or left by a former router with the same port
@@ -110,7 +116,7 @@ pub(super) struct Difference {
 
 /// A follower's row that was learned on another bridge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Elsewhere {
+pub(super) struct RowFromOtherBridge {
     pub(super) ip: IpAddr,
     /// The bridge on which the row was learned.
     pub(super) bridge: String,
@@ -121,13 +127,14 @@ pub(super) struct Elsewhere {
 pub struct FollowerBindings {
     pub(super) port: String,
     /// Row counts for the neighbours that the source has a binding for.
-    pub(super) rows: Tally,
+    pub(super) rows: RowCounts,
     /// The number of rows with no counterpart on the source. OVN ages these out.
-    pub(super) own: usize,
+    #[serde(rename = "own")]
+    pub(super) follower_only: usize,
     /// The follower's rows that are missing, stale, wrong, or left by a former router.
     pub(super) differences: Vec<Difference>,
     /// The follower's rows that were learned on another bridge. See [`report()`].
-    pub(super) learned_elsewhere: Vec<Elsewhere>,
+    pub(super) learned_elsewhere: Vec<RowFromOtherBridge>,
 }
 
 /// The `neighsteer bindings` report for one bridge.
@@ -141,12 +148,13 @@ pub struct BindingsReport {
     /// Per-follower results, sorted by port name.
     pub followers: Vec<FollowerBindings>,
     /// Row counts summed over all followers.
-    pub(super) total: Tally,
+    pub(super) total: RowCounts,
     /// The number of source and follower rows that were learned on another bridge.
     pub(super) learned_elsewhere: usize,
     /// The number of neighbours that exceed the running agent's mirror limit. With `--mirror all`,
     /// their rows are reported as missing.
-    pub(super) left_out: u64,
+    #[serde(rename = "left_out")]
+    pub(super) over_limit: u64,
 }
 
 /// Compares each follower's rows against the source. Rows for unrelated ports are ignored.
@@ -168,24 +176,25 @@ pub fn report(
     now: Now,
 ) -> BindingsReport {
     let mut bindings = source_bindings(members, rows, others, now);
-    let mut total = Tally::default();
+    let mut total = RowCounts::default();
     let mut followers: BTreeMap<&str, FollowerBindings> = BTreeMap::new();
     for member in &members.followers {
         let follower = followers.entry(&member.port).or_default();
         follower.port = member.port.to_string();
     }
 
+    // Find the follower rows that the source lacks, or that came from another bridge.
     for row in rows {
         if let Some(follower) = followers.get_mut(&*row.port) {
             let source_binding = bindings.get(&row.ip);
             if source_binding.is_none() {
-                follower.own += 1;
+                follower.follower_only += 1;
             }
             if source_binding.is_none_or(|binding| binding.learned_on.is_some())
                 && !members.node_ips.contains(&row.ip)
                 && let Some(bridge) = others.learned_on(row)
             {
-                follower.learned_elsewhere.push(Elsewhere {
+                follower.learned_elsewhere.push(RowFromOtherBridge {
                     ip: row.ip,
                     bridge: bridge.to_owned(),
                 });
@@ -193,6 +202,7 @@ pub fn report(
         }
     }
 
+    // Count each copy's state in total, by neighbour and by follower.
     for compared in compare_rows(rows, members, settings, now) {
         total.count(compared.state);
         if let Some(binding) = bindings.get_mut(&compared.ip) {
@@ -223,7 +233,7 @@ pub fn report(
         bindings: bindings.into_values().collect(),
         followers: followers.into_values().collect(),
         total,
-        left_out: 0,
+        over_limit: 0,
     }
 }
 
@@ -246,18 +256,20 @@ fn source_bindings(
         age_ms: age(row, now),
         node: members.node_ips.contains(&row.ip),
         origin: "source",
-        refused: row.mac.and_then(|mac| members.refuse(row.ip, mac)),
+        skip_reason: row
+            .mac
+            .and_then(|mac| members.exclusion_reason(row.ip, mac)),
         learned_on: if members.node_ips.contains(&row.ip) {
             None
         } else {
             others.copied_from(row).map(str::to_owned)
         },
-        followers: Tally::default(),
+        followers: RowCounts::default(),
     });
     bindings.map(|binding| (binding.ip, binding)).collect()
 }
 
-fn difference(compared: &Compared<'_>, now: Now) -> Option<Difference> {
+fn difference(compared: &RowComparison<'_>, now: Now) -> Option<Difference> {
     match compared.state {
         RowState::Right | RowState::Expiring | RowState::Unasked => None,
         state => Some(Difference {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io};
 
-use super::report::{BindingsReport, Difference, FollowerBindings, SourceBinding, Tally};
+use super::report::{BindingsReport, Difference, FollowerBindings, RowCounts, SourceBinding};
 use crate::{
     cli::output::print::Output,
     mirror::{RowState, Skip},
@@ -20,12 +20,16 @@ pub(super) fn print(
         if position > 0 {
             writeln!(output)?;
         }
-        print_one(report, list_all, output)?;
+        print_bridge(report, list_all, output)?;
     }
     Ok(())
 }
 
-fn print_one(report: &BindingsReport, list_all: bool, output: &mut Output<'_>) -> io::Result<()> {
+fn print_bridge(
+    report: &BindingsReport,
+    list_all: bool,
+    output: &mut Output<'_>,
+) -> io::Result<()> {
     let bridge = &report.bridge;
     let Some(source) = &report.source else {
         return writeln!(
@@ -43,20 +47,22 @@ fn print_one(report: &BindingsReport, list_all: bool, output: &mut Output<'_>) -
         "bridge {bridge}: bindings of {source}: {}, followers: {}, their rows: {}{elsewhere}",
         report.bindings.len(),
         report.followers.len(),
-        format_tally(report.total),
+        format_counts(report.total),
     )?;
-    if report.left_out > 0 {
-        let left_out = report.left_out;
+    if report.over_limit > 0 {
+        let over_limit = report.over_limit;
         writeln!(
             output,
-            "bridge {bridge}: {left_out} neighbours are beyond the mirror's limit, so routers \
+            "bridge {bridge}: {over_limit} neighbours are beyond the mirror's limit, so routers \
              resolve them on demand (--mirror-neighbours)"
         )?;
     }
+
+    // One line per neighbour.
     if !report.bindings.is_empty() {
         writeln!(output)?;
         let rows = report.bindings.iter().map(|binding| {
-            let [right, shared, stale, missing, wrong] = count_cells(binding.followers);
+            let [correct, shared, stale, missing, wrong] = count_cells(binding.followers);
             let mac = binding
                 .mac
                 .map(|mac| mac.to_string())
@@ -64,46 +70,66 @@ fn print_one(report: &BindingsReport, list_all: bool, output: &mut Output<'_>) -
             let ip = binding.ip.to_string();
             let age = format_age(binding.age_ms);
             let note = note(binding);
-            [ip, mac, age, right, shared, stale, missing, wrong, note]
+            [ip, mac, age, correct, shared, stale, missing, wrong, note]
         });
         let header = "neighbour|mac|age|right|shared|stale|missing|wrong|";
-        output.table(header, rows, 2..8)?;
+        let numeric_columns = 2..8;
+        output.table(header, rows, numeric_columns)?;
     }
+
+    // One line per follower that needs attention.
     let should_list = |follower: &&FollowerBindings| {
-        list_all || !follower.rows.is_settled() || !follower.learned_elsewhere.is_empty()
+        list_all || !follower.rows.is_in_sync() || !follower.learned_elsewhere.is_empty()
     };
     let mut followers = report.followers.iter().filter(should_list).peekable();
     if followers.peek().is_some() {
         writeln!(output)?;
         let rows = followers.map(|follower| {
-            let [right, shared, stale, missing, wrong] = count_cells(follower.rows);
+            let [correct, shared, stale, missing, wrong] = count_cells(follower.rows);
             let port = follower.port.clone();
-            let own = follower.own.to_string();
+            let follower_only = follower.follower_only.to_string();
             let details = describe_differences(follower);
-            [port, right, shared, stale, missing, wrong, own, details]
+            [
+                port,
+                correct,
+                shared,
+                stale,
+                missing,
+                wrong,
+                follower_only,
+                details,
+            ]
         });
         let header = "follower|right|shared|stale|missing|wrong|own|what";
-        output.table(header, rows, 1..7)?;
+        let numeric_columns = 1..7;
+        output.table(header, rows, numeric_columns)?;
     }
     Ok(())
 }
 
-fn count_cells(tally: Tally) -> [String; 5] {
-    let wrong = tally.wrong + tally.other_datapath;
-    [tally.right, tally.shared, tally.stale, tally.missing, wrong].map(|count| count.to_string())
+fn count_cells(counts: RowCounts) -> [String; 5] {
+    let wrong = counts.wrong + counts.other_datapath;
+    [
+        counts.correct,
+        counts.shared,
+        counts.stale,
+        counts.missing,
+        wrong,
+    ]
+    .map(|count| count.to_string())
 }
 
-/// Formats the counts as `3 right, 1 missing`. Zero counts other than `right` are omitted.
-pub(super) fn format_tally(tally: Tally) -> String {
-    let mut text = format!("{} right", tally.right);
+/// Formats the counts as `3 right, 1 missing`. Zero counts other than the first are omitted.
+pub(super) fn format_counts(counts: RowCounts) -> String {
+    let mut text = format!("{} right", counts.correct);
     for (count, kind) in [
-        (tally.shared, "by the shared lookup"),
-        (tally.stale, "stale"),
-        (tally.missing, "missing"),
-        (tally.wrong, "wrong"),
-        (tally.other_datapath, "of former routers"),
-        (tally.expiring, "expiring with the source's"),
-        (tally.unasked, "not requested"),
+        (counts.shared, "by the shared lookup"),
+        (counts.stale, "stale"),
+        (counts.missing, "missing"),
+        (counts.wrong, "wrong"),
+        (counts.other_datapath, "of former routers"),
+        (counts.expiring, "expiring with the source's"),
+        (counts.not_requested, "not requested"),
     ] {
         if count > 0 {
             text.push_str(&format!(", {count} {kind}"));
@@ -112,20 +138,22 @@ pub(super) fn format_tally(tally: Tally) -> String {
     text
 }
 
+/// Explains why a binding is not mirrored, and names the other bridge it was learned on, if any.
 fn note(binding: &SourceBinding) -> String {
-    let refused = match binding.refused {
+    let skip_reason = match binding.skip_reason {
         _ if binding.node => "node",
         Some(Skip::OffLink) => "not on the external network",
-        Some(_) => "no host's MAC",
+        Some(_) => "not a host MAC",
         None => "",
     };
     match &binding.learned_on {
-        None => refused.to_owned(),
-        Some(bridge) if refused.is_empty() => format!("learned on {bridge}"),
-        Some(bridge) => format!("{refused}, learned on {bridge}"),
+        None => skip_reason.to_owned(),
+        Some(bridge) if skip_reason.is_empty() => format!("learned on {bridge}"),
+        Some(bridge) => format!("{skip_reason}, learned on {bridge}"),
     }
 }
 
+/// Lists a follower's differing rows by kind, as in `missing: 10.0.0.1; stale: 10.0.0.2 (200 s)`.
 fn describe_differences(follower: &FollowerBindings) -> String {
     let states = [
         (RowState::Missing, "missing"),
@@ -133,14 +161,14 @@ fn describe_differences(follower: &FollowerBindings) -> String {
         (RowState::OtherDatapath, "of a former router"),
         (RowState::Stale, "stale"),
     ];
-    let mut kinds: Vec<(String, Vec<String>)> = Vec::new();
+    let mut sections: Vec<(String, Vec<String>)> = Vec::new();
     for (state, name) in states {
         let differences = follower
             .differences
             .iter()
             .filter(|row| row.state == state)
             .map(describe_row);
-        kinds.push((name.to_owned(), differences.collect()));
+        sections.push((name.to_owned(), differences.collect()));
     }
     let mut by_bridge: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for row in &follower.learned_elsewhere {
@@ -148,13 +176,13 @@ fn describe_differences(follower: &FollowerBindings) -> String {
         ips.push(row.ip.to_string());
     }
     let by_bridge = by_bridge.into_iter();
-    kinds.extend(by_bridge.map(|(bridge, ips)| (format!("learned on {bridge}"), ips)));
-    let descriptions = kinds
+    sections.extend(by_bridge.map(|(bridge, ips)| (format!("learned on {bridge}"), ips)));
+    let descriptions = sections
         .iter()
         .filter(|(_, rows)| !rows.is_empty())
         .map(|(kind, rows)| match rows.split_at_checked(MAX_LISTED) {
-            Some((first, more @ [_, ..])) => {
-                format!("{kind}: {} and {} more", first.join(", "), more.len())
+            Some((listed, rest)) if !rest.is_empty() => {
+                format!("{kind}: {} and {} more", listed.join(", "), rest.len())
             }
             _ => format!("{kind}: {}", rows.join(", ")),
         });

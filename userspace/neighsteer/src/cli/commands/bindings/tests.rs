@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{report::Tally, *};
+use super::{report::RowCounts, *};
 use crate::{
     cli::output::tests as output,
     fixtures::everywhere,
@@ -47,6 +47,7 @@ fn members() -> GroupMembers {
     }
 }
 
+/// A router's binding that was last refreshed `age_ms` ago.
 fn row((port, datapath): Router, ip: &str, mac: &str, age_ms: i64) -> BindingRow {
     BindingRow {
         uuid: uuid(u128::from(age_ms.unsigned_abs()) + datapath * 1_000_000),
@@ -97,7 +98,7 @@ fn report_for_rows(
         at: Millis(0),
         wall_ms: WALL_MS,
     };
-    let others = OtherSources::of(others, &rows);
+    let others = OtherSources::new(others, &rows);
     report(
         "breth0",
         members,
@@ -108,10 +109,12 @@ fn report_for_rows(
     )
 }
 
+/// Returns the printed report, and whether all followers are in sync.
 fn printed(report: BindingsReport) -> (String, bool) {
-    let settled = report.total.is_settled();
-    let text = output::printed(|output| table::print(&[report], false, output));
-    (text, settled)
+    let is_in_sync = report.total.is_in_sync();
+    let list_all = false;
+    let text = output::printed(|output| table::print(&[report], list_all, output));
+    (text, is_in_sync)
 }
 
 #[test]
@@ -119,16 +122,16 @@ fn report_lists_differences_per_follower() {
     let report = build_report(&members());
     assert_eq!(
         report.total,
-        Tally {
-            right: 3,
+        RowCounts {
+            correct: 3,
             stale: 1,
             missing: 4,
             wrong: 1,
-            ..Tally::default()
+            ..RowCounts::default()
         }
     );
     let green = &report.followers[1];
-    assert_eq!(green.own, 1);
+    assert_eq!(green.follower_only, 1);
     let states: Vec<(String, RowState)> = green
         .differences
         .iter()
@@ -144,21 +147,24 @@ fn report_lists_differences_per_follower() {
     );
 }
 
+/// The table lists the followers that have missing, stale or wrong rows.
 #[test]
 fn the_table_names_followers_that_need_something() {
-    let (text, settled) = printed(build_report(&members()));
+    let (text, is_in_sync) = printed(build_report(&members()));
     insta::assert_snapshot!(text);
-    assert!(!settled);
+    assert!(!is_in_sync);
 }
 
+/// Followers that are in sync are listed only with `--all`.
 #[test]
 fn a_settled_group_needs_no_list_of_followers() {
     let mut members = members();
     members.followers.truncate(1);
-    let (text, settled) = printed(build_report(&members));
+    let (text, is_in_sync) = printed(build_report(&members));
     insta::assert_snapshot!(text);
-    assert!(settled);
-    let all = output::printed(|output| table::print(&[build_report(&members)], true, output));
+    assert!(is_in_sync);
+    let list_all = true;
+    let all = output::printed(|output| table::print(&[build_report(&members)], list_all, output));
     assert!(all.contains("rtoe-GR_blue_node"), "{all}");
 }
 
@@ -166,12 +172,12 @@ fn a_settled_group_needs_no_list_of_followers() {
 fn missing_source_is_reported() {
     let mut members = members();
     members.source = None;
-    let (text, settled) = printed(build_report(&members));
+    let (text, is_in_sync) = printed(build_report(&members));
     assert_eq!(
         text,
         "bridge breth0: the source has no datapath yet, nothing is mirrored\n"
     );
-    assert!(settled);
+    assert!(is_in_sync);
 }
 
 #[test]
@@ -186,7 +192,7 @@ fn report_serialises_to_json() {
     );
 }
 
-const GATEWAY: &str = "02:42:ac:12:00:01";
+const GATEWAY_MAC: &str = "02:42:ac:12:00:01";
 
 /// Returns the addresses reported as learned on breth1, first for the source and then for blue.
 /// [`OTHER_SOURCE`] is the source on breth1.
@@ -222,23 +228,23 @@ fn learned_elsewhere_ips(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
 fn follower_row_from_other_bridge_is_flagged() {
     let neighbour: IpAddr = "172.18.7.7".parse().unwrap();
     let (_, blue) = learned_elsewhere_ips(&[
-        row(BLUE, "172.18.7.7", GATEWAY, 9_000),
-        row(OTHER_SOURCE, "172.18.7.7", GATEWAY, 8_000),
+        row(BLUE, "172.18.7.7", GATEWAY_MAC, 9_000),
+        row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, 8_000),
     ]);
     assert_eq!(blue, [neighbour]);
     // A mirrored copy is timestamped slightly later than the original.
     let (_, blue) = learned_elsewhere_ips(&[
-        row(BLUE, "172.18.7.7", GATEWAY, 9_000),
-        row(OTHER_SOURCE, "172.18.7.7", GATEWAY, 9_020),
+        row(BLUE, "172.18.7.7", GATEWAY_MAC, 9_000),
+        row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, 9_020),
     ]);
     assert_eq!(blue, [neighbour]);
 }
 
 #[test]
 fn different_mac_or_older_row_on_other_bridge_is_ignored() {
-    for (mac, age) in [("02:42:ac:12:00:99", 8_000), (GATEWAY, 15_000)] {
+    for (mac, age) in [("02:42:ac:12:00:99", 8_000), (GATEWAY_MAC, 15_000)] {
         let (source, blue) = learned_elsewhere_ips(&[
-            row(BLUE, "172.18.7.7", GATEWAY, 9_000),
+            row(BLUE, "172.18.7.7", GATEWAY_MAC, 9_000),
             row(OTHER_SOURCE, "172.18.7.7", mac, age),
         ]);
         assert_eq!((source, blue), (vec![], vec![]), "{mac} {age}");
@@ -248,9 +254,9 @@ fn different_mac_or_older_row_on_other_bridge_is_ignored() {
 #[test]
 fn row_learned_by_local_source_is_not_flagged() {
     let (source, blue) = learned_elsewhere_ips(&[
-        row(SOURCE, "172.18.7.7", GATEWAY, 1_000),
-        row(BLUE, "172.18.7.7", GATEWAY, 9_000),
-        row(OTHER_SOURCE, "172.18.7.7", GATEWAY, 8_000),
+        row(SOURCE, "172.18.7.7", GATEWAY_MAC, 1_000),
+        row(BLUE, "172.18.7.7", GATEWAY_MAC, 9_000),
+        row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, 8_000),
     ]);
     assert_eq!((source, blue), (vec![], vec![]));
 }
@@ -258,19 +264,19 @@ fn row_learned_by_local_source_is_not_flagged() {
 #[test]
 fn default_router_rows_are_never_copies() {
     let rows = [
-        row(SOURCE, "172.18.7.7", GATEWAY, 9_000),
-        row(OTHER_SOURCE, "172.18.7.7", GATEWAY, 9_000),
+        row(SOURCE, "172.18.7.7", GATEWAY_MAC, 9_000),
+        row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, 9_000),
     ];
     let rows: Vec<&BindingRow> = rows.iter().collect();
     let other = member(OTHER_SOURCE);
-    let others = || OtherSources::of(&[("breth1", &other)], &rows);
+    let others = || OtherSources::new(&[("breth1", &other)], &rows);
     assert_eq!(others().copied_from(rows[0]), Some("breth1"));
     assert_eq!(
-        others().for_the_default_router(false).copied_from(rows[0]),
+        others().with_default_router(false).copied_from(rows[0]),
         Some("breth1")
     );
     assert_eq!(
-        others().for_the_default_router(true).copied_from(rows[0]),
+        others().with_default_router(true).copied_from(rows[0]),
         None
     );
 }
@@ -285,8 +291,8 @@ fn timestamps_decide_which_source_has_the_copy() {
         (1_000, 9_000, false),
     ] {
         let (source, _) = learned_elsewhere_ips(&[
-            row(SOURCE, "172.18.7.7", GATEWAY, own_age_ms),
-            row(OTHER_SOURCE, "172.18.7.7", GATEWAY, other_age_ms),
+            row(SOURCE, "172.18.7.7", GATEWAY_MAC, own_age_ms),
+            row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, other_age_ms),
         ]);
         let expected = if is_copy { vec![neighbour] } else { vec![] };
         assert_eq!(source, expected, "{own_age_ms} {other_age_ms}");
@@ -297,9 +303,9 @@ fn timestamps_decide_which_source_has_the_copy() {
 fn moved_source_and_its_followers_are_flagged() {
     let neighbour: IpAddr = "172.18.7.7".parse().unwrap();
     let rows = [
-        row(SOURCE, "172.18.7.7", GATEWAY, 9_000),
-        row(BLUE, "172.18.7.7", GATEWAY, 9_001),
-        row(OTHER_SOURCE, "172.18.7.7", GATEWAY, 9_010),
+        row(SOURCE, "172.18.7.7", GATEWAY_MAC, 9_000),
+        row(BLUE, "172.18.7.7", GATEWAY_MAC, 9_001),
+        row(OTHER_SOURCE, "172.18.7.7", GATEWAY_MAC, 9_010),
     ];
     assert_eq!(
         learned_elsewhere_ips(&rows),
@@ -318,12 +324,13 @@ fn moved_source_and_its_followers_are_flagged() {
     assert_eq!(learned_elsewhere_ips(&rows), (vec![], vec![]));
 }
 
+/// Both the text and the JSON output name the other bridge that a row was learned on.
 #[test]
 fn the_table_and_the_document_say_where_rows_were_learned() {
     let mut rows = rows();
     rows.extend([
-        row(OTHER_SOURCE, "fc00::1", GATEWAY, 1_000),
-        row(OTHER_SOURCE, "172.18.0.77", GATEWAY, 3),
+        row(OTHER_SOURCE, "fc00::1", GATEWAY_MAC, 1_000),
+        row(OTHER_SOURCE, "172.18.0.77", GATEWAY_MAC, 3),
     ]);
     let build_report = || report_for_rows(&members(), &rows, &[("breth1", &member(OTHER_SOURCE))]);
     let (text, _) = printed(build_report());

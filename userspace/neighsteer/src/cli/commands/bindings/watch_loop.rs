@@ -10,7 +10,7 @@ use std::{
 
 use tokio::time::{Instant, sleep_until};
 
-use super::{args::BindingsArgs, not_mirrored::NotMirrored, watch::Watch};
+use super::{args::BindingsArgs, not_mirrored::MirrorExclusions, watch::Watch};
 use crate::{
     agent::{
         self, ModeError, NodeMode,
@@ -24,7 +24,7 @@ use crate::{
     },
     cli::{
         client::live,
-        output::{Finding, print::Output, terminal::say},
+        output::{Finding, print::Output, terminal::print_to_stderr},
         signals,
     },
     mirror::{BindingRow, GroupMembers, Settings},
@@ -55,12 +55,12 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
         args,
         databases,
         model: Model::default(),
-        dpu_host: HostSide::of(&connection.host),
+        dpu_host: HostSide::from_config(&connection.host),
         watch: Watch::new(Settings::default()),
         clock: Clock::start(),
-        exclusions: NotMirrored::query(&args.state).await,
+        exclusions: MirrorExclusions::query(&args.state).await,
         groups: BTreeMap::new(),
-        covered_ports: CoveredPorts::of(MAC_BINDING),
+        covered_ports: CoveredPorts::new(MAC_BINDING),
         print_at: None,
         disconnected_databases: BTreeSet::new(),
     };
@@ -75,7 +75,7 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
     watcher.rebuild_groups()?;
     if watcher.groups.is_empty() {
         let name = args.bridge.as_deref().unwrap_or("a bridge");
-        say(&format!("no gateway routers of this node share {name} yet"));
+        print_to_stderr(&format!("no gateway routers of this node share {name} yet"));
     }
     loop {
         watcher.step(output).await?;
@@ -92,10 +92,11 @@ struct Watcher<'a> {
     clock: Clock,
     /// The node IPs and followers that the running agent left out of mirroring when this command
     /// started.
-    exclusions: NotMirrored,
+    exclusions: MirrorExclusions,
     /// The routers of each selected bridge. Copied to `self.watch` once their `MAC_Binding` rows
     /// have arrived.
     groups: BTreeMap<Arc<str>, GroupMembers>,
+    /// Tracks the router ports whose rows we have requested, and whether they have arrived.
     covered_ports: CoveredPorts,
     /// When to print the collected changes; `None` if there are none, or requested `MAC_Binding`
     /// rows have yet to arrive.
@@ -117,7 +118,7 @@ impl Watcher<'_> {
         }
         // Wait for all rows, which may be spread over several updates after the monitor conditions
         // change.
-        if self.print_at.is_none() && self.covered_ports.are_known() && self.watch.is_pending() {
+        if self.print_at.is_none() && self.covered_ports.has_all_rows() && self.watch.is_pending() {
             self.print_at = Some(Instant::now() + DEBOUNCE);
         }
         Ok(())
@@ -130,18 +131,19 @@ impl Watcher<'_> {
             Event::Disconnected { error } => {
                 if self.disconnected_databases.insert(name) {
                     let error = agent::chain(&*error);
-                    say(&format!("lost {name}: {error}; trying again"));
+                    print_to_stderr(&format!("lost {name}: {error}; trying again"));
                 }
                 return Ok(());
             }
             Event::Synced(batch) | Event::Changes(batch) => batch,
         };
         if self.disconnected_databases.remove(name) {
-            say(&format!("{name} is back"));
+            print_to_stderr(&format!("{name} is back"));
         }
         if database == Database::Southbound {
             self.apply_binding_changes(&batch, is_live);
         }
+        // Rebuild the topology if its input rows changed, and the groups if the topology did.
         if self.model.apply(&batch.changes)
             && representors::read_and_rebuild(&mut self.model, self.dpu_host.as_mut()).await?
         {
@@ -150,7 +152,7 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    fn apply_binding_changes(&mut self, batch: &Batch, live: bool) {
+    fn apply_binding_changes(&mut self, batch: &Batch, is_live: bool) {
         let now = self.clock.now();
         for change in batch
             .changes
@@ -161,11 +163,12 @@ impl Watcher<'_> {
             // Match the mirror, which ignores rows without an address, and ignores IPv6 on a DPU.
             match row.map(|row| BindingRow::parse(change.uuid, row)) {
                 Some(Ok(row)) if self.dpu_host.is_some() && row.ip.is_ipv6() => {}
-                Some(Ok(row)) => self.watch.upsert(row, live, now),
+                Some(Ok(row)) => self.watch.upsert(row, is_live, now),
                 Some(Err(_)) | None => self.watch.remove(change.uuid, now),
             }
         }
-        if self.covered_ports.reached(batch.conditions) {
+        let requested_rows_arrived = self.covered_ports.on_batch_applied(batch.conditions);
+        if requested_rows_arrived {
             self.watch.set_groups(self.groups.clone(), now);
         }
     }
@@ -193,10 +196,12 @@ impl Watcher<'_> {
             .flat_map(|members| members.source.iter().chain(&members.followers))
             .map(|member| Arc::clone(&member.port));
         let southbound = &self.databases.southbound.client;
-        if self.covered_ports.cover(southbound, ports.collect())? {
+        let has_all_rows = self.covered_ports.cover(southbound, ports.collect())?;
+        if has_all_rows {
             let now = self.clock.now();
             self.watch.set_groups(self.groups.clone(), now);
         } else {
+            // Postpone printing until the newly requested rows arrive.
             self.print_at = None;
         }
         Ok(())

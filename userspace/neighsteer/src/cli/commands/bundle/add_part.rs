@@ -9,11 +9,11 @@ use crate::{
 pub(super) type Content = Result<Vec<u8>, String>;
 
 /// Formats an error chain for the manifest's list of missing parts.
-pub(super) fn reason(error: impl Into<anyhow::Error>) -> String {
+pub(super) fn describe_error(error: impl Into<anyhow::Error>) -> String {
     chain(&*error.into())
 }
 
 /// Adds a part that was read just now, or lists it as missing.
-pub(super) fn add(bundle: &mut Bundle, name: &str, content: Content) {
+pub(super) fn add_part(bundle: &mut Bundle, name: &str, content: Content) {
     bundle.add(name, Clock::start().now().wall_ms, content);
 }

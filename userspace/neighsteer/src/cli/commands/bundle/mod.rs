@@ -95,7 +95,7 @@ pub(crate) async fn run(
         return Ok(Finding::Clean);
     }
 
-    let default_path = || format!("{}.tar.gz", bundle.folder()).into();
+    let default_path = || format!("{}.tar.gz", bundle.directory_name()).into();
     let path = args.file.clone().unwrap_or_else(default_path);
     write_new(&path, &archive)?;
     let report = serde_json::json!({

@@ -7,7 +7,7 @@ use anyhow::bail;
 use serde_json::Value;
 
 use super::{
-    add_part::{add, reason},
+    add_part::{add_part, describe_error},
     rows, switch,
 };
 use crate::{
@@ -38,6 +38,7 @@ use crate::{
 };
 
 const MAX_STATE_BYTES: u64 = 8 << 20;
+const MAX_RELEASE_BYTES: u64 = 256;
 
 /// Records the agent, the databases and ovs-vswitchd. `addresses` are traced before other
 /// neighbours. Unreadable parts are listed as missing; fails if neither the agent nor
@@ -56,24 +57,28 @@ pub(super) async fn record_node(
     bundle.manifest.node = name.unwrap_or_else(host_name);
 
     let settings = config::settings(parsed).and_then(|settings| Ok(parts::json(&settings)?));
-    add(&mut bundle, parts::SETTINGS, settings.map_err(reason));
+    add_part(
+        &mut bundle,
+        parts::SETTINGS,
+        settings.map_err(describe_error),
+    );
     match plain_file::read(&state_dir.join("state.json"), MAX_STATE_BYTES) {
         // The state file doesn't exist until the agent has changed something.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        state => add(&mut bundle, parts::STATE, state.map_err(reason)),
+        state => add_part(&mut bundle, parts::STATE, state.map_err(describe_error)),
     }
 
     let model = rows::record(&mut bundle, connection).await;
     let missing = &bundle.manifest.missing;
-    let ovs = missing.get(parts::database(Database::OpenVSwitch));
-    if let (Some(ovs), Some(agent)) = (ovs, missing.get(parts::STATUS)) {
-        bail!("there is nothing to record: {agent}; {ovs}");
+    let ovs_error = missing.get(parts::database(Database::OpenVSwitch));
+    if let (Some(ovs_error), Some(agent_error)) = (ovs_error, missing.get(parts::STATUS)) {
+        bail!("there is nothing to record: {agent_error}; {ovs_error}");
     }
     let host = parts::json(&describe_host(connection, &model));
-    add(&mut bundle, parts::HOST, host.map_err(reason));
+    add_part(&mut bundle, parts::HOST, host.map_err(describe_error));
 
     let northd = northd_version(model.rows());
-    let linux = plain_file::read_text(Path::new("/proc/sys/kernel/osrelease"), 256);
+    let linux = plain_file::read_text(Path::new("/proc/sys/kernel/osrelease"), MAX_RELEASE_BYTES);
     let versions = [
         ("neighsteer", Some(env!("CARGO_PKG_VERSION").to_owned())),
         ("agent", status_field("version")),
@@ -87,9 +92,10 @@ pub(super) async fn record_node(
     }
 
     switch::record(&mut bundle, connection, &model, addresses).await;
-    Ok(rows::record_later(bundle, connection, &model).await)
+    Ok(rows::record_again_if_unsynced(bundle, connection, &model).await)
 }
 
+/// Adds the agent's answer to each control command to the bundle.
 async fn record_agent(bundle: &mut Bundle, state_dir: &Path) {
     let mut fatal_error = None;
     for (command, name) in parts::ANSWERS {
@@ -98,6 +104,7 @@ async fn record_agent(bundle: &mut Bundle, state_dir: &Path) {
             None => request(state_dir, command).await.map_err(|error| {
                 // The error message already includes the cause.
                 let reason = error.to_string();
+                // An agent that rejects one command may still answer the others.
                 if !matches!(error, ControlError::Refused { .. }) {
                     fatal_error = Some(reason.clone());
                 }
@@ -107,14 +114,14 @@ async fn record_agent(bundle: &mut Bundle, state_dir: &Path) {
         if matches!(command, Command::Events(_)) {
             let frames = answer
                 .clone()
-                .and_then(|events| encode_pcapng(events).map_err(reason));
-            add(bundle, parts::FRAMES, frames);
+                .and_then(|events| encode_pcapng(events).map_err(describe_error));
+            add_part(bundle, parts::FRAMES, frames);
         }
         let content = answer.and_then(|answer| match answer {
             Value::String(text) => Ok(text.into_bytes()),
-            answer => parts::json(&answer).map_err(reason),
+            answer => parts::json(&answer).map_err(describe_error),
         });
-        add(bundle, name, content);
+        add_part(bundle, name, content);
     }
 }
 
@@ -127,12 +134,19 @@ fn encode_pcapng(events: Value) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Collects the host state that is in no database: addresses, link state and DPU representors.
 fn describe_host(connection: &Connection, model: &Model) -> Host {
     let configured = &connection.host.representors;
-    let per_bridge = configured
-        .bridges()
-        .filter_map(|bridge| Some(format!("{bridge}={}", configured.of(bridge, false)?)));
-    let default_representor = configured.of("", true).map(ToString::to_string);
+    let per_bridge = configured.bridges().filter_map(|bridge| {
+        let is_default_bridge = false;
+        let representor = configured.for_bridge(bridge, is_default_bridge)?;
+        Some(format!("{bridge}={representor}"))
+    });
+    // No bridge is named "", so this finds the representor that was configured without a bridge.
+    let is_default_bridge = true;
+    let default_representor = configured
+        .for_bridge("", is_default_bridge)
+        .map(ToString::to_string);
     let readings = model.dpu.iter().flat_map(|dpu| dpu.representors.readings());
     Host {
         mode: connection.host.mode,

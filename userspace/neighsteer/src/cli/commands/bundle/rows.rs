@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use neighsteer_ovn::node_checks::Meters;
 use tokio::time::sleep;
 
-use super::add_part::{Content, add, reason};
+use super::add_part::{Content, add_part, describe_error};
 use crate::{
     agent::{
         Connection,
@@ -30,6 +30,9 @@ use crate::{
 const MAX_BINDINGS_BYTES: usize = 24 << 20;
 /// Target number of rows per database request, to bound memory use.
 const ROWS_PER_REQUEST: usize = 20_000;
+/// The first request is small, since the number of rows per router port is not known yet.
+const FIRST_BATCH_PORTS: usize = 2;
+const MAX_BATCH_PORTS: usize = 100;
 
 /// A table of MAC bindings: its database, its name and its recorded columns.
 struct BindingTable {
@@ -53,85 +56,91 @@ const STATIC: BindingTable = BindingTable {
 /// responded.
 pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Model {
     let mut model = Model::default();
-    let encode = |changes: Vec<Change>| parts::encode_rows(&changes).map_err(reason);
-    let read_result =
+    let encode = |changes: Vec<Change>| parts::encode_rows(&changes).map_err(describe_error);
+    // Repeats the error of a database that has already failed, so that it is not queried again.
+    let ensure_recorded =
         |bundle: &Bundle, database| match bundle.manifest.missing.get(parts::database(database)) {
             Some(reason) => Err(reason.clone()),
             None => Ok(()),
         };
     for database in live::DATABASES {
         // The other two databases need the chassis name from `Open_vSwitch`.
-        let changes = match read_result(bundle, Database::OpenVSwitch) {
+        let changes = match ensure_recorded(bundle, Database::OpenVSwitch) {
             Ok(()) => live::fetch_all_chassis(connection, &model, database)
                 .await
-                .map_err(reason),
+                .map_err(describe_error),
             Err(reason) => Err(reason),
         };
         model.apply(changes.as_deref().unwrap_or_default());
-        add(bundle, parts::database(database), changes.and_then(encode));
+        add_part(bundle, parts::database(database), changes.and_then(encode));
     }
-    let mut host = HostSide::of(&connection.host);
-    if let Err(error) = read_and_rebuild(&mut model, host.as_mut()).await {
+    let mut dpu_host = HostSide::from_config(&connection.host);
+    if let Err(error) = read_and_rebuild(&mut model, dpu_host.as_mut()).await {
         tracing::warn!(%error, "cannot read the representors");
     }
 
-    let northbound = read_result(bundle, Database::Northbound);
+    let northbound_available = ensure_recorded(bundle, Database::Northbound);
     let read_northbound = async |request| {
-        northbound.clone()?;
+        northbound_available.clone()?;
         let changes = live::fetch(connection, &model, Database::Northbound, request).await;
-        encode(changes.map_err(reason)?)
+        encode(changes.map_err(describe_error)?)
     };
-    add(
+    add_part(
         bundle,
         parts::ROUTING,
         read_northbound(Northbound::request()).await,
     );
-    add(
+    add_part(
         bundle,
         parts::METERS,
         read_northbound(Meters::request()).await,
     );
 
-    let statics = async {
-        northbound.clone()?;
-        let left_out = &mut bundle.manifest.static_bindings_left_out;
-        read_router_rows(connection, &model, STATIC, left_out).await
+    // In these blocks, `?` fails only the one part of the bundle.
+    let static_rows = async {
+        northbound_available.clone()?;
+        let omitted_ports = &mut bundle.manifest.static_bindings_left_out;
+        read_router_rows(connection, &model, STATIC, omitted_ports).await
     }
     .await;
-    add(bundle, parts::STATIC_BINDINGS, statics);
+    add_part(bundle, parts::STATIC_BINDINGS, static_rows);
 
-    let learnt = async {
-        northbound.and(read_result(bundle, Database::Southbound))?;
-        let left_out = &mut bundle.manifest.bindings_left_out;
-        read_router_rows(connection, &model, LEARNT, left_out).await
+    let learnt_rows = async {
+        northbound_available.and(ensure_recorded(bundle, Database::Southbound))?;
+        let omitted_ports = &mut bundle.manifest.bindings_left_out;
+        read_router_rows(connection, &model, LEARNT, omitted_ports).await
     }
     .await;
-    add(bundle, parts::BINDINGS, learnt);
+    add_part(bundle, parts::BINDINGS, learnt_rows);
     model
 }
 
 /// If a follower's `MAC_Binding` row differs from the source's, waits 4 s and adds a second copy of
 /// the rows to the bundle: the mirror's write may have been in flight.
-pub(super) async fn record_later(bundle: Bundle, connection: &Connection, model: &Model) -> Bundle {
+pub(super) async fn record_again_if_unsynced(
+    bundle: Bundle,
+    connection: &Connection,
+    model: &Model,
+) -> Bundle {
     let bundle = Arc::new(bundle);
     let differs = bindings::has_differences(&Source::from(Arc::clone(&bundle))).await;
     let mut bundle = Arc::unwrap_or_clone(bundle);
     if differs {
         sleep(bindings::IN_FLIGHT_TIMEOUT).await;
-        let left_out = &mut bundle.manifest.bindings_left_out;
-        let later = read_router_rows(connection, model, LEARNT, left_out).await;
-        add(&mut bundle, parts::LATER_BINDINGS, later);
+        let omitted_ports = &mut bundle.manifest.bindings_left_out;
+        let later = read_router_rows(connection, model, LEARNT, omitted_ports).await;
+        add_part(&mut bundle, parts::LATER_BINDINGS, later);
     }
     bundle
 }
 
 /// Reads and encodes one table's rows for all gateway routers, starting with the sources. If the
-/// size limit would be exceeded, stops and adds the remaining external ports to `left_out`.
+/// size limit would be exceeded, stops and adds the remaining external ports to `omitted_ports`.
 async fn read_router_rows(
     connection: &Connection,
     model: &Model,
     table: BindingTable,
-    left_out: &mut BTreeSet<Arc<str>>,
+    omitted_ports: &mut BTreeSet<Arc<str>>,
 ) -> Content {
     let groups = model.topology().groups.iter();
     let followers = groups.clone().flat_map(|group| &group.followers);
@@ -139,11 +148,10 @@ async fn read_router_rows(
     let ports: Vec<_> = routers.map(|router| &router.external_port).collect();
 
     let mut bytes = Vec::new();
-    let mut rest = &*ports;
-    let mut batch_size = 2;
-    while let Some((batch, later)) = rest.split_at_checked(batch_size.min(rest.len()))
-        && !batch.is_empty()
-    {
+    let mut remaining_ports = &*ports;
+    let mut batch_size = FIRST_BATCH_PORTS;
+    while !remaining_ports.is_empty() {
+        let (batch, rest) = remaining_ports.split_at(batch_size.min(remaining_ports.len()));
         let request = live::request_for_ports(
             table.name,
             table.columns.iter().copied(),
@@ -151,17 +159,17 @@ async fn read_router_rows(
         );
         let changes = live::fetch(connection, model, table.database, request)
             .await
-            .map_err(reason)?;
-        let rows = parts::encode_rows(&changes).map_err(reason)?;
+            .map_err(describe_error)?;
+        let rows = parts::encode_rows(&changes).map_err(describe_error)?;
         if bytes.len() + rows.len() > MAX_BINDINGS_BYTES {
-            left_out.extend(rest.iter().copied().cloned());
+            omitted_ports.extend(remaining_ports.iter().copied().cloned());
             break;
         }
         bytes.extend(rows);
         // Size the next batch assuming that the remaining routers have a similar number of rows.
         let rows_per_port = changes.len().div_ceil(batch.len()).max(1);
-        rest = later;
-        batch_size = (ROWS_PER_REQUEST / rows_per_port).clamp(1, 100);
+        remaining_ports = rest;
+        batch_size = (ROWS_PER_REQUEST / rows_per_port).clamp(1, MAX_BATCH_PORTS);
     }
     Ok(bytes)
 }

@@ -12,13 +12,13 @@ use neighsteer_ovn::{
     node_checks::{self, Subject},
 };
 
-use super::add_part::{add, reason};
+use super::add_part::{add_part, describe_error};
 use crate::{
     agent::{
         Connection,
         bindings::shared_lookup::installed,
         model::Model,
-        monitor::resubmits::{Tracing, trace_node_requests, trace_probes},
+        monitor::resubmits::{TraceSource, trace_node_requests, trace_probes},
     },
     cli::{
         bundle::{
@@ -48,9 +48,9 @@ impl Control {
     async fn call(&mut self, command: &str, arguments: &[&str]) -> Result<String, String> {
         let session = self.session.as_mut().map_err(|reason| reason.clone())?;
         session.call(command, arguments).await.map_err(|error| {
-            let is_usable = matches!(error, UnixCtlError::Command { .. });
-            let reason = reason(error);
-            if !is_usable {
+            let is_session_usable = matches!(error, UnixCtlError::Command { .. });
+            let reason = describe_error(error);
+            if !is_session_usable {
                 self.session = Err(reason.clone());
             }
             reason
@@ -58,6 +58,7 @@ impl Control {
     }
 }
 
+/// Adds the state of ovs-vswitchd to the bundle. `addresses` are traced before other neighbours.
 pub(super) async fn record(
     bundle: &mut Bundle,
     connection: &Connection,
@@ -65,9 +66,10 @@ pub(super) async fn record(
     addresses: &[IpAddr],
 ) {
     let mut control = Control {
-        session: live::control(connection).await.map_err(reason),
+        session: live::control(connection).await.map_err(describe_error),
     };
     let version = control.call("version", &[]).await.unwrap_or_default();
+    // The version number is the last word of the first line.
     if let Some(version) = version
         .lines()
         .next()
@@ -77,40 +79,46 @@ pub(super) async fn record(
         versions.insert("ovs-vswitchd".to_owned(), version.to_owned());
     }
     let ports = control.call("dpif/show", &[]).await;
-    add(bundle, parts::DATAPATH_PORTS, ports.map(String::into_bytes));
+    add_part(bundle, parts::DATAPATH_PORTS, ports.map(String::into_bytes));
 
     // Skip the integration bridge. It has hundreds of thousands of flows, and the relevant ones
     // show up in the traces.
-    let integration =
-        live::id(model, "ovn-bridge").unwrap_or_else(|_| DEFAULT_INTEGRATION_BRIDGE.into());
+    let integration = live::external_id(model, "ovn-bridge")
+        .unwrap_or_else(|_| DEFAULT_INTEGRATION_BRIDGE.into());
     let bridges = model.rows().bridges.values().map(|bridge| &bridge.name);
     let switch = Switch::new(&connection.ovs_run_directory);
     for bridge in bridges.filter(|name| **name != integration) {
         let fdb = control.call("fdb/show", &[bridge]).await;
-        add(bundle, &parts::fdb(bridge), fdb.map(String::into_bytes));
+        add_part(bundle, &parts::fdb(bridge), fdb.map(String::into_bytes));
         let flows = match &control.session {
-            Ok(_) => switch.dump_flows(bridge, None).await.map_err(reason),
+            Ok(_) => switch
+                .dump_flows(bridge, None)
+                .await
+                .map_err(describe_error),
             Err(reason) => Err(reason.clone()),
         };
         let ports = match &flows {
-            Ok(_) => switch.ports(bridge).await.map_err(reason),
+            Ok(_) => switch.ports(bridge).await.map_err(describe_error),
             Err(reason) => Err(reason.clone()),
         };
         let flows = flows.map(|flows| parts::encode_flows(&flows));
-        add(bundle, &parts::flows(bridge), flows);
-        let ports = ports.and_then(|ports| parts::encode_ports(ports).map_err(reason));
-        add(bundle, &parts::ports(bridge), ports);
+        add_part(bundle, &parts::flows(bridge), flows);
+        let ports = ports.and_then(|ports| parts::encode_ports(ports).map_err(describe_error));
+        add_part(bundle, &parts::ports(bridge), ports);
     }
 
+    // From the integration bridge, record only the flows of our shared lookup.
     let lookup = match &control.session {
-        Ok(_) => installed::dump(&switch, &integration).await.map_err(reason),
+        Ok(_) => installed::dump(&switch, &integration)
+            .await
+            .map_err(describe_error),
         Err(reason) => Err(reason.clone()),
     };
     let lookup = lookup.map(|flows| parts::encode_flows(&flows));
-    add(bundle, parts::SHARED_LOOKUP, lookup);
+    add_part(bundle, parts::SHARED_LOOKUP, lookup);
 
     if let Err(reason) = &control.session {
-        return add(bundle, parts::TRACES, Err(reason.clone()));
+        return add_part(bundle, parts::TRACES, Err(reason.clone()));
     }
     let mut recorder = Recorder {
         control,
@@ -119,9 +127,9 @@ pub(super) async fn record(
         deadline: None,
     };
     let trace_result = recorder.trace_all(bundle, model, addresses).await;
-    bundle.manifest.traces_left_out = trace_result.err().map(reason);
-    let traces = parts::json(&recorder.traces).map_err(reason);
-    add(bundle, parts::TRACES, traces);
+    bundle.manifest.traces_left_out = trace_result.err().map(describe_error);
+    let traces = parts::json(&recorder.traces).map_err(describe_error);
+    add_part(bundle, parts::TRACES, traces);
 }
 
 /// Runs `ofproto/trace` once per distinct bridge and packet, and saves the output for the bundle.
@@ -140,12 +148,23 @@ impl Recorder {
         model: &Model,
         addresses: &[IpAddr],
     ) -> anyhow::Result<()> {
+        // Run the traces of `audit`. `self` saves their raw text, so the parsed results are unused.
         for group in &model.topology().groups {
             let subject = Subject::new(group, model.rows());
             let mut traces = node_checks::Traces::default();
-            trace_probes(&subject, &[], &mut traces, usize::MAX, self).await?;
+            let installed_flows = &[];
+            let resubmit_budget = usize::MAX;
+            trace_probes(
+                &subject,
+                installed_flows,
+                &mut traces,
+                resubmit_budget,
+                self,
+            )
+            .await?;
             trace_node_requests(&subject, &mut traces, self).await?;
         }
+        // Then run the traces of `why`.
         let record = async |bridge: &str, flow: &str| {
             // Start the clock at the first trace, since parsing the rows beforehand puts no load on
             // ovs-vswitchd.
@@ -156,6 +175,7 @@ impl Recorder {
         why::record::trace_frames(bundle, model, addresses, record).await
     }
 
+    /// Returns the trace of the packet `flow` on `bridge`, running it unless it is already saved.
     async fn record(&mut self, bridge: &str, flow: &str) -> anyhow::Result<&str> {
         ensure!(
             self.deadline
@@ -179,7 +199,7 @@ impl Recorder {
     }
 }
 
-impl Tracing for Recorder {
+impl TraceSource for Recorder {
     async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
         self.record(bridge, flow).await.map(str::to_owned)
     }

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, Ipv6Addr},
 };
 
-use neighsteer_common::{Act, Bytes, Recognised};
+use neighsteer_common::{Bytes, MessageRole, ParsedHeaders};
 use serde::Serialize;
 
 use crate::ids::Mac;
@@ -22,13 +22,13 @@ pub(crate) struct Addresses {
     /// and announcements.
     target_ip: Option<IpAddr>,
     #[serde(skip)]
-    act: Option<Act>,
+    act: Option<MessageRole>,
 }
 
 impl Addresses {
     pub(crate) fn from_frame(frame: &[u8]) -> Self {
         let frame = Bytes::from(frame);
-        let message = Recognised::in_frame(&frame);
+        let message = ParsedHeaders::parse(&frame);
         let sender = message.sender(&frame);
         Self {
             sender_ip: sender.map(|sender| Ipv6Addr::from(sender.address).to_canonical()),
@@ -51,8 +51,10 @@ impl fmt::Display for Addresses {
         };
         match self.target_ip {
             Some(target) => write!(f, "who-has {target} tell {ip} ({mac})"),
-            None if self.act == Some(Act::Asks) => write!(f, "from {ip} ({mac})"),
-            None if self.act == Some(Act::Announces) => write!(f, "{ip} is at {mac}, to all"),
+            None if self.act == Some(MessageRole::Asks) => write!(f, "from {ip} ({mac})"),
+            None if self.act == Some(MessageRole::Announces) => {
+                write!(f, "{ip} is at {mac}, to all")
+            }
             None => write!(f, "{ip} is at {mac}"),
         }
     }

@@ -21,7 +21,7 @@ use crate::{
     cli::{
         args::policy::PolicyArgs,
         capture::read::{self, Capture, CaptureError, CapturedFrame},
-        output::{Finding, print::Output, terminal::say},
+        output::{Finding, print::Output, terminal::print_to_stderr},
     },
     ids::Mac,
 };
@@ -86,20 +86,28 @@ struct Line {
 /// Prints a verdict for each frame. Returns [`Finding::Found`] if any frame was unreadable.
 pub(crate) fn run(args: &ClassifyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let input = read::open(args.file.as_deref())?;
-    let (_, unreadable) = print_all(args.policy.policy().as_ref(), input, output)?;
-    if let Some(unreadable) = &unreadable {
-        say(&format!("error: {unreadable}"));
+    let summary = print_all(args.policy.policy().as_ref(), input, output)?;
+    if let Some(error) = &summary.error {
+        print_to_stderr(&format!("error: {error}"));
     }
-    Ok(Finding::if_any(unreadable.is_some()))
+    Ok(Finding::if_any(summary.error.is_some()))
 }
 
-/// Prints each frame as soon as it is read. Returns the total frame count, plus an error message if
-/// any frames were unreadable.
+/// The result of reading a whole capture.
+#[derive(Debug, PartialEq, Eq)]
+struct Summary {
+    /// The number of frames, including unreadable ones.
+    frames: u64,
+    /// An error message, if any frames were unreadable.
+    error: Option<String>,
+}
+
+/// Prints each frame as soon as it is read.
 fn print_all(
     policy: Option<&Policy>,
     input: impl Read,
     output: &mut Output<'_>,
-) -> anyhow::Result<(u64, Option<String>)> {
+) -> anyhow::Result<Summary> {
     let mut index = 0;
     let mut unreadable = 0;
     let mut first_failure = None;
@@ -146,7 +154,10 @@ fn print_all(
             "{unreadable} of {index} frames cannot be read, starting with frame {first}: {problem}"
         )
     });
-    Ok((index, error_message))
+    Ok(Summary {
+        frames: index,
+        error: error_message,
+    })
 }
 
 /// Classifies a frame, suppressing notes that are only artefacts of truncation or a cooked header.
@@ -155,25 +166,35 @@ pub(super) fn verdict(frame: &CapturedFrame, policy: Option<&Policy>) -> Verdict
     let policy = if frame.is_cooked { None } else { policy };
     let mut verdict = classify(&Bytes::from(&*frame.bytes), policy);
     if frame.is_cooked && frame.source.is_none() {
-        verdict.notes.0 &= !(Notes::ODD_SENDER | Notes::SENDER_MAC_DIFFERS).0;
+        remove_notes(&mut verdict, Notes::ODD_SENDER | Notes::SENDER_MAC_DIFFERS);
     }
     if frame.is_cut && verdict.notes.contains(Notes::TOO_SHORT) {
         // Pad the frame and classify it again. If it is still too short, the frame itself is at
         // fault rather than the capture.
         let missing = match frame.length.saturating_sub(frame.bytes.len()) {
+            // The capture does not record the original length.
             0 => MAX_NDP_HEADER,
             missing => missing.min(MAX_NDP_HEADER),
         };
         let padded = [&*frame.bytes, &vec![0; missing]].concat();
         let notes = classify(&Bytes::from(&*padded), None).notes;
         if !notes.contains(Notes::TOO_SHORT) {
-            verdict.notes.0 &= !Notes::TOO_SHORT.0;
+            remove_notes(&mut verdict, Notes::TOO_SHORT);
         }
     }
     verdict
 }
 
-fn print(line: &Line, verdict: Verdict, is_cut: bool, output: &mut Output<'_>) -> io::Result<()> {
+fn remove_notes(verdict: &mut Verdict, notes: Notes) {
+    verdict.notes.0 &= !notes.0;
+}
+
+fn print(
+    line: &Line,
+    verdict: Verdict,
+    is_truncated: bool,
+    output: &mut Output<'_>,
+) -> io::Result<()> {
     let index = line.index;
     let kind = verdict.kind;
     let decision = verdict.decision;
@@ -182,11 +203,15 @@ fn print(line: &Line, verdict: Verdict, is_cut: bool, output: &mut Output<'_>) -
     } else {
         verdict.notes.to_string()
     }];
-    details.extend(line.time.clone());
-    details.extend(line.source.map(|source| match line.destination {
-        Some(destination) => format!("{source} > {destination}"),
-        None => format!("{source} > ?"),
-    }));
+    if let Some(time) = &line.time {
+        details.push(time.clone());
+    }
+    if let Some(source) = line.source {
+        details.push(match line.destination {
+            Some(destination) => format!("{source} > {destination}"),
+            None => format!("{source} > ?"),
+        });
+    }
     if !line.addresses.is_empty() {
         details.push(line.addresses.to_string());
     }
@@ -194,7 +219,7 @@ fn print(line: &Line, verdict: Verdict, is_cut: bool, output: &mut Output<'_>) -
     let length = line.length;
     if captured < length {
         details.push(format!("({captured} of {length} bytes captured)"));
-    } else if is_cut {
+    } else if is_truncated {
         details.push(format!("(only {captured} bytes captured)"));
     }
     let details = details.join("  ");

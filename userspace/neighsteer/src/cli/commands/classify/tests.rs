@@ -36,15 +36,25 @@ const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
 const LINK_TYPE_ETHERNET: u16 = 1;
 const PCAP_MAGIC: u32 = 0xa1b2_c3d4;
 
-/// The number of frames, and an error message if any were unreadable.
-type PrintResult = anyhow::Result<(u64, Option<String>)>;
+type PrintResult = anyhow::Result<Summary>;
+
+fn all_readable(frames: u64) -> Summary {
+    Summary {
+        frames,
+        error: None,
+    }
+}
 
 /// Classifies without a policy.
 fn print_to(writer: &mut dyn Write, format: Format, input: impl Read) -> PrintResult {
     print_all(None, input, &mut Output::new(format, writer))
 }
 
-pub(super) fn run_on(flags: &[&str], format: Format, input: impl Read) -> (String, PrintResult) {
+pub(super) fn run_classify(
+    flags: &[&str],
+    format: Format,
+    input: impl Read,
+) -> (String, PrintResult) {
     let args = Cli::try_parse_from(["classify"].iter().chain(flags));
     let policy = args.unwrap().args.policy.policy();
     let mut bytes = Vec::new();
@@ -53,23 +63,25 @@ pub(super) fn run_on(flags: &[&str], format: Format, input: impl Read) -> (Strin
     (String::from_utf8(bytes).unwrap(), result)
 }
 
+/// Text output has one line per frame.
 #[test]
 fn text_is_one_line_a_frame() {
-    let (output, result) = run_on(&[BRIDGE], Format::Text, FRAMES.as_bytes());
+    let (output, result) = run_classify(&[BRIDGE], Format::Text, FRAMES.as_bytes());
     insta::assert_snapshot!(output);
-    assert_eq!(result.unwrap(), (5, None));
+    assert_eq!(result.unwrap(), all_readable(5));
 }
 
+/// Output has one object per frame.
 #[test]
 fn json_is_one_object_a_frame() {
-    let (output, result) = run_on(&[BRIDGE, "--vlan=5"], Format::Json, FRAMES.as_bytes());
+    let (output, result) = run_classify(&[BRIDGE, "--vlan=5"], Format::Json, FRAMES.as_bytes());
     insta::assert_snapshot!(output);
-    assert_eq!(result.unwrap(), (5, None));
+    assert_eq!(result.unwrap(), all_readable(5));
 }
 
 #[test]
 fn frames_are_undecided_without_bridge_mac() {
-    let (output, result) = run_on(&[], Format::Text, FRAMES.as_bytes());
+    let (output, result) = run_classify(&[], Format::Text, FRAMES.as_bytes());
     result.unwrap();
     assert!(
         output.lines().all(|line| line.contains(" undecided ")),
@@ -93,16 +105,22 @@ fn invalid_policy_flags_are_rejected() {
 }
 
 #[test]
-fn good_frames_before_and_behind_a_bad_line_are_printed() {
+fn valid_frames_around_invalid_line_are_printed() {
     let text = "ffffffffffff0242ac1200630806\n123\nffffffffffff0242ac1200630800";
-    let (output, result) = run_on(&[BRIDGE], Format::Text, text.as_bytes());
+    let (output, result) = run_classify(&[BRIDGE], Format::Text, text.as_bytes());
     insta::assert_snapshot!(output, @r"
          1  arp-other               flood      truncated  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
          3  not-neighbour           normal     -  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
     ");
     let expected_error = "1 of 3 frames cannot be read, starting with frame 2: line 2 is not a frame in hex: \
          the byte that ends at column 3 has one digit";
-    assert_eq!(result.unwrap(), (3, Some(expected_error.to_owned())));
+    assert_eq!(
+        result.unwrap(),
+        Summary {
+            frames: 3,
+            error: Some(expected_error.to_owned())
+        }
+    );
 }
 
 #[test]
@@ -114,7 +132,7 @@ fn truncated_pcap_prints_frames_then_reports_offset() {
         LINK_TYPE_ETHERNET.into(),
         &[&frame, &frame],
     );
-    let (output, result) = run_on(&[BRIDGE], Format::Text, &file[..file.len() - 5]);
+    let (output, result) = run_classify(&[BRIDGE], Format::Text, &file[..file.len() - 5]);
     assert_eq!(output.lines().count(), 1, "{output}");
     let error = result.unwrap_err();
     assert_eq!(
@@ -125,17 +143,19 @@ fn truncated_pcap_prints_frames_then_reports_offset() {
 }
 
 #[test]
-fn a_frame_that_the_capture_cut_says_so() {
+fn truncated_frame_shows_captured_length() {
     let frame = [[0xff; 12].as_slice(), &ETHERTYPE_ARP].concat();
     let snapshot_length = 14;
+    let interface_id = 0;
     let wire_length = 60;
+    // A little-endian pcapng file: section header, interface description and enhanced packet block.
     let file = [
         section(LITTLE),
         interface(LITTLE, LINK_TYPE_ETHERNET, snapshot_length),
-        enhanced(LITTLE, 0, &frame, wire_length),
+        enhanced(LITTLE, interface_id, &frame, wire_length),
     ]
     .concat();
-    let (output, result) = run_on(&[], Format::Text, file.as_slice());
+    let (output, result) = run_classify(&[], Format::Text, file.as_slice());
     result.unwrap();
     insta::assert_snapshot!(output, @"     1  arp-other               undecided  truncated,odd-sender  1970-01-01T00:00:00.000000Z  ff:ff:ff:ff:ff:ff > ff:ff:ff:ff:ff:ff  (14 of 60 bytes captured)");
 }
@@ -237,7 +257,7 @@ fn frames_are_printed_as_they_arrive() {
         lines_sent: 0,
     };
     let outcome = print_to(&mut SharedBuffer(&shown), Format::Text, live);
-    assert_eq!(outcome.unwrap(), (3, None));
+    assert_eq!(outcome.unwrap(), all_readable(3));
 }
 
 #[test]
@@ -252,7 +272,7 @@ fn missing_file_error_includes_path() {
 #[test]
 fn recorded_ovn_probes_and_replies_pass_all_checks() {
     let capture = crate::fixtures::Recorded::STALE_PROBES;
-    let (output, result) = run_on(&[BRIDGE], Format::Json, capture);
-    assert_eq!(result.unwrap(), (60, None));
+    let (output, result) = run_classify(&[BRIDGE], Format::Json, capture);
+    assert_eq!(result.unwrap(), all_readable(60));
     assert_eq!(output.matches(r#""notes":[]"#).count(), 60, "{output}");
 }

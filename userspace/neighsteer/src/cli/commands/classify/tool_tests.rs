@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::tests::{BRIDGE, run_on};
+use super::tests::{BRIDGE, run_classify};
 use crate::cli::output::Format;
 
 fn read_fixture(name: &str) -> Vec<u8> {
@@ -15,9 +15,9 @@ fn read_fixture(name: &str) -> Vec<u8> {
 
 /// Runs `classify` and returns each frame's JSON along with any error message.
 fn classify_to_json(bytes: &[u8]) -> (Vec<Value>, String) {
-    let (output, result) = run_on(&[BRIDGE], Format::Json, bytes);
+    let (output, result) = run_classify(&[BRIDGE], Format::Json, bytes);
     let frames = output.lines().map(|line| line.parse().unwrap()).collect();
-    let error = result.map(|(_, unread)| unread.unwrap_or_default());
+    let error = result.map(|summary| summary.error.unwrap_or_default());
     (frames, error.unwrap_or_else(|error| format!("{error:#}")))
 }
 
@@ -37,25 +37,27 @@ fn summary(bytes: &[u8]) -> Vec<String> {
 const ARP: &str = "arp-request flood [] 42 172.18.0.1";
 const NS: &str = "neighbor-solicitation flood [] 86 fd00::1";
 const PADDED_ARP: &str = "arp-request flood [] 120 172.18.0.1";
-const CUT_NS: &str = "neighbor-solicitation flood [] 64 null";
+const TRUNCATED_NS: &str = "neighbor-solicitation flood [] 64 null";
+/// Frames captured on `any` have a Linux "cooked" header, which lacks the destination MAC.
 const COOKED: &[&str] = &[
     "arp-request undecided [] 42 172.18.0.1",
     "neighbor-solicitation undecided [] 86 fd00::1",
 ];
 
+/// Each fixture, with the expected summary of its frames.
 const FILES: &[(&str, &[&str])] = &[
     ("real-tcpdump.pcap", &[ARP, NS]),
     ("real-editcap.pcapng", &[ARP, NS]),
     ("real-editcap.pcapng.gz", &[ARP, NS]),
     ("real-editcap-ns.pcapng", &[ARP, NS]),
     ("real-editcap-modified.pcap", &[ARP, NS]),
-    ("real-tcpdump-s64.pcap", &[ARP, CUT_NS]),
+    ("real-tcpdump-s64.pcap", &[ARP, TRUNCATED_NS]),
     ("real-tcpdump-any-sll.pcap", COOKED),
     ("real-tcpdump-any-sll2.pcap", COOKED),
     ("real-tcpdump-xx.txt", &[ARP, NS]),
     ("real-tcpdump-xx-ascii.txt", &[ARP, NS]),
     ("real-tcpdump-evv-xx.txt", &[ARP, NS]),
-    ("real-tcpdump-s64-xx.txt", &[ARP, CUT_NS]),
+    ("real-tcpdump-s64-xx.txt", &[ARP, TRUNCATED_NS]),
     ("real-tcpdump-any-xx.txt", COOKED),
     ("real-tcpdump-any-sll-xx.txt", COOKED),
     ("real-tshark-x.txt", &[ARP, NS]),
@@ -70,7 +72,7 @@ const FILES: &[(&str, &[&str])] = &[
     ("real-od-an.txt", &[NS]),
     ("made-wireshark-hex-dump.txt", &[ARP]),
     ("made-tcpdump-xx.txt", &[ARP]),
-    ("made-snaplen-64.pcap", &[CUT_NS]),
+    ("made-snaplen-64.pcap", &[TRUNCATED_NS]),
     ("made-any-sll2.pcap", &["arp-reply undecided [] 42 null"]),
     ("made-arp.pcap.gz", &["arp-reply steer-arp [] 42 null"]),
 ];
@@ -94,8 +96,10 @@ fn hex_dumps_survive_windows_encoding_and_copy_paste() {
             *expected,
             "{name}"
         );
+        // Add terminal colour codes and non-breaking spaces.
         let coloured = text.replace(' ', "\x1b[0m\u{a0}\x1b[1;32m");
         assert_eq!(summary(coloured.as_bytes()), *expected, "{name}");
+        // Collapse all whitespace, except in the verbose (`tcpdump -evv`) dump.
         if !name.contains("evv") {
             let squeezed = text
                 .lines()
@@ -134,12 +138,13 @@ fn parsing_resumes_after_dump_with_missing_row() {
     for name in ["real-tcpdump-xx.txt", "real-tshark-x.txt"] {
         let text = String::from_utf8(read_fixture(name)).unwrap();
         let mut lines: Vec<_> = text.lines().collect();
+        // Remove the first frame's row at offset 0x10.
         lines.remove(lines.iter().position(|line| line.contains("0010")).unwrap());
-        let read = summary(lines.join("\n").as_bytes());
-        assert_eq!((read.len(), &*read[0]), (2, NS));
+        let summaries = summary(lines.join("\n").as_bytes());
+        assert_eq!((summaries.len(), &*summaries[0]), (2, NS));
         assert!(
-            read[1].ends_with("its offset is 0020, but 16 bytes come before"),
-            "{read:?}"
+            summaries[1].ends_with("its offset is 0020, but 16 bytes come before"),
+            "{summaries:?}"
         );
     }
 }
@@ -170,7 +175,10 @@ fn short_message_is_still_flagged_in_truncated_capture() {
     let mut capture = read_fixture("made-snaplen-64.pcap");
     // Shrink the IPv6 payload length. The offset skips the pcap file, record and Ethernet headers.
     capture[24 + 16 + 14 + 5] = 16;
-    assert_eq!(summary(&capture), [CUT_NS.replace("[]", "[too-short]")]);
+    assert_eq!(
+        summary(&capture),
+        [TRUNCATED_NS.replace("[]", "[too-short]")]
+    );
 }
 
 #[test]

@@ -12,7 +12,7 @@ use self::report::{BridgeReport, Report, print};
 use crate::{
     agent::{
         NodeMode,
-        bindings::{scan_limits, shared_lookup::installed::Parts},
+        bindings::{scan_limits, shared_lookup::installed::FlowsAndMeters},
         process::lock::{LockError, NodeLock},
         state::{BridgeState, StateFile},
         steering::reconcile::{Bridge, Purpose},
@@ -37,7 +37,7 @@ use crate::{
 pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     // On a DPU host, only the eBPF programs need to be removed.
     let has_switch = args.connection.host.mode != NodeMode::DpuHost;
-    let switch = if has_switch {
+    let ovs_rundir = if has_switch {
         Some(&*args.connection.ovs_rundir)
     } else {
         None
@@ -45,7 +45,7 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
     let _lock = if args.dry_run {
         None
     } else {
-        Some(NodeLock::acquire(&args.state.state_dir, switch).map_err(lock_error)?)
+        Some(NodeLock::acquire(&args.state.state_dir, ovs_rundir).map_err(lock_error)?)
     };
 
     let mut report = Report {
@@ -71,7 +71,7 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
     }
     if has_switch {
         static_rows::clean(args, &mut report).await;
-        let deleted = clean_limits(args)
+        let deleted = delete_scan_limits(args)
             .await
             .context("could not delete scan limits");
         // Avoid reporting an unreachable database twice.
@@ -106,6 +106,7 @@ fn lock_error(error: LockError) -> anyhow::Error {
     }
 }
 
+/// Clears any pause, then reconciles each bridge to its unsteered state.
 async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Result<()> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let switch = Switch::new(&connection.ovs_run_directory);
@@ -119,19 +120,22 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     };
     let model = report.ok_or_record(model.context(skipped_note));
 
+    // Report a corrupt state file and, unless this is a dry run, move it out of the way.
     let damage = state.as_ref().and_then(|state| {
         if args.dry_run {
             state.damage()
         } else {
-            state.put_aside()
+            state.back_up_if_damaged()
         }
     });
-    report.errors.extend(damage);
+    if let Some(damage) = damage {
+        report.errors.push(damage);
+    }
     if let Some(state) = state.as_ref().filter(|state| state.paused()) {
         report.pause_ended = args.dry_run || report.ok_or_record(state.set_paused(false)).is_some();
     }
     let Some((state, model)) = state.zip(model) else {
-        return clean_flows(&switch, report).await;
+        return delete_flows_and_meters_only(&switch, report).await;
     };
 
     let bridges = model.unsteered();
@@ -143,8 +147,8 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
         }
     }
     for (name, desired) in &bridges {
-        // Flows and port flags do not outlive ovs-vswitchd.
-        UnixCtl::of_vswitchd(&connection.ovs_run_directory)
+        // Stop if ovs-vswitchd is not running. Its flows and port flags are gone in that case.
+        UnixCtl::for_vswitchd(&connection.ovs_run_directory)
             .context("flows, flags and static FDB entries were not checked")?;
         let bridge = Bridge {
             name,
@@ -154,12 +158,13 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
         };
         let difference = match bridge.compare_for(Purpose::Cleanup).await {
             Ok(difference) if !args.dry_run => bridge.write(difference).await,
-            other => other,
+            dry_run_or_error => dry_run_or_error,
         };
         if let Some(changes) = report.ok_or_record(difference) {
-            let redirects = clean_cookie(&switch, name, redirect::COOKIE, args.dry_run).await;
+            let redirects =
+                delete_flows_with_cookie(&switch, name, redirect::COOKIE, args.dry_run).await;
             let redirects = report.ok_or_record(redirects).unwrap_or_default();
-            let lookup = clean_lookup(&switch, name, args.dry_run).await;
+            let lookup = delete_shared_lookup(&switch, name, args.dry_run).await;
             let lookup = report.ok_or_record(lookup).unwrap_or_default();
             report.add(BridgeReport {
                 bridge: name.to_string(),
@@ -174,7 +179,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
 }
 
 /// Deletes the flows matching `cookie` and returns how many there were. A dry run only counts them.
-async fn clean_cookie(
+async fn delete_flows_with_cookie(
     switch: &Switch,
     bridge: &str,
     cookie: Cookie,
@@ -189,8 +194,12 @@ async fn clean_cookie(
 
 /// Deletes the shared lookup, if present, and returns its flows and meters. A dry run returns them
 /// without deleting anything.
-async fn clean_lookup(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow::Result<Parts> {
-    let installed = Parts::installed(switch, bridge).await?;
+async fn delete_shared_lookup(
+    switch: &Switch,
+    bridge: &str,
+    dry_run: bool,
+) -> anyhow::Result<FlowsAndMeters> {
+    let installed = FlowsAndMeters::installed(switch, bridge).await?;
     if !dry_run {
         installed.delete(switch, bridge).await?;
     }
@@ -200,11 +209,13 @@ async fn clean_lookup(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow::R
 /// Deletes our ARP rate limits on scanning routers (northbound `Copp` and `Meter` rows) and
 /// restores their previous control-plane policy. Returns the number of limits; a dry run only
 /// counts them.
-async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
+async fn delete_scan_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_up_to(Database::OpenVSwitch, &connection).await?;
-    let chassis = live::id(&model, SYSTEM_ID_KEY)?;
-    scan_limits::converge(&connection, &chassis, &[].into(), args.dry_run).await
+    let chassis = live::external_id(&model, SYSTEM_ID_KEY)?;
+    // Limiting no routers removes every existing limit.
+    let routers_to_limit = [].into();
+    scan_limits::set_limits(&connection, &chassis, &routers_to_limit, args.dry_run).await
 }
 
 /// Best-effort cleanup for when `Open_vSwitch` or the state file is unreadable.
@@ -212,7 +223,7 @@ async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
 /// Steering must not outlive the mirror, so this deletes our flows (by cookie) and meters from
 /// every bridge that has a management socket. The fallback flows are left in place along with the
 /// no-flood flags.
-async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()> {
+async fn delete_flows_and_meters_only(switch: &Switch, report: &mut Report) -> anyhow::Result<()> {
     let directory = switch.rundir();
     let entries = std::fs::read_dir(directory)
         .with_context(|| format!("cannot list {}", directory.display()))?;
@@ -221,49 +232,57 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
         let Some(bridge) = name.to_str().and_then(|name| name.strip_suffix(".mgmt")) else {
             continue;
         };
-        if let Some(ours) = report.ok_or_record(switch.dump_flows(bridge, Some(COOKIE)).await) {
-            let ours: Vec<Flow> = ours.into_iter().map(|installed| installed.flow).collect();
-            let is_deleted = report.dry_run
-                || report
-                    .ok_or_record(switch.delete_flows(bridge, &ours).await)
-                    .is_some();
+        let Some(our_flows) = report.ok_or_record(switch.dump_flows(bridge, Some(COOKIE)).await)
+        else {
+            continue;
+        };
 
-            let mut meters = report
-                .ok_or_record(switch.packet_in_meters(bridge, &METERS).await)
-                .unwrap_or_default();
-            if !is_deleted {
-                meters.clear();
-            }
-            if !report.dry_run
-                && report
-                    .ok_or_record(switch.delete_meters(bridge, &meters).await)
-                    .is_none()
-            {
-                meters.clear();
-            }
+        let our_flows: Vec<Flow> = our_flows
+            .into_iter()
+            .map(|installed| installed.flow)
+            .collect();
+        let is_deleted = report.dry_run
+            || report
+                .ok_or_record(switch.delete_flows(bridge, &our_flows).await)
+                .is_some();
 
-            let lookup = clean_lookup(switch, bridge, report.dry_run).await;
-            let lookup = report.ok_or_record(lookup).unwrap_or_default();
-            let mut flows = lookup.flows.len();
-            if is_deleted {
-                flows += ours.len();
-            }
-            let mut cookies = vec![redirect::COOKIE, OVERRIDE_COOKIE];
-            if lookup.flows.is_empty() {
-                cookies.push(LEASE_COOKIE);
-            }
-            for cookie in cookies {
-                let deleted = clean_cookie(switch, bridge, cookie, report.dry_run).await;
-                flows += report.ok_or_record(deleted).unwrap_or_default();
-            }
-            report.add(BridgeReport {
-                bridge: bridge.to_owned(),
-                flows_deleted: flows,
-                meters_deleted: meters.len() + lookup.meters.len(),
-                no_flood_flags_restored: 0,
-                static_fdb_entries_deleted: 0,
-            });
+        // Keep the meters if their flows remain, and count them only if they were deleted.
+        let mut meters = report
+            .ok_or_record(switch.packet_in_meters(bridge, &METERS).await)
+            .unwrap_or_default();
+        if !is_deleted {
+            meters.clear();
         }
+        if !report.dry_run
+            && report
+                .ok_or_record(switch.delete_meters(bridge, &meters).await)
+                .is_none()
+        {
+            meters.clear();
+        }
+
+        let lookup = delete_shared_lookup(switch, bridge, report.dry_run).await;
+        let lookup = report.ok_or_record(lookup).unwrap_or_default();
+        let mut flows_deleted = lookup.flows.len();
+        if is_deleted {
+            flows_deleted += our_flows.len();
+        }
+        let mut cookies = vec![redirect::COOKIE, OVERRIDE_COOKIE];
+        // If the bridge had a shared lookup, its lease flows were already handled with it.
+        if lookup.flows.is_empty() {
+            cookies.push(LEASE_COOKIE);
+        }
+        for cookie in cookies {
+            let deleted = delete_flows_with_cookie(switch, bridge, cookie, report.dry_run).await;
+            flows_deleted += report.ok_or_record(deleted).unwrap_or_default();
+        }
+        report.add(BridgeReport {
+            bridge: bridge.to_owned(),
+            flows_deleted,
+            meters_deleted: meters.len() + lookup.meters.len(),
+            no_flood_flags_restored: 0,
+            static_fdb_entries_deleted: 0,
+        });
     }
     Ok(())
 }

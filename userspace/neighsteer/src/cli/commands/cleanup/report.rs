@@ -9,7 +9,7 @@ use crate::{agent::chain, cli::output::print::Output, plural::count, statics::St
 /// Maximum number of unrecognised static bindings to list in the text output.
 const MAX_LISTED: usize = 10;
 /// A shell command that prints the deletion command for each entry of `static_bindings_not_ours`.
-pub(crate) const LIST_NOT_OURS: &str =
+pub(crate) const LIST_FOREIGN_ROWS_COMMAND: &str =
     "neighsteer cleanup --dry-run --output json | jq -r '.static_bindings_not_ours[].command'";
 
 /// The output of `cleanup`: what was removed, and what was not.
@@ -26,7 +26,7 @@ pub(super) struct Report {
     pub(super) static_bindings_kept: usize,
     /// Static bindings that were kept because they could not be attributed to neighsteer. Rows
     /// owned by OVN-Kubernetes are only listed if their router port has been deleted.
-    pub(super) static_bindings_not_ours: Vec<NotOurs>,
+    pub(super) static_bindings_not_ours: Vec<ForeignRow>,
     /// Whether we may have written static bindings, for example because our flows were present.
     #[serde(skip)]
     pub(super) may_have_rows: bool,
@@ -74,14 +74,14 @@ impl Report {
 
 /// A `Static_MAC_Binding` row that was kept because it could not be attributed to neighsteer.
 #[derive(Debug, Serialize)]
-pub(super) struct NotOurs {
+pub(super) struct ForeignRow {
     port: Arc<str>,
     ip: Option<IpAddr>,
     /// The shell command that deletes the row.
     command: String,
 }
 
-impl From<&StaticRow> for NotOurs {
+impl From<&StaticRow> for ForeignRow {
     fn from(row: &StaticRow) -> Self {
         Self {
             port: Arc::clone(&row.port),
@@ -103,7 +103,7 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
     if report.dry_run && found_any {
         writeln!(
             output,
-            "--dry-run has changed nothing; without it, this would be done:"
+            "--dry-run changed nothing; a real run would make these changes:"
         )?;
     }
     for bridge in &report.bridges {
@@ -117,6 +117,7 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
             count(bridge.meters_deleted, "meter")
         )?;
     }
+    // A lasting flow survives ovnkube-node's `replace-flows`, and is installed as two halves.
     if report.bridges.iter().any(|bridge| bridge.flows_deleted > 0) {
         writeln!(
             output,
@@ -142,20 +143,20 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
             count(kept, "static binding")
         )?;
     }
-    let not_ours = &report.static_bindings_not_ours;
-    if !not_ours.is_empty() {
+    let foreign_rows = &report.static_bindings_not_ours;
+    if !foreign_rows.is_empty() {
         writeln!(
             output,
             "{} without neighsteer's mark kept. To delete a row that no program needs, run:",
-            count(not_ours.len(), "static binding")
+            count(foreign_rows.len(), "static binding")
         )?;
     }
-    for row in not_ours.iter().take(MAX_LISTED) {
+    for row in foreign_rows.iter().take(MAX_LISTED) {
         let ip = row.ip.map_or("no address".to_owned(), |ip| ip.to_string());
         writeln!(output, "  {}  # {ip} at {:?}", row.command, row.port)?;
     }
-    if not_ours.len() > MAX_LISTED {
-        writeln!(output, "  for all commands: {LIST_NOT_OURS}")?;
+    if foreign_rows.len() > MAX_LISTED {
+        writeln!(output, "  for all commands: {LIST_FOREIGN_ROWS_COMMAND}")?;
     }
 
     if limits > 0 {

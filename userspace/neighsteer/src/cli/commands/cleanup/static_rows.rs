@@ -6,7 +6,7 @@ use anyhow::Context as _;
 
 use super::{
     args::CleanupArgs,
-    report::{NotOurs, Report},
+    report::{ForeignRow, Report},
 };
 use crate::{
     agent::{
@@ -29,8 +29,8 @@ const ROWS_PER_TRANSACTION: usize = 5_000;
 pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
     let state = StateFile::open(&args.state.state_dir).ok();
     report.may_have_rows = report.bridges.iter().any(|bridge| bridge.flows_deleted > 0);
-    let recorded = state.as_ref().map(StateFile::static_ports);
-    match delete(args, &recorded.clone().unwrap_or_default(), report).await {
+    let recorded_ports = state.as_ref().map(StateFile::static_ports);
+    match delete(args, &recorded_ports.clone().unwrap_or_default(), report).await {
         Ok(may_forget_ports) => {
             if let Some(state) = state
                 && may_forget_ports
@@ -39,7 +39,10 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
                 report.ok_or_record(state.set_static_ports([].into()));
             }
         }
-        Err(error) if recorded.is_some_and(|ports| ports.is_empty()) && !report.may_have_rows => {
+        // Nothing suggests that we wrote any rows, so only note that they were not checked.
+        Err(error)
+            if recorded_ports.is_some_and(|ports| ports.is_empty()) && !report.may_have_rows =>
+        {
             report.static_bindings_unknown = Some(chain(error.as_ref()));
         }
         Err(error) => report.errors.push(chain(error.as_ref())),
@@ -47,15 +50,16 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
 }
 
 /// Deletes our static bindings, except with `--keep-rows` or on bridges that OVN-Kubernetes steers.
-/// `recorded` lists the ports that an older release wrote rows for. Returns `true` if they can now
-/// be removed from the state file.
+/// `recorded_ports` lists the ports that an older release wrote rows for. Returns `true` if they
+/// can now be removed from the state file.
 async fn delete(
     args: &CleanupArgs,
-    recorded: &BTreeSet<Arc<str>>,
+    recorded_ports: &BTreeSet<Arc<str>>,
     report: &mut Report,
 ) -> anyhow::Result<bool> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_up_to(Database::Northbound, &connection).await?;
+    // Infer from each bridge's flows whether OVN-Kubernetes' own steering feature gate is on.
     let mut gates = gates(&connection, &model).await;
     for cleaned in report
         .bridges
@@ -73,11 +77,12 @@ async fn delete(
         &connection,
         model.local_routers(),
         gates,
-        recorded,
+        recorded_ports,
         &masquerade,
     )
     .await?;
-    report.static_bindings_not_ours = survey.unexplained().map(NotOurs::from).collect();
+    // Report, but keep, the rows that cannot be attributed to neighsteer.
+    report.static_bindings_not_ours = survey.unexplained().map(ForeignRow::from).collect();
     let ports = survey.ports();
     report.may_have_rows = !ports.is_empty();
     let mut targets = targets(
@@ -86,11 +91,23 @@ async fn delete(
         model.topology(),
         &ports,
     );
-    let deletions = |targets: &[Target]| -> Vec<Operation> {
-        let rows = recompute(&survey.rows, targets, None, Mode::Withdraw, &masquerade);
-        rows.iter().map(RowOperation::operation).collect()
+    let plan_deletions = |targets: &[Target]| -> Vec<Operation> {
+        // Withdrawing deletes our rows, so there are no desired bindings.
+        let desired_bindings = None;
+        let operations = recompute(
+            &survey.rows,
+            targets,
+            desired_bindings,
+            Mode::Withdraw,
+            &masquerade,
+        );
+        operations.iter().map(RowOperation::operation).collect()
     };
-    let total = deletions(&targets).len();
+    let our_row_count = plan_deletions(&targets).len();
+
+    // Each target is a router port. Pausing one excludes it from the plan, which keeps its rows
+    // unless their removal is urgent.
+    let keep_rows = Target::pause_unless_urgent;
     for target in &mut targets {
         match target
             .bridge
@@ -98,24 +115,24 @@ async fn delete(
             .and_then(|bridge| survey.gates.get(bridge))
         {
             // OVN-Kubernetes also relies on these rows and might not recreate them.
-            Some(Gate::On) => target.leave_alone(),
+            Some(Gate::On) => keep_rows(target),
             Some(Gate::Unknown(error)) => {
                 anyhow::bail!(
                     "static bindings of node IPs were not deleted: {}",
                     chain(error)
                 );
             }
-            _ if args.keep_rows => target.leave_alone(),
+            _ if args.keep_rows => keep_rows(target),
             _ => {}
         }
     }
 
-    let deletions = deletions(&targets);
+    let deletions = plan_deletions(&targets);
     if !args.dry_run {
         let result = oneshot::write(&connection, deletions.chunks(ROWS_PER_TRANSACTION)).await;
         result.context("static bindings of node IPs could not be deleted")?;
     }
     report.static_bindings_deleted = deletions.len();
-    report.static_bindings_kept = total - deletions.len();
-    Ok(total == deletions.len() && survey.is_conclusive())
+    report.static_bindings_kept = our_row_count - deletions.len();
+    Ok(our_row_count == deletions.len() && survey.is_conclusive())
 }

@@ -12,13 +12,13 @@ use crate::{
     datapath::netlink,
     diagnosis::incidents::BlindSpot,
     openflow::{InstalledFlow, Switch},
-    plan::{COOKIE, FALLBACK_COOKIE, Gates, Install, foreign_gate, manager_flows, plan},
+    plan::{COOKIE, FALLBACK_COOKIE, Gates, Install, conflicting_flows, manager_flows, plan},
     topology::{BridgeGroup, HostEndpoint, SkipReason, UplinkPath},
 };
 
 /// The steering state that `doctor` expects to find.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Expected {
+pub(super) struct ExpectedSteering {
     /// Whether the bridges should be steered now.
     pub(super) steering: bool,
     /// Whether an agent is running, even if it is unresponsive.
@@ -33,16 +33,17 @@ pub(super) async fn check(
     connection: &Connection,
     config: Option<&Config>,
     agent: Option<&AgentStatus>,
-    expected: Expected,
+    expected: ExpectedSteering,
 ) {
     let topology = model.topology();
-    for left_out in audit::left_out(topology, model.rows()) {
-        let check = format!("bridge {}", left_out.bridge);
-        for finding in &left_out.findings {
+    // Report the bridges that were excluded from the topology.
+    for skipped_bridge in audit::skipped_bridges(topology, model.rows()) {
+        let check = format!("bridge {}", skipped_bridge.bridge);
+        for finding in &skipped_bridge.findings {
             let skipped = topology
                 .skipped
                 .iter()
-                .find(|skipped| skipped.object == left_out.bridge);
+                .find(|skipped| skipped.object == skipped_bridge.bridge);
             let advice = match skipped.map(|skipped| &skipped.reason) {
                 Some(SkipReason::NoUplink(_)) => {
                     "add the uplink to the bridge, or name the right port in the bridge's \
@@ -52,8 +53,8 @@ pub(super) async fn check(
                     "add the host's representor to the bridge, or name it with --host-representor"
                 }
                 _ => {
-                    "compare the bridge in `ovs-vsctl show` with that of a working node, and \
-                     read the log of ovnkube-node, which sets it up"
+                    "compare the bridge in `ovs-vsctl show` with the same bridge on a working \
+                     node, and read the log of ovnkube-node, which sets it up"
                 }
             };
             report.error(&check, finding, advice);
@@ -76,7 +77,8 @@ pub(super) async fn check(
         if topology.hardware_offload && group.has_kernel_datapath() {
             check_qdiscs(report, group);
         }
-        if let Some(blind_spot) = BlindSpot::of(topology, group) {
+        // A blind spot limits incident detection, but is not a fault.
+        if let Some(blind_spot) = BlindSpot::detect(topology, group) {
             report.ok(format!("incidents on {}", group.bridge), blind_spot);
         }
         if let Some(reason) = config.and_then(|config| why_cannot_drop(group, config)) {
@@ -97,6 +99,7 @@ pub(super) async fn check(
         ) {
             Ok((flows, ports)) => {
                 check_steering(report, &check, group, &flows, expected);
+                // Gather the input of the node checks, including what the agent has observed.
                 let mut subject = live_subject(connection, group, model.rows()).await;
                 if let Some(agent) = agent {
                     subject.observed = agent.observed(&group.bridge);
@@ -108,9 +111,9 @@ pub(super) async fn check(
                     let check = format!("no-flood on {}", group.bridge);
                     // The flags become harmless once the agent is steering.
                     if expected.steering {
-                        report.warn(check, flags.trouble(), flags.advice());
+                        report.warn(check, flags.description(), flags.advice());
                     } else {
-                        report.error(check, flags.trouble(), flags.advice());
+                        report.error(check, flags.description(), flags.advice());
                     }
                 }
             }
@@ -133,7 +136,7 @@ fn check_ports(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
         count(group.followers.len(), "follower")
     );
     report.ok(check, found);
-    if let Some((found, advice)) = group.mac_trouble() {
+    if let Some((found, advice)) = group.describe_mac_mismatch() {
         report.error(check, found, advice);
     }
     if let Some(path) = &group.uplink_path {
@@ -184,7 +187,7 @@ fn check_qdiscs(report: &mut Report, group: &BridgeGroup) {
 fn check_uplink_path(report: &mut Report, group: &BridgeGroup, path: &UplinkPath) {
     let check = &format!("uplink of {}", group.bridge);
     let found = group.describe_uplink();
-    match path.failed().next() {
+    match path.failed_interfaces().next() {
         Some(interface) => {
             let advice = format!("check {interface}, its cable and its switch port");
             report.warn(check, found, advice);
@@ -209,78 +212,89 @@ pub(super) fn check_steering(
     check: &str,
     group: &BridgeGroup,
     flows: &[InstalledFlow],
-    expected: Expected,
+    expected: ExpectedSteering,
 ) {
-    let steering = expected.steering;
-    let Ok(gates) = Gates::new(true, true) else {
+    let should_steer = expected.steering;
+    // Plan the flows as if steering were on, to compare them with the installed ones.
+    let network_segmentation = true;
+    let disable_udn_arp_ndp_flood = true;
+    let Ok(gates) = Gates::new(network_segmentation, disable_udn_arp_ndp_flood) else {
         return;
     };
-    let wanted = plan(group, gates, Install::Overlay);
-    let foreign = foreign_gate(&wanted, flows).len();
-    let ours = flows
+    let desired_plan = plan(group, gates, Install::Overlay);
+    // Foreign flows belong to another program, but have the match and priority of one of ours.
+    let foreign_count = conflicting_flows(&desired_plan, flows).len();
+    let our_count = flows
         .iter()
         .filter(|installed| installed.flow.cookie == COOKIE)
         .count();
-    let our_flows = count(ours, "flow");
-    let foreign_flows = count(foreign, "flow");
-    let manager = match manager_flows(flows) {
+    let our_flows = count(our_count, "flow");
+    let foreign_flows = count(foreign_count, "flow");
+    let manager_note = match manager_flows(flows) {
         Some(flows) => format!("; OVN-Kubernetes manages the bridge ({flows})"),
         None => String::new(),
     };
 
     // With `--flows complete` and the feature gate off, our flows are installed but don't steer.
-    let may_steer = steering || expected.install == Install::Overlay;
-    if ours > 0 && may_steer && !expected.is_running {
-        let effect = if manager.is_empty() {
+    let our_flows_steer = should_steer || expected.install == Install::Overlay;
+    if our_count > 0 && our_flows_steer && !expected.is_running {
+        let is_unmanaged = manager_note.is_empty();
+        let effect = if is_unmanaged {
             "if a neighbour's MAC changes, followers keep the old MAC until their MAC_Binding rows age out"
         } else {
             "they expire within seconds, and the fan-out returns"
         };
-        let found =
-            format!("the bridge has {our_flows} of ours, but no agent runs: {effect}{manager}");
+        let found = format!(
+            "the bridge has {our_flows} of ours, but no agent runs: {effect}{manager_note}"
+        );
         let advice = "start the agent, or run `neighsteer cleanup`";
         return report.error(check, found, advice);
     }
 
-    let fallback = flows
+    // Fallback flows keep followers with no-flood flags reachable after the steering flows expire.
+    let fallback_count = flows
         .iter()
         .filter(|installed| installed.flow.cookie == FALLBACK_COOKIE)
         .count();
-    let (found, advice) = if fallback > 0 && !expected.is_running {
+    let (found, advice) = if fallback_count > 0 && !expected.is_running {
         (
             format!(
-                "an agent has left {} for its no-flood flags, and neither expire",
-                count(fallback, "fallback flow")
+                "an agent has left {} for its no-flood flags; the flows and flags never expire",
+                count(fallback_count, "fallback flow")
             ),
             "start the agent, or run `neighsteer cleanup`; do not remove only the flags or the flows",
         )
-    } else if foreign > 0 && steering {
+    } else if foreign_count > 0 && should_steer {
         (
             format!("another program has {foreign_flows} with the same match and priority as ours"),
             "turn steering off in neighsteer (--steer=false) or in that program (ovnkube: \
              --disable-udn-arp-ndp-flood=false); until then the agent does not steer this bridge",
         )
-    } else if ours == 0 && foreign == 0 && steering {
+    } else if our_count == 0 && foreign_count == 0 && should_steer {
         let advice = if expected.is_running {
             "see `neighsteer status` and the agent's log"
         } else {
             "start the agent, then see `neighsteer status`"
         };
         ("the bridge has no steering flow of ours".to_owned(), advice)
-    } else if ours > 0 && foreign == 0 && !steering && expected.install == Install::Overlay {
+    } else if our_count > 0
+        && foreign_count == 0
+        && !should_steer
+        && expected.install == Install::Overlay
+    {
         (
             format!("the bridge has {our_flows} of ours, although the agent observes or is paused"),
             "if the agent has `--flows complete`, run `doctor` with it too; otherwise see \
              `neighsteer status`",
         )
-    } else if foreign > 0 {
-        let found = format!("another program steers the bridge with {foreign_flows}{manager}");
+    } else if foreign_count > 0 {
+        let found = format!("another program steers the bridge with {foreign_flows}{manager_note}");
         return report.ok(check, found);
     } else {
         return report.ok(
             check,
-            format!("the bridge has {our_flows} of ours{manager}"),
+            format!("the bridge has {our_flows} of ours{manager_note}"),
         );
     };
-    report.warn(check, format!("{found}{manager}"), advice);
+    report.warn(check, format!("{found}{manager_note}"), advice);
 }

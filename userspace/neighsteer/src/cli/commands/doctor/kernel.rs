@@ -1,5 +1,7 @@
 //! Kernel checks for `doctor`. These report the kernel version, try loading the eBPF program and
 //! verify that bpffs is mounted.
+//!
+//! Advice that starts with "nothing" means that the user need not act on the warning.
 
 use std::path::Path;
 
@@ -76,8 +78,8 @@ pub(super) fn check_release(report: &mut Report, release: &str) {
         ),
         None => report.warn(
             "kernel",
-            format!("its release is {release:?}"),
-            "nothing: the attachment shows whether it has TCX",
+            format!("cannot parse the kernel release {release:?}"),
+            "nothing: TCX support is detected when the program is attached",
         ),
     }
 }

@@ -5,7 +5,7 @@ use super::report::Report;
 use crate::{agent::model::Model, cli::commands::status::describe_mode, mirror::Mode};
 
 pub(super) fn check_release(report: &mut Report, mode: &Mode) {
-    if let Some(found) = mode.untested() {
+    if let Some(found) = mode.untested_version_warning() {
         let advice = "upgrade neighsteer, or try it on one node first";
         report.warn("OVN", found, advice);
     }
@@ -13,7 +13,11 @@ pub(super) fn check_release(report: &mut Report, mode: &Mode) {
 
 pub(super) fn check(report: &mut Report, mode: &Mode, model: &Model) {
     let has_packet_ins = true;
-    let found = describe_mode(&mode.status(mode.setting.recipients(has_packet_ins), 0, 0));
+    let recipients = mode.setting.recipients(has_packet_ins);
+    // `status` ignores these counts.
+    let followers = 0;
+    let neighbours = 0;
+    let found = describe_mode(&mode.status(recipients, followers, neighbours));
     for group in &model.topology().groups {
         report.ok(format!("mirror on {}", group.bridge), &found);
     }

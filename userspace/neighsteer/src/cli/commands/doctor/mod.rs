@@ -14,7 +14,7 @@ mod table_sizes;
 #[cfg(test)]
 mod tests;
 
-use self::{bridges::Expected, report::Report};
+use self::{bridges::ExpectedSteering, report::Report};
 use crate::cli::args::agent::AgentSettings;
 use crate::{
     agent::{
@@ -60,14 +60,14 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
     let config = check_flags(&mut report, settings);
     kernel::check(&mut report, &settings.bpffs.bpffs, settings.datapath);
     table_sizes::check_kernel(&mut report);
-    let directory = &settings.state.state_dir;
-    let agent = request_as(directory, Command::Status).await;
+    let state_dir = &settings.state.state_dir;
+    let agent = request_as(state_dir, Command::Status).await;
     if connection.host.mode == NodeMode::DpuHost {
         check_interfaces(&mut report, &connection.host);
     } else {
-        let gate = settings.gates().is_ok_and(Gates::steering);
-        let expected = Expected {
-            steering: running_agent::steers(&agent, directory, gate),
+        let steering_gate = settings.gates().is_ok_and(Gates::steering);
+        let expected = ExpectedSteering {
+            steering: running_agent::expects_steering(&agent, state_dir, steering_gate),
             is_running: !matches!(agent, Err(ControlError::Connect { .. })),
             install: settings.flows,
         };
@@ -79,13 +79,13 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
             expected,
         )
         .await;
-        let nodes = settings.node_config();
-        let node_subnets = nodes::check(&mut report, &nodes, model.as_ref()).await;
+        let node_config = settings.node_config();
+        let masquerade_subnets = nodes::check(&mut report, &node_config, model.as_ref()).await;
         if let Some(model) = &model {
-            let masquerade = nodes
+            let masquerade = node_config
                 .settings
                 .masquerade
-                .with(node_subnets.unwrap_or_default());
+                .with(masquerade_subnets.unwrap_or_default());
             static_rows::check(&mut report, settings, &connection, model, &masquerade).await;
         }
     }
@@ -149,15 +149,15 @@ async fn check_ovs_and_ovn(
     config: Option<&Config>,
     agent: Option<&AgentStatus>,
     connection: &Connection,
-    expected: Expected,
+    expected: ExpectedSteering,
 ) -> Option<Model> {
     // Send a real request, since a hung daemon still accepts connections.
-    let control = match UnixCtl::of_vswitchd(&connection.ovs_run_directory) {
+    let version_reply = match UnixCtl::for_vswitchd(&connection.ovs_run_directory) {
         Ok(control) => control.call("version", &[]).await,
         Err(error) => Err(error),
     };
     let advice = "start Open vSwitch, or correct --ovs-rundir";
-    match control {
+    match version_reply {
         Ok(version) => report.ok("ovs-vswitchd", format!("answers: {}", version.trim())),
         Err(error) => report.unreachable("ovs-vswitchd", &error, advice),
     }
@@ -185,9 +185,9 @@ async fn check_databases(report: &mut Report, connection: &Connection) -> Option
     for database in live::DATABASES {
         let name = database.name();
         match live::model_up_to(database, connection).await {
-            Ok(read) => {
+            Ok(model_so_far) => {
                 report.ok(name, "answers");
-                model = Some(read);
+                model = Some(model_so_far);
             }
             Err(error) => {
                 let advice = match database {
@@ -202,6 +202,7 @@ async fn check_databases(report: &mut Report, connection: &Connection) -> Option
                     }
                 };
                 report.unreachable(name, error.as_ref(), advice);
+                // The later databases cannot be read without this one.
                 for other in live::DATABASES
                     .into_iter()
                     .filter(|other| *other > database)

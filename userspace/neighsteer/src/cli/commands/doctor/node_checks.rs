@@ -1,5 +1,5 @@
 //! Runs the node health checks for `doctor`. These cover ovn-controller and, for each bridge, its
-//! packet paths, resubmit count and overall verdict.
+//! packet paths, resubmit count and verdict (whether the bridge needs steering).
 
 use neighsteer_contract::need::{Answer, Load};
 use neighsteer_ovn::node_checks::{Daemon, DaemonState, Subject, load};
@@ -35,8 +35,8 @@ pub(super) async fn check_controller(report: &mut Report, connection: &Connectio
         ),
         None => report.warn(
             check,
-            "its state is not known: its control socket is not accessible beside the sockets of \
-             OVN or Open vSwitch",
+            "its state is not known: its control socket is not accessible in the run directories \
+             of OVN or Open vSwitch",
             "run `ovn-appctl -t ovn-controller connection-status` in its container",
         ),
     }
@@ -53,27 +53,29 @@ pub(super) async fn check_bridge(
     will_steer: bool,
 ) {
     let bridge = &subject.group.bridge;
-    let flags = FollowerNoFlood::find(&subject.group, flows, ports);
+    let no_flood_flags = FollowerNoFlood::find(&subject.group, flows, ports);
     // The ovs-vswitchd check has already reported an unresponsive control socket.
     let Ok(mut control) = live::control(connection).await else {
         return;
     };
     let check = format!("flows on {bridge}");
-    let result = async {
+    let run_traces = async {
         let (mut traces, faults) =
-            bridge_faults(subject, flows, flags.as_ref(), &mut control).await?;
+            bridge_faults(subject, flows, no_flood_flags.as_ref(), &mut control).await?;
         trace_node_requests(subject, &mut traces, &mut control).await?;
         anyhow::Ok((traces, faults))
     };
-    let (traces, faults) = match result.await {
+    let (traces, faults) = match run_traces.await {
         Ok(result) => result,
         Err(error) => {
             return report.warn(check, format!("{error:#}"), "read the log of ovs-vswitchd");
         }
     };
 
+    // The resubmit limit (`LookupLimit`) has its own check below.
     for fault in faults.iter().filter(|fault| !fault.is(Cause::LookupLimit)) {
         let found = format!("{}; {}", fault.what, fault.effect);
+        // Only warn if steering may fix the fault, or ovnkube-node has yet to install its flows.
         if will_steer && (fault.is(Cause::FramesDropped) || awaits_manager(flows)) {
             report.warn(&check, found, &fault.advice);
         } else {
@@ -91,15 +93,18 @@ pub(super) async fn check_bridge(
         }
     }
 
+    // Decide from the bridge's load whether it needs steering.
     let load = Load {
-        setup: needs::read(connection).await.of(&subject.group),
+        setup: needs::read(connection)
+            .await
+            .setup_for_bridge(&subject.group),
         ..load(subject, &traces)
     };
     let check = format!("verdict on {bridge}");
-    let need = load.need();
-    if need.answer == Answer::Yes && !will_steer {
-        report.warn(check, need, "start the agent with --steer");
+    let verdict = load.need();
+    if verdict.answer == Answer::Yes && !will_steer {
+        report.warn(check, verdict, "start the agent with --steer");
     } else {
-        report.ok(check, need);
+        report.ok(check, verdict);
     }
 }

@@ -27,7 +27,7 @@ pub(super) async fn check(
             "check --kubeconfig, and that the account may list nodes and uplinkstates"
         }
     };
-    let (inventory, skipped) = match inventory(source).await {
+    let (inventory, skipped_objects) = match inventory(source).await {
         Ok(inventory) => inventory,
         Err(error) => {
             report.error("nodes", chain(error.as_ref()), advice);
@@ -37,7 +37,7 @@ pub(super) async fn check(
     let nodes = count(inventory.nodes.len(), "node");
     let uplinks = count(inventory.uplinks.len(), "UplinkState");
     report.ok("nodes", format!("read {nodes} and {uplinks}"));
-    for warning in skipped {
+    for warning in skipped_objects {
         report.warn(
             "nodes",
             warning,
@@ -45,8 +45,9 @@ pub(super) async fn check(
         );
     }
 
+    // Plan the static bindings for node IPs, only to collect the warnings.
     let model = model?;
-    let own = OwnNode {
+    let local_node = OwnNode {
         name: model.node_name(config.name.as_deref()),
         masquerade: &config.settings.masquerade,
     };
@@ -54,7 +55,7 @@ pub(super) async fn check(
         Some(&inventory),
         model.local_routers(),
         model.topology(),
-        own,
+        local_node,
     );
     for warning in bindings.into_iter().flat_map(|bindings| bindings.warnings) {
         let advice = match &warning {
@@ -66,6 +67,6 @@ pub(super) async fn check(
         };
         report.warn("nodes", warning, advice);
     }
-    let name = own_node(&inventory, model.topology(), own.name)?;
+    let name = own_node(&inventory, model.topology(), local_node.name)?;
     Some(inventory.nodes.get(name)?.masquerade.clone())
 }

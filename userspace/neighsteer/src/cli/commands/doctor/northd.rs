@@ -58,8 +58,8 @@ pub(super) async fn check(report: &mut Report, connection: &Connection, model: &
                 .iter()
                 .map(|directory| directory.display().to_string());
             let found = format!(
-                "its state is not known: it has no pid file in {}, and no change shows whether it copies \
-                 the northbound options",
+                "its state is not known: it has no pid file in {}, and there is no recent \
+                 northbound change to check it against",
                 names.collect::<Vec<_>>().join(" or ")
             );
             let advice = "run `ovn-appctl -t ovn-northd status` in its container or on its host";
@@ -75,7 +75,7 @@ async fn probe(
 ) -> NorthdHealth {
     let mut sockets = directories
         .iter()
-        .map(|path| UnixCtl::of_daemon(path, DAEMON));
+        .map(|path| UnixCtl::for_daemon(path, DAEMON));
     if let Some(control) = sockets.find_map(Result::ok) {
         return from_status(control.call("status", &[]).await);
     }
@@ -106,21 +106,21 @@ fn from_status(status: Result<String, UnixCtlError>) -> NorthdHealth {
     }
 }
 
-/// Infers northd's health from whether it has copied the northbound options (`wanted`) to the
-/// southbound database (`copied`).
+/// Infers northd's health from whether it has copied the northbound options to the
+/// southbound database.
 ///
 /// Any missing value is a failure. Otherwise, northd is healthy if `e2e_timestamp` is at most 120 s
 /// older than `now` (Unix seconds), and its state is unknown if not.
-fn from_options(wanted: &StringMap, copied: &StringMap, now: u64) -> NorthdHealth {
-    if let Some((key, _)) = wanted
+fn from_options(northbound: &StringMap, southbound: &StringMap, now: u64) -> NorthdHealth {
+    if let Some((key, _)) = northbound
         .iter()
-        .find(|(key, value)| copied.get(*key) != Some(value))
+        .find(|(key, value)| southbound.get(*key) != Some(value))
     {
         return NorthdHealth::Unhealthy(format!(
             "it has not copied NB_Global.options:{key} to the southbound database"
         ));
     }
-    let heartbeat = copied
+    let heartbeat = southbound
         .get(HEARTBEAT_KEY)
         .and_then(|time| time.parse::<u64>().ok());
     match heartbeat.map(|time| now.saturating_sub(time)) {
@@ -154,11 +154,13 @@ mod tests {
 
     #[test]
     fn health_is_inferred_from_copied_options() {
-        let copied = |wanted, copied| from_options(&options(wanted), &options(copied), 1_000);
-        assert!(matches!(copied("990", "990"), NorthdHealth::Healthy(_)));
-        assert!(matches!(copied("990", "960"), NorthdHealth::Unhealthy(_)));
+        let health = |northbound, southbound| {
+            from_options(&options(northbound), &options(southbound), 1_000)
+        };
+        assert!(matches!(health("990", "990"), NorthdHealth::Healthy(_)));
+        assert!(matches!(health("990", "960"), NorthdHealth::Unhealthy(_)));
         // ovnkube is down too, so northd had nothing to copy.
-        assert_eq!(copied("500", "500"), NorthdHealth::Unknown);
+        assert_eq!(health("500", "500"), NorthdHealth::Unknown);
         assert_eq!(
             from_options(&StringMap::new(), &options("990"), 5_000),
             NorthdHealth::Unknown

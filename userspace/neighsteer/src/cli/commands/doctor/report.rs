@@ -1,4 +1,7 @@
 //! Collects the results of the `doctor` checks and prints one line for each.
+//!
+//! A result has the name of the `check`, a description of what it `found` and, for a warning or an
+//! error, `advice` on what to do.
 
 use std::{error::Error, fmt::Display, io, iter::successors};
 

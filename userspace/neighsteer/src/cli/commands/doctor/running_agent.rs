@@ -22,10 +22,14 @@ pub(super) type StatusResult = Result<AgentStatus, ControlError>;
 /// Whether the bridges should currently be steered. Uses the running agent's status if available.
 /// Otherwise, steering is expected if the feature gate is on and the state file does not record a
 /// pause.
-pub(super) fn steers(agent: &StatusResult, directory: &Path, gate: bool) -> bool {
+pub(super) fn expects_steering(
+    agent: &StatusResult,
+    directory: &Path,
+    steering_gate: bool,
+) -> bool {
     match agent {
         Ok(status) => status.should_steer(),
-        Err(_) => gate && !StateFile::open(directory).is_ok_and(|state| state.paused()),
+        Err(_) => steering_gate && !StateFile::open(directory).is_ok_and(|state| state.paused()),
     }
 }
 
@@ -70,10 +74,12 @@ pub(super) fn check(report: &mut Report, agent: &StatusResult, settings: &AgentS
             report.warn("agent", found, "run this as root or as the agent's user");
         }
         _ => {
+            // An agent is running, but gave no usable answer.
             let pid = lock::holder_in(directory)
                 .map(|pid| format!(" (pid {pid})"))
                 .unwrap_or_default();
-            let advice = format!("look at its log, end the process{pid} and start the agent again");
+            let advice =
+                format!("look at its log, kill the process{pid} and start the agent again");
             report.error("agent", found, advice);
         }
     }
@@ -82,13 +88,13 @@ pub(super) fn check(report: &mut Report, agent: &StatusResult, settings: &AgentS
 /// Warns if the running agent has problems or is paused, or if its `--mode` or steering feature
 /// gate differs from `settings`.
 fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSettings) {
-    let mode = settings.connection.host.mode;
     let agent_steers = status.steering_gate;
-    let other_mode = Some(status.mode).filter(|running| *running != mode);
+    let mode_differs = status.mode != settings.connection.host.mode;
     let gate_differs = settings
         .gates()
         .is_ok_and(|gates| gates.steering() != agent_steers);
-    if let Some(mode) = other_mode {
+    if mode_differs {
+        let mode = status.mode;
         let found = format!("it runs in mode {mode}, but this check is for a different mode");
         report.warn("agent", found, format!("run `doctor` with --mode {mode}"));
     }
@@ -130,7 +136,8 @@ fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSetti
     }
     for (bridge, lookup) in status.shared_lookup.iter().flatten() {
         let check = format!("shared lookup on {bridge}");
-        let advice = "check ovn-controller; if this lasts, set --no-shared-lookup or --mirror all";
+        let advice =
+            "check ovn-controller; if this persists, set --no-shared-lookup or --mirror all";
         match lookup.state {
             State::Unavailable => report.warn(check, describe_lookup(lookup), advice),
             _ => report.ok(check, describe_lookup(lookup)),
@@ -141,7 +148,7 @@ fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSetti
         // is not a fault.
         report.ok(format!("healing on {bridge}"), healing.to_string());
     }
-    if other_mode.is_none() && !gate_differs {
+    if !mode_differs && !gate_differs {
         report.ok("agent", "it runs; see `neighsteer status`");
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     },
     cli::{
         args::agent::AgentSettings,
-        commands::{cleanup::report::LIST_NOT_OURS, plural::count},
+        commands::{cleanup::report::LIST_FOREIGN_ROWS_COMMAND, plural::count},
     },
     statics::{Masquerade, Owner, StaticRow},
 };
@@ -29,13 +29,14 @@ pub(super) async fn check(
     masquerade: &Masquerade,
 ) {
     let state = StateFile::open(&settings.state.state_dir);
-    let recorded = state.map(|state| state.static_ports()).unwrap_or_default();
+    let recorded_ports = state.map(|state| state.static_ports()).unwrap_or_default();
+    // For each bridge, whether OVN-Kubernetes' own steering feature gate is on.
     let gates = gates(connection, model).await;
     let survey = match Survey::read(
         connection,
         model.local_routers(),
         gates,
-        &recorded,
+        &recorded_ports,
         masquerade,
     )
     .await
@@ -43,27 +44,31 @@ pub(super) async fn check(
         Ok(survey) => survey,
         Err(error) => return report.warn(CHECK, chain(&error), "check the northbound database"),
     };
-    let is_orphan = |row: &&StaticRow| survey.gone.contains(&row.port);
-    let ours: Vec<_> = survey
+
+    // An orphan is a row whose router port has been deleted.
+    let is_orphan = |row: &&StaticRow| survey.deleted_ports.contains(&row.port);
+    let our_orphans: Vec<_> = survey
         .rows
         .iter()
         .filter(|row| row.owner != Owner::Foreign)
         .filter(is_orphan)
         .collect();
-    if let Some(found) = describe_orphans(&ours) {
+    if let Some(found) = describe_orphans(&our_orphans) {
         let advice = "run `neighsteer cleanup` while no agent runs, then start the agent again";
         report.error(CHECK, found, advice);
     }
-    let (orphaned, others): (Vec<_>, Vec<_>) = survey.unexplained().partition(is_orphan);
-    if let Some((found, first)) = describe_orphans(&orphaned).zip(orphaned.first()) {
-        let found = format!("{found}; nothing shows that neighsteer wrote them");
+    // Foreign rows are those that cannot be attributed to neighsteer.
+    let (foreign_orphans, foreign_rows): (Vec<_>, Vec<_>) =
+        survey.unexplained().partition(is_orphan);
+    if let Some((found, first)) = describe_orphans(&foreign_orphans).zip(foreign_orphans.first()) {
+        let found = format!("{found}; there is no evidence that neighsteer wrote them");
         report.error(CHECK, found, removal_advice(first));
     }
-    if let Some(first) = others.first() {
+    if let Some(first) = foreign_rows.first() {
         let found = format!(
             "this node's gateway routers have {} without neighsteer's mark, the first at {}: the agent \
              neither corrects nor deletes such rows",
-            count(others.len(), "row"),
+            count(foreign_rows.len(), "row"),
             first.port
         );
         let advice = format!(
@@ -88,5 +93,8 @@ fn describe_orphans(rows: &[&StaticRow]) -> Option<String> {
 
 fn removal_advice(first: &StaticRow) -> String {
     let command = first.removal_command();
-    format!("run `{command}` for that one; `{LIST_NOT_OURS}` prints the commands for all")
+    format!(
+        "run `{command}` for that one; `{LIST_FOREIGN_ROWS_COMMAND}` prints the commands \
+         for all rows"
+    )
 }

@@ -19,7 +19,7 @@ use crate::{
 
 /// Checks how full the kernel's neighbour tables are.
 pub(super) fn check_kernel(report: &mut Report) {
-    for table in kernel::listed_tables() {
+    for table in kernel::tables_from_netlink() {
         let check = format!("{} neighbour table", table.table.family);
         match table.finding() {
             Some(finding) => report.warn(check, &table, finding.diagnosis.advice),
@@ -32,12 +32,13 @@ pub(super) fn check_kernel(report: &mut Report) {
 pub(super) async fn check_bridges(report: &mut Report, connection: &Connection, model: &Model) {
     for group in &model.topology().groups {
         // An unresponsive ovs-vswitchd is reported by another check.
-        if let Ok(control) = UnixCtl::of_vswitchd(&connection.ovs_run_directory)
+        if let Ok(control) = UnixCtl::for_vswitchd(&connection.ovs_run_directory)
             && let Ok(stats) = control.call("fdb/stats-show", &[&*group.bridge]).await
             && let Some(fdb) = fdb_size(&stats)
         {
             let check = format!("FDB of {}", group.bridge);
-            let found = format!("{} of {} entries (mac-table-size)", fdb.entries, fdb.most);
+            let capacity = fdb.most;
+            let found = format!("{} of {capacity} entries (mac-table-size)", fdb.entries);
             if fdb.is_nearly_full() {
                 let advice = format!(
                     "raise other_config:mac-table-size of {}; `neighsteer incidents` names the \
@@ -60,20 +61,20 @@ async fn check_bindings(
     group: &BridgeGroup,
 ) {
     let check = format!("MAC bindings on {}", group.bridge);
-    let members = GroupMembers::of(group, Arc::default());
+    let members = GroupMembers::for_group(group, Arc::default());
     let table = match live::binding_rows(connection, model, [&members]).await {
-        Ok(rows) => BindingTable::of_rows(rows),
+        Ok(rows) => BindingTable::from_rows(rows),
         Err(error) => return report.warn(check, chain(&*error), "check the southbound database"),
     };
     let counts = RowCounts {
         by_port: table.rows_by_port(),
         is_partial: false,
     };
-    let warnings = BindingGrowth::of(group, model.rows()).warnings(group, &counts);
+    let warnings = BindingGrowth::detect(group, model.rows()).warnings(group, &counts);
     if warnings.is_empty() {
         let busiest = group
             .routers()
-            .map(|router| (counts.of(router), &router.name))
+            .map(|router| (counts.for_router(router), &router.name))
             .max()
             .filter(|(rows, _)| *rows > 0)
             .map(|(rows, name)| format!("; the router with the most rows is {name}: {rows}"));

@@ -15,6 +15,8 @@ use crate::{
     topology::BridgeGroup,
 };
 
+const OVNKUBE_COOKIE: &str = "0xdeff105";
+
 fn verdicts(report: &Report) -> Vec<(&str, Verdict)> {
     report
         .checks
@@ -45,15 +47,15 @@ fn flags_report(text: &str) -> Report {
 
 #[test]
 fn dpu_warns_about_ipv6_and_dpu_host_rejects_steering() {
-    let on = "--enable-network-segmentation --disable-udn-arp-ndp-flood";
-    let dpu = flags_report(&format!("--mode dpu {on}"));
+    let steering_flags = "--enable-network-segmentation --disable-udn-arp-ndp-flood";
+    let dpu = flags_report(&format!("--mode dpu {steering_flags}"));
     assert_eq!(
         verdicts(&dpu),
         [("gates", Verdict::Ok), ("mode", Verdict::Warning)]
     );
     assert!(dpu.checks[1].found.contains("has no IPv6 address"));
     assert!(!dpu.has_errors());
-    let host = flags_report(&format!("--mode dpu-host {on}"));
+    let host = flags_report(&format!("--mode dpu-host {steering_flags}"));
     assert!(host.has_errors());
     assert!(host.checks[0].found.contains("are on the DPU"));
     assert!(!flags_report("--mode dpu-host").has_errors());
@@ -65,8 +67,15 @@ fn group() -> BridgeGroup {
     node.topology().group("breth0").unwrap().clone()
 }
 
+/// Returns the steering flows as if the owner of `cookie` had installed them.
 fn flows_with_cookie(cookie: &str) -> Vec<InstalledFlow> {
-    let plan = plan(&group(), Gates::new(true, true).unwrap(), Install::Overlay);
+    let network_segmentation = true;
+    let disable_udn_arp_ndp_flood = true;
+    let plan = plan(
+        &group(),
+        Gates::new(network_segmentation, disable_udn_arp_ndp_flood).unwrap(),
+        Install::Overlay,
+    );
     let flows = plan.flows.iter().map(|flow| {
         let text = flow.to_string();
         let (_, rest) = text.split_once(", ").unwrap();
@@ -78,15 +87,23 @@ fn flows_with_cookie(cookie: &str) -> Vec<InstalledFlow> {
 #[test]
 fn steering_verdict_depends_on_flow_owner() {
     let ours = format!("{}", crate::plan::COOKIE);
-    let expected = |steering, is_running| Expected {
-        steering,
-        is_running,
+    let stopped_observer = ExpectedSteering {
+        steering: false,
+        is_running: false,
         install: Install::Overlay,
     };
-    let stopped_observer = expected(false, false);
-    let running_observer = expected(false, true);
-    let stopped_steerer = expected(true, false);
-    let running_steerer = expected(true, true);
+    let running_observer = ExpectedSteering {
+        is_running: true,
+        ..stopped_observer
+    };
+    let stopped_steerer = ExpectedSteering {
+        steering: true,
+        ..stopped_observer
+    };
+    let running_steerer = ExpectedSteering {
+        is_running: true,
+        ..stopped_steerer
+    };
     for (flows, expected, verdict) in [
         (Vec::new(), stopped_observer, Verdict::Ok),
         (Vec::new(), stopped_steerer, Verdict::Warning),
@@ -96,12 +113,12 @@ fn steering_verdict_depends_on_flow_owner() {
         (flows_with_cookie(&ours), stopped_steerer, Verdict::Error),
         (flows_with_cookie(&ours), stopped_observer, Verdict::Error),
         (
-            flows_with_cookie("0xdeff105"),
+            flows_with_cookie(OVNKUBE_COOKIE),
             running_steerer,
             Verdict::Warning,
         ),
         (
-            flows_with_cookie("0xdeff105"),
+            flows_with_cookie(OVNKUBE_COOKIE),
             stopped_observer,
             Verdict::Ok,
         ),
@@ -111,7 +128,8 @@ fn steering_verdict_depends_on_flow_owner() {
         assert_eq!(verdicts(&report), [("steering", verdict)], "{report:?}");
     }
     let mut report = Report::default();
-    let complete = Expected {
+    // With `--flows complete`, an observing agent's flows only fan out, so they need no mirror.
+    let complete = ExpectedSteering {
         install: Install::Complete,
         ..stopped_observer
     };
@@ -135,7 +153,7 @@ fn tcx_support_is_detected_from_kernel_release() {
         ),
         ("6.12.9", "6.12.9: TCX"),
         ("6.6-rc1", "6.6-rc1: TCX"),
-        ("", "its release is \"\""),
+        ("", "cannot parse the kernel release \"\""),
     ] {
         let mut report = Report::default();
         kernel::check_release(&mut report, release);

@@ -85,9 +85,8 @@ pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Re
     if args.bridge.is_none() && !args.diff {
         for (entry, group) in bridges.iter_mut().zip(groups) {
             match LookupFlows::planned(&switch, &model, &[group]).await {
-                Ok(lookup) => {
-                    entry.shared_lookup = Some(lookup).filter(|lookup| !lookup.is_empty())
-                }
+                Ok(lookup) if lookup.is_empty() => {}
+                Ok(lookup) => entry.shared_lookup = Some(lookup),
                 Err(error) => {
                     tracing::warn!(error = %chain(&*error), "the flows of the shared lookup are not shown")
                 }
@@ -103,18 +102,27 @@ async fn plan_bridges(
     compare: bool,
     dump_flows: impl AsyncFn(&str) -> Result<Vec<InstalledFlow>, SwitchError>,
 ) -> anyhow::Result<Vec<BridgeFlows>> {
+    // Plan as if steering were on.
+    let network_segmentation = true;
+    let disable_udn_arp_ndp_flood = true;
     let mut bridges = Vec::new();
     for group in groups {
-        let plan = plan(group, Gates::new(true, true)?, install);
+        let plan = plan(
+            group,
+            Gates::new(network_segmentation, disable_udn_arp_ndp_flood)?,
+            install,
+        );
         let installed = match dump_flows(&plan.bridge).await {
+            // Only a diff cannot do without the installed flows.
             Err(error) if !compare => {
                 tracing::warn!(%error, "the flows for service addresses are not shown");
                 Vec::new()
             }
-            installed => installed?,
+            result => result?,
         };
-        let plan = plan.beside(&ManagerSigns::of(&installed));
-        let flows = plan.service_flows(&installed).after(&plan.flows);
+        // Adapt the plan to ovnkube-node's installed flows, which also reveal service addresses.
+        let plan = plan.adapted_to(&ManagerSigns::from_flows(&installed));
+        let flows = plan.service_flows(&installed).appended_to(&plan.flows);
         bridges.push(BridgeFlows {
             changes: compare.then(|| diff(&flows, &installed)),
             bridge: plan.bridge,

@@ -1,4 +1,6 @@
 //! Prints or diffs the shared lookup flows on the integration bridge for `neighsteer flows`.
+//!
+//! These flows let a follower that has no `MAC_Binding` row use the source router's binding.
 
 use std::{collections::BTreeSet, io, sync::Arc};
 
@@ -8,7 +10,7 @@ use serde::Serialize;
 
 use crate::{
     agent::{
-        bindings::shared_lookup::installed::Parts, model::Model,
+        bindings::shared_lookup::installed::FlowsAndMeters, model::Model,
         monitor::switch::integration_bridge,
     },
     cli::{
@@ -43,7 +45,7 @@ impl LookupFlows {
         Ok(Self::new(bridge, planned))
     }
 
-    fn new(bridge: Arc<str>, parts: Parts) -> Self {
+    fn new(bridge: Arc<str>, parts: FlowsAndMeters) -> Self {
         Self {
             bridge,
             flows: parts.flows,
@@ -95,8 +97,10 @@ pub(super) async fn show(
     let mut planned = plan(switch, model, &select_groups(model.topology(), None)?).await?;
     let mut changes = None;
     if compare {
-        let installed = Parts::installed(switch, &bridge).await?;
-        planned.add_exceptions_of(&installed);
+        let installed = FlowsAndMeters::installed(switch, &bridge).await?;
+        // Only the agent can plan the flows that override a source's MAC, so accept those as
+        // installed.
+        planned.copy_exceptions_from(&installed);
         changes = Some(FlowChanges {
             delete: installed.without(&planned).flows,
             add: planned.without(&installed).flows,
@@ -112,17 +116,21 @@ pub(super) async fn show(
     Ok(Finding::if_any(differs))
 }
 
-async fn plan(switch: &Switch, model: &Model, groups: &[&BridgeGroup]) -> anyhow::Result<Parts> {
+async fn plan(
+    switch: &Switch,
+    model: &Model,
+    groups: &[&BridgeGroup],
+) -> anyhow::Result<FlowsAndMeters> {
     let with_followers = groups
         .iter()
         .copied()
         .filter(|group| !group.followers.is_empty());
     let groups = shared_lookup::groups(with_followers, model.rows());
     if groups.is_empty() {
-        return Ok(Parts::default());
+        return Ok(FlowsAndMeters::default());
     }
     let bridge = integration_bridge(model.rows());
-    Parts::planned(switch, &bridge, &groups)
+    FlowsAndMeters::planned(switch, &bridge, &groups)
         .await
         .with_context(|| format!("cannot plan the shared lookup on {bridge}"))
 }

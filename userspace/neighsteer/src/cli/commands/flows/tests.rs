@@ -29,6 +29,7 @@ async fn run_flows(compare: bool, format: Format, installed: &str) -> (bool, Str
     (differs, String::from_utf8(bytes).unwrap())
 }
 
+/// The text output is valid input for `ovs-ofctl add-flows`.
 #[tokio::test]
 async fn flows_are_shown_as_a_file_that_ovs_ofctl_takes() {
     let (differs, text) = list_flows(Format::Text, "").await;
@@ -42,6 +43,7 @@ async fn flows_are_shown_as_json() {
     insta::assert_snapshot!(text);
 }
 
+/// The diff marks missing flows with `+`, unwanted ones with `-` and another program's with `!`.
 #[tokio::test]
 async fn a_difference_names_what_is_missing_what_is_to_go_and_what_another_has() {
     let (_, desired) = list_flows(Format::Text, "").await;

@@ -13,6 +13,7 @@ use neighsteer_ovn::{
     shared_lookup::{self, State},
 };
 
+use self::summary::Verbosity;
 use super::plural::count;
 use crate::{
     agent::{
@@ -68,6 +69,7 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
             .await
             .unwrap_or_default();
     }
+    // While ovnkube-node is starting, faults appear among the `not_seen` notes, not as incidents.
     let startup_faults: Vec<_> = incidents
         .not_seen
         .values()
@@ -75,7 +77,12 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
         .map(|note| &**note)
         .collect();
     output.report(&status, |output| {
-        output.lines("", summary::lines(&status, &startup_faults, args.details))?;
+        let verbosity = if args.details {
+            Verbosity::Detailed
+        } else {
+            Verbosity::Brief
+        };
+        output.lines("", summary::lines(&status, &startup_faults, verbosity))?;
         if args.details {
             print_details(&status, output)?;
         }
@@ -92,7 +99,7 @@ pub(super) fn activity(status: &AgentStatus) -> String {
     let bridges = &status.steering;
     let is_steered_by_others =
         !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down);
-    let is_waiting = bridges.iter().any(|bridge| bridge.waits_for_manager);
+    let awaits_ovnkube = bridges.iter().any(|bridge| bridge.waits_for_manager);
     let lost_port = status
         .incidents
         .iter()
@@ -102,22 +109,29 @@ pub(super) fn activity(status: &AgentStatus) -> String {
         .values()
         .any(|bridge| bridge.state == healing::State::Active);
 
-    let phrase = match (status.steering_gate, status.paused) {
-        (false, true) => "observing, and paused until `neighsteer resume`",
-        (true, true) => "paused until `neighsteer resume`",
-        (true, false) if status.groups.is_empty() => match lost_port {
+    let phrase = if status.paused && status.steering_gate {
+        "paused until `neighsteer resume`"
+    } else if status.paused {
+        "observing, and paused until `neighsteer resume`"
+    } else if status.steering_gate && status.groups.is_empty() {
+        match lost_port {
             Some(incident) => return format!("not steering: {}", incident.issue.what),
             None => "idle: there is nothing to steer",
-        },
-        (_, false) if is_steered_by_others && is_healing => {
-            "healing: another program steers every bridge"
         }
-        (_, false) if is_steered_by_others => "observing: another program steers every bridge",
-        (false, false) if is_healing => "healing, without steering",
-        (false, false) => "observing",
-        (true, false) if is_waiting => "waiting for the flows of ovnkube-node",
-        (true, false) if !status.settled => "steering, but a bridge has not converged yet",
-        (true, false) => "steering and mirroring",
+    } else if is_steered_by_others && is_healing {
+        "healing: another program steers every bridge"
+    } else if is_steered_by_others {
+        "observing: another program steers every bridge"
+    } else if !status.steering_gate && is_healing {
+        "healing, without steering"
+    } else if !status.steering_gate {
+        "observing"
+    } else if awaits_ovnkube {
+        "waiting for the flows of ovnkube-node"
+    } else if !status.settled {
+        "steering, but a bridge has not converged yet"
+    } else {
+        "steering and mirroring"
     };
     phrase.to_owned()
 }
@@ -136,11 +150,13 @@ fn print_details(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()
         )?;
     }
     output.lines("", status.datapath.iter().filter_map(datapath_line))?;
-    let lasting = status.lasting_flows.as_ref();
+    // Lasting flows are those that survive ovnkube-node's periodic `replace-flows`.
+    let lasting_by_bridge = status.lasting_flows.as_ref();
     for steering in &status.steering {
+        let lasting = lasting_by_bridge.and_then(|bridges| bridges.get(&*steering.bridge));
         output.lines(
             &format!("steering {}: ", steering.bridge),
-            steering_lines(steering, lasting.and_then(|all| all.get(&*steering.bridge))),
+            steering_lines(steering, lasting),
         )?;
     }
     for (bridge, mirror) in &status.mirror {
@@ -181,20 +197,22 @@ fn heading(status: &AgentStatus) -> String {
 /// Describes an interface's eBPF program. Returns `None` if attaching failed, since that is
 /// reported as a problem instead.
 fn datapath_line(datapath: &DatapathStatus) -> Option<String> {
-    let invalid = match datapath.validate {
+    let validation = match datapath.validate {
         "off" => "NDP is not validated".to_owned(),
         "count" => "invalid NDP is counted".to_owned(),
         "drop" => "invalid NDP is dropped".to_owned(),
         other => format!("--validate is {other}"),
     };
     let state = match datapath.mode {
-        Some(mode) => format!("the eBPF program is attached with {mode}; {invalid}"),
+        Some(mode) => format!("the eBPF program is attached with {mode}; {validation}"),
         None if datapath.error.is_some() => return None,
         None => "the eBPF program is not attached yet".to_owned(),
     };
     Some(format!("datapath {}: {state}", datapath.interface))
 }
 
+/// Describes our flows on one bridge. `lasting` says whether they survive ovnkube-node's periodic
+/// `replace-flows`.
 fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<String> {
     let mut lines = vec![match (steering.flows, steering.no_flood_ports) {
         (0, 0) => "the agent has no flows on this bridge".to_owned(),
@@ -205,7 +223,7 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
         ),
     }];
 
-    let verdict = match lasting {
+    let lasting_note = match lasting {
         Some(Lasting::Yes) => Some("no other program has removed these flows in the past minute"),
         Some(Lasting::No) => Some(
             "the flows do not last: some were removed in the past minute, and steering has a \
@@ -214,7 +232,10 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
         Some(Lasting::Off) => Some("lasting flows are off"),
         Some(Lasting::Unknown) | None => None,
     };
-    lines.extend(verdict.map(str::to_owned));
+    if let Some(note) = lasting_note {
+        lines.push(note.to_owned());
+    }
+
     match (
         steering.service_addresses,
         steering.service_addresses_over_max,
@@ -292,16 +313,20 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
     if let Some(lag_ms) = mirror.lag_ms {
         lines.push(format!("the followers' rows lag by {lag_ms} ms"));
     }
-    if let Some(median) = mirror.counters.answer.percentile(50)
-        && let Some(p99) = mirror.counters.answer.percentile(99)
+    let latency = &mirror.counters.answer;
+    if let Some(median) = latency.percentile(50)
+        && let Some(p99) = latency.percentile(99)
     {
         lines.push(format!(
             "from a request to its row: median at most {median} ms, p99 at most {p99} ms"
         ));
     }
-    for moving in &mirror.moving {
-        let [first, second] = moving.macs;
-        lines.push(format!("{} moves between {first} and {second}", moving.ip));
+    for flapping in &mirror.moving {
+        let [first, second] = flapping.macs;
+        lines.push(format!(
+            "{} moves between {first} and {second}",
+            flapping.ip
+        ));
     }
     lines
 }
@@ -325,6 +350,9 @@ mod tests {
 
     use super::*;
     use crate::cli::output::tests::printed;
+
+    const GATE_ON: bool = true;
+    const GATE_OFF: bool = false;
 
     pub(super) fn problems(status: &AgentStatus) -> Vec<String> {
         super::problems(status)
@@ -363,7 +391,7 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
         for state in ["active", "starting", "off", "unavailable"] {
             let lookup = json!({ "state": state, "reason": "no table" });
             let status = parse_status(json!({ "shared_lookup": { "br-ex": lookup } }));
-            let text = summary::lines(&status, &[], true).join("\n")
+            let text = summary::lines(&status, &[], Verbosity::Detailed).join("\n")
                 + &printed(|output| print_details(&status, output));
             assert!(text.contains("no table"), "{text}");
             for phrase in ["warning: ", "may wait a second"] {
@@ -381,10 +409,12 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
                 "steering_gate": steering_gate, "paused": paused, "groups": groups, "settled": true,
             })))
         };
-        assert!(activity_with(false, true).contains("paused"));
-        assert!(activity_with(true, true).contains("paused"));
-        assert_eq!(activity_with(false, false), "observing");
-        assert_eq!(activity_with(true, false), "steering and mirroring");
+        let paused = |steering_gate| activity_with(steering_gate, true);
+        let unpaused = |steering_gate| activity_with(steering_gate, false);
+        assert!(paused(GATE_OFF).contains("paused"));
+        assert!(paused(GATE_ON).contains("paused"));
+        assert_eq!(unpaused(GATE_OFF), "observing");
+        assert_eq!(unpaused(GATE_ON), "steering and mirroring");
     }
 
     #[test]
@@ -392,11 +422,14 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
         let status = |gate, groups: &[Value]| {
             parse_status(json!({ "steering_gate": gate, "groups": groups }))
         };
-        assert_eq!(problems(&status(false, &[])), Vec::<String>::new());
-        assert_eq!(problems(&status(true, &[json!({})])), Vec::<String>::new());
-        assert!(problems(&status(true, &[]))[0].contains("no bridge is steered"));
+        assert_eq!(problems(&status(GATE_OFF, &[])), Vec::<String>::new());
         assert_eq!(
-            activity(&status(true, &[])),
+            problems(&status(GATE_ON, &[json!({})])),
+            Vec::<String>::new()
+        );
+        assert!(problems(&status(GATE_ON, &[]))[0].contains("no bridge is steered"));
+        assert_eq!(
+            activity(&status(GATE_ON, &[])),
             "idle: there is nothing to steer"
         );
     }
@@ -408,6 +441,7 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
                 json!({ "settled": true, "mirror": { "br-ex": mirror } }),
             ))
         };
+        // Older agents report no `mode`, so the problem is inferred from their other fields.
         let fine = json!({ "recipients": "askers" });
         assert_eq!(problems_with(fine), Vec::<String>::new());
         assert_eq!(problems_with(json!({ "pinned": 0 })), Vec::<String>::new());

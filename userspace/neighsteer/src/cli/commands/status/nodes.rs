@@ -35,20 +35,21 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
             "nodes: --nodes is not set; static bindings of an earlier run stay (--keep-rows)"
                 .to_owned()
         }
+        // The agent is not deleting static bindings and owns none, so there is nothing to report.
         None if !nodes.withdraws && rows.ours == 0 => return Vec::new(),
         None => {
             "nodes: --nodes is not set, so static bindings of an earlier run are deleted".to_owned()
         }
     };
-    let strategy_line = match (status.should_steer(), nodes.keep_rows) {
-        (false, true) => {
-            Some("node IPs: static bindings stay as they are (--keep-rows)".to_owned())
-        }
-        (false, false) => Some("node IPs: no bindings, since steering is off or paused".to_owned()),
-        (true, _) => nodes
+    let strategy_line = if status.should_steer() {
+        nodes
             .strategy
             .zip(nodes.why.as_ref())
-            .map(|(strategy, why)| describe_strategy(strategy, why)),
+            .map(|(strategy, why)| describe_strategy(strategy, why))
+    } else if nodes.keep_rows {
+        Some("node IPs: static bindings stay as they are (--keep-rows)".to_owned())
+    } else {
+        Some("node IPs: no bindings, since steering is off or paused".to_owned())
     };
     let rows_line = format!(
         "static bindings: neighsteer owns {} of {}; {} since startup",

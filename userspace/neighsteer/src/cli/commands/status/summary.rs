@@ -1,5 +1,8 @@
 //! Formats the summary at the top of `neighsteer status`: the node's overall health, followed by
 //! any problems and how to fix them.
+//!
+//! A bridge's "verdict" says whether it needs steering: `Yes`, `No`, or already `Steered`. The
+//! agent reports it as a [`Need`], along with its reasons and the recommended next [`Step`].
 
 use neighsteer_contract::need::{Answer, Need, Step};
 use neighsteer_ovn::shared_lookup::State;
@@ -17,13 +20,21 @@ use crate::{
 /// Maximum number of incidents to list without `--details`.
 const MAX_INCIDENTS: usize = 4;
 
+/// Whether `--details` was given.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verbosity {
+    Brief,
+    Detailed,
+}
+
 /// Formats the summary. `startup_faults` are faults that have not been raised as incidents yet
 /// because ovnkube-node is still starting.
 pub(super) fn lines(
     status: &AgentStatus,
     startup_faults: &[&str],
-    show_details: bool,
+    verbosity: Verbosity,
 ) -> Vec<String> {
+    let show_details = verbosity == Verbosity::Detailed;
     let faults = faults(status, show_details);
     let mut warnings = warnings(status);
     warnings.extend(
@@ -48,9 +59,11 @@ pub(super) fn lines(
     lines.extend(faults);
     lines.extend(warnings);
     for (bridge, need) in status.need.iter().flatten() {
-        if need.answer != Answer::Yes && !(hides_steered && need.answer == Answer::Steered) {
+        let is_listed_as_warning = need.answer == Answer::Yes;
+        let is_hidden = hides_steered && need.answer == Answer::Steered;
+        if !is_listed_as_warning && !is_hidden {
             lines.push(format!("verdict: {bridge} {}", need.summary));
-            lines.extend(explanation(status, bridge, need, show_details));
+            lines.extend(explanation(status, bridge, need, verbosity));
         }
     }
     for group in &status.groups {
@@ -132,7 +145,7 @@ fn warnings(status: &AgentStatus) -> Vec<String> {
     for (bridge, need) in status.need.iter().flatten() {
         if need.answer == Answer::Yes {
             lines.push(format!("warning: {bridge} {}", need.summary));
-            lines.extend(explanation(status, bridge, need, true));
+            lines.extend(explanation(status, bridge, need, Verbosity::Detailed));
         }
     }
     for (bridge, cost) in status.resubmits.iter().flatten() {
@@ -179,17 +192,17 @@ fn warnings(status: &AgentStatus) -> Vec<String> {
     lines
 }
 
-/// Formats the reasons for a verdict and the recommended next step. The last reason is the one
-/// about resubmits.
+/// Formats the reasons for a verdict and the recommended next step. Brief output omits all reasons
+/// for `Steered`, and the last one (the resubmit count) for `No`.
 fn explanation(
     status: &AgentStatus,
     bridge: &str,
     need: &Need<String>,
-    show_all_reasons: bool,
+    verbosity: Verbosity,
 ) -> Vec<String> {
     let max_listed = match need.answer {
-        Answer::Steered if !show_all_reasons => 0,
-        Answer::No if !show_all_reasons => need.reasons.len().saturating_sub(1),
+        Answer::Steered if verbosity == Verbosity::Brief => 0,
+        Answer::No if verbosity == Verbosity::Brief => need.reasons.len().saturating_sub(1),
         _ => usize::MAX,
     };
     let mut lines: Vec<_> = need
@@ -219,17 +232,17 @@ fn explanation(
 mod tests {
     use serde_json::json;
 
-    use super::{super::tests::parse_status, lines};
+    use super::{super::tests::parse_status, Verbosity, lines};
 
     #[test]
     fn healthy_node_prints_three_lines() {
         let status = parse_status(json!({
             "version": "1.0.0", "node": "a", "pid": 7, "steering_gate": true, "settled": true,
             "groups": [{ "bridge": "br-ex", "followers": ["GR_blue"], "external_ingress_ports": ["eth1"] }],
-            "need": { "br-ex": { "answer": "steered", "summary": "is steered", "reasons": ["a figure"] } },
+            "need": { "br-ex": { "answer": "steered", "summary": "is steered", "reasons": ["some reason"] } },
         }));
         assert_eq!(
-            lines(&status, &[], false),
+            lines(&status, &[], Verbosity::Brief),
             [
                 "OK: agent 1.0.0 on a (pid 7) is steering and mirroring",
                 "verdict: br-ex is steered",
@@ -244,8 +257,16 @@ mod tests {
             "need": { "br-ex": { "answer": "steered", "summary": "is steered" } },
             "incidents": [{}],
         }));
-        assert!(!lines(&status, &[], false).concat().contains("is steered"));
-        assert!(lines(&status, &[], true).concat().contains("is steered"));
+        assert!(
+            !lines(&status, &[], Verbosity::Brief)
+                .concat()
+                .contains("is steered")
+        );
+        assert!(
+            lines(&status, &[], Verbosity::Detailed)
+                .concat()
+                .contains("is steered")
+        );
     }
 
     #[test]
@@ -256,7 +277,9 @@ mod tests {
                 "healing": { "br-ex": { "state": state } },
             }));
             assert_eq!(
-                lines(&status, &[], false).concat().contains("--heal"),
+                lines(&status, &[], Verbosity::Brief)
+                    .concat()
+                    .contains("--heal"),
                 has_advice
             );
         }
@@ -264,11 +287,20 @@ mod tests {
 
     #[test]
     fn summary_escalates_and_fits_on_one_screen() {
-        assert!(lines(&parse_status(json!({})), &["a start"], false)[0].starts_with("WARNING: "));
+        assert!(
+            lines(
+                &parse_status(json!({})),
+                &["startup fault"],
+                Verbosity::Brief
+            )[0]
+            .starts_with("WARNING: ")
+        );
         let mut status = json!({ "need": { "br-ex": { "answer": "yes" } } });
-        assert!(lines(&parse_status(status.clone()), &[], false)[0].starts_with("WARNING: "));
+        assert!(
+            lines(&parse_status(status.clone()), &[], Verbosity::Brief)[0].starts_with("WARNING: ")
+        );
         status["incidents"] = vec![json!({}); 50].into();
-        let lines = lines(&parse_status(status), &[], false);
+        let lines = lines(&parse_status(status), &[], Verbosity::Brief);
         assert!(lines[0].starts_with("NOT OK: ") && lines[1].starts_with("incident: "));
         assert!(lines.len() < 24, "{lines:?}");
     }

@@ -99,30 +99,31 @@ fn print(topology: &Topology, output: &mut Output<'_>) -> io::Result<()> {
             output.lines("uplink ", [group.describe_uplink()])?;
             output.lines("not counted: ", &path.not_counted)?;
         }
+        let numeric_columns = [1];
         output.table(
             "role|ofport|port or router|network",
             member_rows(group),
-            [1],
+            numeric_columns,
         )?;
     }
     if !topology.skipped.is_empty() {
         writeln!(output)?;
-        output.table("left out|why", left_out(&topology.skipped), [])?;
+        output.table("left out|why", skipped_rows(&topology.skipped), [])?;
     }
     Ok(())
 }
 
 /// Builds a `[name, reason]` row for each skipped router, port, bridge or setting. Remote routers
 /// are collapsed into one row per chassis, since a large zone has many of them.
-fn left_out(skipped: &[Skipped]) -> Vec<[String; 2]> {
+fn skipped_rows(skipped: &[Skipped]) -> Vec<[String; 2]> {
     let mut lines = Vec::new();
     let mut routers_by_chassis: BTreeMap<&str, usize> = BTreeMap::new();
-    for left_out in skipped {
-        match &left_out.reason {
+    for entry in skipped {
+        match &entry.reason {
             SkipReason::OtherChassis(chassis) => {
                 *routers_by_chassis.entry(chassis).or_default() += 1
             }
-            reason => lines.push([left_out.object.to_string(), reason.to_string()]),
+            reason => lines.push([entry.object.to_string(), reason.to_string()]),
         }
     }
     lines.extend(routers_by_chassis.into_iter().map(|(chassis, routers)| {
@@ -148,7 +149,7 @@ fn heading(group: &BridgeGroup) -> String {
         (false, false) => "no address",
     };
     let addresses = group.node_addresses.iter().map(ToString::to_string);
-    let other = match group.other_mac {
+    let local_port_mac = match group.other_mac {
         Some(mac) => format!(" (its own port: {mac})"),
         None => String::new(),
     };
@@ -158,7 +159,7 @@ fn heading(group: &BridgeGroup) -> String {
         ""
     };
     format!(
-        "bridge {} ({datapath}{role}): address {}{other}, {vlan}, {families}, node {}",
+        "bridge {} ({datapath}{role}): address {}{local_port_mac}, {vlan}, {families}, node {}",
         group.bridge,
         group.bridge_mac,
         addresses.collect::<Vec<_>>().join(" ")
@@ -171,31 +172,31 @@ fn member_rows(group: &BridgeGroup) -> Vec<[String; 4]> {
     let row = |role: &str, ofport: OfPort, name: &str, network: &str| {
         [role, &ofport.to_string(), name, network].map(str::to_owned)
     };
-    let port = |role, port: &IngressPort| row(role, port.ofport, &port.name, "-");
-    let router = |role, router: &GatewayRouter| {
+    let port_row = |role, port: &IngressPort| row(role, port.ofport, &port.name, "-");
+    let router_row = |role, router: &GatewayRouter| {
         let network = neighsteer_ovn::gateway::network_name(router.network.as_deref());
         row(role, router.ofport, &router.name, &network)
     };
     let mut rows: Vec<_> = group
         .ingress_ports()
         .filter(|uplink| !group.secondary.contains(uplink))
-        .map(|uplink| port("uplink", uplink))
+        .map(|uplink| port_row("uplink", uplink))
         .collect();
     rows.extend(
         group
             .secondary
             .iter()
-            .map(|secondary| port("secondary", secondary)),
+            .map(|secondary| port_row("secondary", secondary)),
     );
     if let HostEndpoint::Representor { name, ofport } = &group.host {
         rows.push(row("host", *ofport, name, "-"));
     }
-    rows.push(router("source", &group.source));
+    rows.push(router_row("source", &group.source));
     rows.extend(
         group
             .followers
             .iter()
-            .map(|follower| router("follower", follower)),
+            .map(|follower| router_row("follower", follower)),
     );
     rows
 }

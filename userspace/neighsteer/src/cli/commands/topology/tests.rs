@@ -14,10 +14,10 @@ fn topology() -> Topology {
         Network::user_defined("blue", 3),
         green,
     ]);
-    node.secondary_localnet("office", "breth0", Some(7));
-    node.bridge("br-up", "ens7", &[]);
-    node.map("net-br-up", "br-up");
-    node.network(&Network::user_defined("coral", 6).on_uplink("br-up"));
+    node.add_secondary_localnet("office", "breth0", Some(7));
+    node.add_bridge("br-up", "ens7", &[]);
+    node.add_bridge_mapping("net-br-up", "br-up");
+    node.add_network(&Network::user_defined("coral", 6).on_uplink("br-up"));
     node.topology()
 }
 
@@ -34,7 +34,7 @@ fn remote_routers_are_grouped_by_chassis() {
     };
     let remote_router =
         |name: &str, chassis: &str| skipped(name, SkipReason::OtherChassis(chassis.into()));
-    let lines = left_out(&[
+    let lines = skipped_rows(&[
         remote_router("GR_node3", "node3"),
         remote_router("GR_node2", "node2"),
         skipped("GR_blue", SkipReason::Other("why".to_owned())),

@@ -13,9 +13,9 @@ use anyhow::{Context as _, ensure};
 use crate::{
     cli::{
         capture::read::{self, Capture},
-        output::terminal::say,
+        output::terminal::print_to_stderr,
     },
-    frames::{Message, Neighbour},
+    frames::{Message, NeighbourMessage},
     ids::Mac,
     topology::BridgeGroup,
 };
@@ -115,6 +115,7 @@ impl FrameArgs {
         }
         let input: Box<dyn Read> = match &self.hex {
             Some(hex) => {
+                // Check only the first character. The capture parser reports any later error.
                 let non_hex = hex
                     .trim_start()
                     .chars()
@@ -140,7 +141,7 @@ impl FrameArgs {
                  on the uplink instead"
             );
             if frame.is_cut {
-                say(&format!(
+                print_to_stderr(&format!(
                     "warning: the capture has only the first {length} bytes of frame {index}, \
                      and only these are traced"
                 ));
@@ -160,24 +161,24 @@ impl FrameArgs {
 
     /// Builds the frame described by the flags. `group` supplies the destination MAC, as well as
     /// the default destination IP and VLAN.
-    pub(super) fn message_to(&self, group: &BridgeGroup) -> anyhow::Result<Vec<u8>> {
+    pub(super) fn build_frame(&self, group: &BridgeGroup) -> anyhow::Result<Vec<u8>> {
         let (message, from) = self
             .message()
             .zip(self.from)
             .context("there is no message")?;
         let is_ipv4 = matches!(message, Message::ArpReply | Message::ArpRequest);
         let mut addresses = group.node_addresses.iter().copied();
-        let to = match self.to {
+        let destination_ip = match self.to {
             None if message == Message::RouterAdvertisement => Some(IpAddr::V6(ALL_NODES)),
             None => addresses.find(|address| address.is_ipv4() == is_ipv4),
-            to => to,
+            Some(ip) => Some(ip),
         };
-        let frame = Neighbour {
+        let frame = NeighbourMessage {
             message,
             mac: from.mac,
             ip: from.ip,
             node_mac: group.bridge_mac,
-            to: to.with_context(|| {
+            to: destination_ip.with_context(|| {
                 let family = if is_ipv4 { "IPv4" } else { "IPv6" };
                 let bridge = &group.bridge;
                 format!("the node has no {family} address on bridge {bridge}: use --to")

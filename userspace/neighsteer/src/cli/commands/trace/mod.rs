@@ -80,11 +80,12 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
     };
     let frames = match frames {
         Some(frames) => frames,
-        None => vec![args.frame.message_to(group)?],
+        None => vec![args.frame.build_frame(group)?],
     };
 
     let switch = Switch::new(&connection.ovs_run_directory);
     let mut control = live::control(&connection).await?;
+    // Read the bridge's installed flows and its ports.
     let observed = observe(group, model.rows(), &switch, &mut control).await?;
     let in_port = match &args.in_port {
         None => Port::Number(group.uplink.ofport),
@@ -117,8 +118,9 @@ async fn trace(
     control: &mut UnixCtlSession,
 ) -> anyhow::Result<Report> {
     let verdict = classify(&Bytes::from(frame), Some(&group.policy()));
-    let fields = Fields::of(frame);
+    let fields = Fields::from_frame(frame);
     let names = &observed.names;
+    // Run `ofproto/trace`, and find the routers that receive the frame.
     let (translation, deliveries) =
         translate(group, names, in_port, &fields, datapath, control).await?;
     let traced_frame = TracedFrame {
@@ -131,8 +133,9 @@ async fn trace(
     Ok(Report {
         bridge: group.bridge.clone(),
         in_port: names.name(in_port),
+        // Always null in JSON; kept for compatibility.
         mark: (),
-        unsaid: fields.unsaid.iter().map(ToString::to_string).collect(),
+        untraced_parts: fields.unsaid.iter().map(ToString::to_string).collect(),
         frame: hex(frame),
         classifier: verdict.into(),
         disagreements: disagreements(traced_frame, &translation, &deliveries),

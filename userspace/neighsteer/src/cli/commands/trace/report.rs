@@ -9,10 +9,9 @@ use crate::{
     audit::{Delivery, Disagreement, RESUBMIT_LIMIT, Step, Translation, Visit},
     cli::{commands::classify::Classified, output::print::Output},
     openflow::Cookie,
-    plan::COOKIE,
 };
 
-/// The tables that hold our learnt flows and leases.
+/// The tables that hold the flows created by our `learn` actions.
 const OUR_TABLES: RangeInclusive<u8> = 52..=60;
 
 /// The result of tracing one frame, as serialised by `--output json`.
@@ -25,7 +24,8 @@ pub(super) struct Report {
     /// The frame, in hex.
     pub(super) frame: String,
     /// The parts of the frame that have no OpenFlow field, and so were not traced.
-    pub(super) unsaid: Vec<String>,
+    #[serde(rename = "unsaid")]
+    pub(super) untraced_parts: Vec<String>,
     pub(super) classifier: Classified,
     /// Ways in which the flows contradict the classifier's decision.
     pub(super) disagreements: Vec<Disagreement>,
@@ -37,13 +37,14 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn print(&self, show_all_bridges: bool, output: &mut Output<'_>) -> io::Result<()> {
+        // Two hex digits per byte.
         let bytes = self.frame.len() / 2;
         let bridge = &self.bridge;
         let port = &self.in_port;
         let mut line = |title: &str, text: &str| writeln!(output, "{title:<12}{text}");
         line("frame", &format!("{bytes} bytes into {bridge} by {port}"))?;
-        if !self.unsaid.is_empty() {
-            line("not traced", &self.unsaid.join("; "))?;
+        if !self.untraced_parts.is_empty() {
+            line("not traced", &self.untraced_parts.join("; "))?;
         }
         let Classified { kind, decision, .. } = self.classifier;
         let notes = match self.classifier.notes.as_slice() {
@@ -53,13 +54,15 @@ impl Report {
         line("classifier", &format!("{kind}: {decision}{notes}"))?;
 
         let translation = &self.translation;
-        let first = translation
+        // A visit is one pass through a bridge, and a step is one table lookup in it.
+        let first_step = translation
             .visits
             .first()
             .and_then(|visit| visit.steps.first());
         let first_flow =
-            first.map_or_else(|| "no flow table was consulted".to_owned(), summarise_step);
+            first_step.map_or_else(|| "no flow table was consulted".to_owned(), summarise_step);
         line("flow table", &first_flow)?;
+        // The resolver is the agent, which receives a router's request as a packet-in.
         if translation.ends_at_resolver() {
             line(
                 "packet-in",
@@ -69,10 +72,13 @@ impl Report {
         for disagreement in &self.disagreements {
             line("DISAGREE", &disagreement.to_string())?;
         }
-        let lookups = translation.lookups;
+        let resubmits = translation.lookups;
         let is_over = translation.over_limit;
         let over = if is_over { ": over the limit" } else { "" };
-        line("resubmits", &format!("{lookups} of {RESUBMIT_LIMIT}{over}"))?;
+        line(
+            "resubmits",
+            &format!("{resubmits} of {RESUBMIT_LIMIT}{over}"),
+        )?;
         for failure in &translation.failures {
             line("failed", failure)?;
         }
@@ -103,10 +109,10 @@ impl Report {
             let learns = if delivery.learns { ", learns" } else { "" };
             let cut_off = if delivery.cut_off { ", cut off" } else { "" };
             let port = &delivery.port;
-            let lookups = delivery.lookups;
+            let resubmits = delivery.lookups;
             writeln!(
                 output,
-                "  {router}: by {port}, {lookups} resubmits{learns}{cut_off}"
+                "  {router}: by {port}, {resubmits} resubmits{learns}{cut_off}"
             )?;
         }
 
@@ -130,6 +136,7 @@ fn summarise_step(step: &Step) -> String {
     }
 }
 
+/// Prints the flows that the frame matched during one pass through a bridge.
 fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
     let indent = "  ".repeat(visit.depth + 1);
     let via = visit
@@ -167,12 +174,7 @@ fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
 }
 
 fn format_cookie(cookie: Cookie) -> String {
-    // Leases, learnt flows and redirects share the upper half of the cookie.
-    let ours = if cookie.0 >> 32 == COOKIE.0 >> 32 {
-        " (ours)"
-    } else {
-        ""
-    };
+    let ours = if cookie.is_own() { " (ours)" } else { "" };
     format!("{cookie}{ours}")
 }
 

@@ -9,11 +9,15 @@ use crate::{
     fixtures::{Network, Node},
 };
 
+const ALL_BRIDGES: bool = true;
+const FIRST_BRIDGE_ONLY: bool = false;
+
 fn group() -> BridgeGroup {
     let node = Node::new(&[Network::default_network(), Network::user_defined("blue", 3)]);
     node.topology().group("breth0").unwrap().clone()
 }
 
+/// Builds the report for a frame, using recorded `ofproto/trace` output instead of a switch.
 fn report(bytes: &[u8]) -> Report {
     let group = group();
     let verdict = classify(&Bytes::from(bytes), Some(&group.policy()));
@@ -22,6 +26,7 @@ fn report(bytes: &[u8]) -> Report {
     ));
     let names = PortNames::default();
     let mut seen_by = deliveries(&group, &names, &translation);
+    // Attribute the recorded deliveries to this group's routers, starting with the source.
     for (delivery, router) in seen_by
         .iter_mut()
         .zip(std::iter::once(&group.source).chain(&group.followers))
@@ -41,7 +46,7 @@ fn report(bytes: &[u8]) -> Report {
         bridge: group.bridge.clone(),
         in_port: group.uplink.name.clone(),
         mark: (),
-        unsaid: Fields::of(bytes)
+        untraced_parts: Fields::from_frame(bytes)
             .unsaid
             .iter()
             .map(ToString::to_string)
@@ -54,38 +59,40 @@ fn report(bytes: &[u8]) -> Report {
     }
 }
 
-fn reply() -> Vec<u8> {
+fn arp_reply() -> Vec<u8> {
     let args = FrameArgs {
         arp_reply: true,
         from: "172.18.0.99/02:42:ac:12:00:63".parse().ok(),
         ..FrameArgs::default()
     };
-    args.message_to(&group()).unwrap()
+    args.build_frame(&group()).unwrap()
 }
 
+/// The text shows the classifier's decision, the matched flows and the receiving routers.
 #[test]
 fn the_decision_is_shown_beside_the_flows_and_who_sees_the_frame() {
-    let report = report(&reply());
-    insta::assert_snapshot!(printed(|output| report.print(false, output)));
+    let report = report(&arp_reply());
+    insta::assert_snapshot!(printed(|output| report.print(FIRST_BRIDGE_ONLY, output)));
 }
 
 #[test]
 fn untraced_bytes_are_reported() {
-    let padded = [reply(), vec![0; 18]].concat();
-    let text = printed(|output| report(&padded).print(false, output));
+    let padded = [arp_reply(), vec![0; 18]].concat();
+    let text = printed(|output| report(&padded).print(FIRST_BRIDGE_ONLY, output));
     let expected = "\nnot traced  18 bytes after the headers\n";
     assert!(text.contains(expected), "{text}");
 }
 
+/// `--all` also prints the flows of bridges that the frame reaches through patch ports.
 #[test]
 fn the_flows_of_further_bridges_are_shown_on_demand() {
-    let report = report(&reply());
-    insta::assert_snapshot!(printed(|output| report.print(true, output)));
+    let report = report(&arp_reply());
+    insta::assert_snapshot!(printed(|output| report.print(ALL_BRIDGES, output)));
 }
 
 #[test]
 fn json_has_every_flow_of_every_bridge() {
-    insta::assert_snapshot!(serde_json::to_string_pretty(&report(&reply())).unwrap());
+    insta::assert_snapshot!(serde_json::to_string_pretty(&report(&arp_reply())).unwrap());
 }
 
 fn read_first(text: &str) -> anyhow::Result<Vec<Vec<u8>>> {
@@ -137,7 +144,7 @@ fn destination_defaults_to_local_node() {
         ..FrameArgs::default()
     };
     let group = group();
-    let frame = |args: &FrameArgs| args.message_to(&group).unwrap();
+    let frame = |args: &FrameArgs| args.build_frame(&group).unwrap();
     assert_eq!(frame(&args)[..6], group.bridge_mac.0);
     // The 802.1Q tag for VLAN 5 follows the two MACs.
     assert_eq!(frame(&args)[12..16], [0x81, 0, 0, 5]);
@@ -157,7 +164,7 @@ fn arp_request_requires_ipv4_node_address() {
         from: "172.18.0.1/02:42:ac:12:00:01".parse().ok(),
         ..FrameArgs::default()
     };
-    let error = args.message_to(&group).unwrap_err();
+    let error = args.build_frame(&group).unwrap_err();
     assert_eq!(
         error.to_string(),
         "the node has no IPv4 address on bridge breth0: use --to"

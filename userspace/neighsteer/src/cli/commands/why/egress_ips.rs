@@ -21,11 +21,11 @@ const MIN_SILENCE_MS: u64 = 2_000;
 /// Maximum number of addresses to report when the sender's EgressIP is unknown.
 const MAX_ADDRESSES: usize = 3;
 
-/// Returns a check for each silent EgressIP that the sender might be using. `source` is the
+/// Returns a check for each silent EgressIP that the sender might be using. `source_ip` is the
 /// sender's address after the router's SNAT.
 pub(super) async fn checks(
     examiner: &Examiner<'_>,
-    source: Option<IpAddr>,
+    source_ip: Option<IpAddr>,
     is_pod: bool,
 ) -> Vec<Check> {
     let status = examiner
@@ -41,38 +41,40 @@ pub(super) async fn checks(
     };
     // For a UDN, the bridge applies the EgressIP based on a packet mark, which `why` does not
     // track.
-    let source =
-        source.filter(|source| is_pod && examiner.gateway.role(*source) != Role::Masquerade);
+    let pod_egress_ip = source_ip
+        .filter(|source_ip| is_pod && examiner.gateway.role(*source_ip) != Role::Masquerade);
     let may_be_used = |silent: &&SilentEgressIp| {
         silent.silent_ms >= MIN_SILENCE_MS
-            && silent.address.is_ipv4() == examiner.question.address.is_ipv4()
-            && source.is_none_or(|source| source == silent.address)
+            && silent.address.is_ipv4() == examiner.query.address.is_ipv4()
+            && pod_egress_ip.is_none_or(|egress_ip| egress_ip == silent.address)
     };
     let silent = healing.silent_egress_ips.iter().filter(may_be_used);
     silent
         .take(MAX_ADDRESSES)
-        .map(|silent| check(silent, healing.state, source.is_some()))
+        .map(|silent| check(silent, healing.state, pod_egress_ip.is_some()))
         .collect()
 }
 
-fn check(silent: &SilentEgressIp, state: State, is_used: bool) -> Check {
+/// Describes one silent EgressIP. `state` is the state of healing, in which the agent announces
+/// the address to correct a stale MAC on the next hop.
+fn check(silent: &SilentEgressIp, state: State, is_used_by_pod: bool) -> Check {
     let address = silent.address;
-    let owner = if is_used {
+    let owner = if is_used_by_pod {
         "the pod's EgressIP"
     } else {
         "this node's EgressIP"
     };
     let seconds = silent.silent_ms / 1_000;
-    let mut found = format!(
+    let mut finding = format!(
         "packets leave with {owner} {address}, and none has come back to it for {seconds} s"
     );
     let wrong_mac = "the next hop may have another MAC for it";
     let advice = if let Some(mac) = silent.other_mac {
-        found += &format!("; another host with the MAC {mac} has answered for it");
+        finding += &format!("; another host with the MAC {mac} has answered for it");
         "find that host: `kubectl get egressips` names the node that should have the address"
             .to_owned()
     } else if silent.is_announced {
-        found += ", although the agent has announced it";
+        finding += ", although the agent has announced it";
         format!(
             "look for a firewall that drops packets from {address}, and for a static ARP or NDP \
              entry on the next hop"
@@ -91,13 +93,14 @@ fn check(silent: &SilentEgressIp, state: State, is_used: bool) -> Check {
             ),
         }
     };
-    if is_used && silent.other_mac.is_some() {
-        Part::Answer.wrong(found, advice)
-    } else if is_used || silent.was_answered || !silent.is_announced {
-        Part::Answer.unknown(found, advice)
+    // `Part::Answer` is the step of `why` that covers the return path.
+    if is_used_by_pod && silent.other_mac.is_some() {
+        Part::Answer.failed(finding, advice)
+    } else if is_used_by_pod || silent.was_answered || !silent.is_announced {
+        Part::Answer.unknown(finding, advice)
     } else {
         // Announcing the address made no difference, so this is probably one-way traffic from
         // another pod.
-        Part::Answer.note(found)
+        Part::Answer.note(finding)
     }
 }

@@ -12,8 +12,8 @@ use tokio::time::sleep;
 
 use super::{
     frames::{Frames, match_same_flows},
-    question::Question,
-    record::REMOTE,
+    question::Query,
+    record::REMOTE_ADDRESSES,
     running,
     trace::{Trace, Tracer, port_name, steering},
 };
@@ -24,8 +24,8 @@ use crate::{
     diagnosis::{
         incidents::BindingTable,
         why::{
-            Check, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, StaticBinding, Steering,
-            verdict,
+            Check, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, RouterMacs, StaticBinding,
+            Steering, verdict,
         },
     },
     gateway::{Gateway, Role},
@@ -36,16 +36,30 @@ use crate::{
     topology::{BridgeGroup, GatewayRouter},
 };
 
-/// How long the resolver's lease can be absent in normal operation. A `replace-flows` may delete
-/// it, and the agent renews it twice a second.
+/// How long the resolver's lease can be absent in normal operation. The lease is an expiring flow
+/// that shows that the agent is handling followers' requests. A `replace-flows` may delete it, and
+/// the agent renews it twice a second.
 const LEASE_GAP: Duration = Duration::from_millis(700);
 /// How long to wait for the `MAC_Binding` row to appear after a probe reply.
 const LEARNING_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The traces of the frames between a router and its neighbour.
+struct PathTraces {
+    /// An outgoing IP packet.
+    packet: Trace,
+    /// The router's ARP request or NS, unless it is irrelevant.
+    request: Option<Trace>,
+    /// The external ports that the request leaves through.
+    request_ports: Vec<Arc<str>>,
+    /// The neighbour's ARP reply or NA.
+    reply: Trace,
+}
+
 /// Runs the `why` checks for one gateway router, against either the live node or a bundle.
 pub(super) struct Examiner<'a> {
-    pub(super) question: &'a Question,
+    pub(super) query: &'a Query,
+    /// The live node or a bundle. Not to be confused with `group.source`, the source router.
     pub(super) source: &'a Source,
     pub(super) model: &'a Model,
     pub(super) group: &'a BridgeGroup,
@@ -56,35 +70,36 @@ pub(super) struct Examiner<'a> {
 }
 
 impl<'a> Examiner<'a> {
-    /// Checks one of the router's neighbours, probing it if that is enabled and possible. `source`
-    /// is the source IP for the router's packets and defaults to the node's address.
+    /// Checks one of the router's neighbours, probing it if that is enabled and possible.
+    /// `source_ip` is the source of the router's packets, and defaults to the node's address.
     pub(super) async fn examine(
         &self,
-        neighbor: IpAddr,
-        source: Option<IpAddr>,
+        neighbour: IpAddr,
+        source_ip: Option<IpAddr>,
     ) -> anyhow::Result<(OnWire, Vec<Check>)> {
         let group = self.group;
         let gateway = self.gateway;
         let router = self.router;
         // Read the rows and FDB first, because a probe reply would fix any stale entries.
-        let entries_before = self.fdb_entries().await?;
-        let before = self.learnt_macs(neighbor).await?;
-        let [learnt_mac, _] = before;
-        let shared = match learnt_mac {
+        let fdb_before = self.fdb_entries().await?;
+        let macs_before = self.learnt_macs(neighbour).await?;
+        let [learnt_mac, _] = macs_before;
+        let shared_lookup_mac = match learnt_mac {
             Some(_) => None,
-            None => self.shared_lookup_mac(neighbor).await,
+            None => self.shared_lookup_mac(neighbour).await,
         };
-        let redirected =
-            running::mac_rewrites(self.source, group, neighbor, self.question.address).await;
-        let static_binding = self.static_binding(neighbor).await?;
+        let mac_rewrites =
+            running::mac_rewrites(self.source, group, neighbour, self.query.address).await;
+        let static_binding = self.static_binding(neighbour).await?;
         let effective_static_mac = static_binding
             .filter(|row| row.overrides || learnt_mac.is_none())
             .map(|row| row.mac);
-        let bound_mac = effective_static_mac.or(learnt_mac).or(shared);
+        let bound_mac = effective_static_mac.or(learnt_mac).or(shared_lookup_mac);
 
-        let probe_result = self.check_wire(neighbor, bound_mac).await?;
+        // Probe for the neighbour's real MAC, falling back to the router's bindings.
+        let probe_result = self.check_wire(neighbour, bound_mac).await?;
         let wire = probe_result.wire.clone();
-        let reply = probe_result.reply.clone();
+        let reply_frame = probe_result.reply.clone();
         let mac = wire
             .mac(gateway)
             .or(static_binding.map(|row| row.mac))
@@ -92,38 +107,40 @@ impl<'a> Examiner<'a> {
 
         let entries = self.fdb_entries().await?;
         let mut tracer = self.tracer().await?;
-        let frames = Frames::new(group, router, neighbor, mac, &entries);
-        let port_before = Frames::new(group, router, neighbor, mac, &entries_before).port;
-        let name = |port| port_name(group, &tracer.names.name(port));
+        let frames = Frames::new(group, router, neighbour, mac, &entries);
+        let fdb_port_before = Frames::new(group, router, neighbour, mac, &fdb_before).port;
+        let to_port_name = |port| port_name(group, &tracer.names.name(port));
         let agent_state = running::agent_state(self.source, group).await;
+        // The earlier FDB port only matters if a probe may have changed it.
         let port_before = match wire {
-            OnWire::Probed(_) => port_before,
+            OnWire::Probed(_) => fdb_port_before,
             _ => None,
         };
+        let RouterMacs(macs_by_router) = &probe_result.rows_before;
+        let routers_with_mac = macs_by_router
+            .values()
+            .filter(|bound| Some(**bound) == mac)
+            .count();
+        // The results of the traces, and the rows after the probe, are filled in below.
         let mut evidence = Evidence {
             group,
             gateway,
             router: Arc::clone(&router.name),
-            neighbor,
+            neighbor: neighbour,
             agent: agent_state.activity,
             wire,
             static_binding,
-            before,
-            shared,
-            after: before,
-            current_routers: probe_result
-                .rows_before
-                .0
-                .values()
-                .filter(|known| Some(**known) == mac)
-                .count(),
+            before: macs_before,
+            shared: shared_lookup_mac,
+            after: macs_before,
+            current_routers: routers_with_mac,
             changed_rows: Vec::new(),
-            redirected,
-            port: frames.port.map(name),
+            redirected: mac_rewrites,
+            port: frames.port.map(to_port_name),
             egress: Egress::default(),
             reply: ReplyPath::default(),
-            port_before: port_before.map(name),
-            is_behind_uplink: reply.is_some(),
+            port_before: port_before.map(to_port_name),
+            is_behind_uplink: reply_frame.is_some(),
             is_standing_down: agent_state.is_standing_down,
             reply_flow: None,
             is_reply_output: false,
@@ -133,11 +150,11 @@ impl<'a> Examiner<'a> {
         };
 
         // Trace an outgoing packet, the reply and, if needed, the request.
-        let trace_result = async {
+        let trace_path = async {
             let packet = self
-                .trace_packet(&mut tracer, &frames, source, neighbor)
+                .trace_packet(&mut tracer, &frames, source_ip, neighbour)
                 .await?;
-            let reply = tracer.trace(&frames.reply(reply)?).await?;
+            let reply = tracer.trace(&frames.reply(reply_frame)?).await?;
             // Skip the request trace where possible. On an unsteered bridge it is long and rarely
             // relevant.
             let is_bound = static_binding.is_some() || learnt_mac.is_some();
@@ -148,19 +165,35 @@ impl<'a> Examiner<'a> {
             };
             let request_ports = match &request {
                 Some(request) if request.translation.ends_at_resolver() => {
-                    let sent = tracer.trace(&frames.request_of_source()).await?;
+                    // The agent's resolver sends this request on the follower's behalf, along the
+                    // same path as a request from the source router.
+                    let source_request = tracer.trace(&frames.source_router_request()).await?;
                     // The agent's packet-out bypasses the flow tables, so it doesn't matter if a
                     // flow blocks the source's own request.
-                    let is_switched = sent.has_action(|action| action == "NORMAL");
-                    let trace = if is_switched { &sent } else { &packet };
+                    let is_switched = source_request.has_action(|action| action == "NORMAL");
+                    let trace = if is_switched {
+                        &source_request
+                    } else {
+                        &packet
+                    };
                     trace.external_ports(group)
                 }
                 Some(request) => request.external_ports(group),
                 None => Vec::new(),
             };
-            anyhow::Ok((packet, request, request_ports, reply))
+            anyhow::Ok(PathTraces {
+                packet,
+                request,
+                request_ports,
+                reply,
+            })
         };
-        let (packet, request, request_ports, reply) = match trace_result.await {
+        let PathTraces {
+            packet,
+            request,
+            request_ports,
+            reply,
+        } = match trace_path.await {
             Err(error) if error.is::<NotTraced>() => {
                 let checks = self.checks_without_traces(&evidence);
                 return Ok((evidence.wire, checks));
@@ -168,15 +201,17 @@ impl<'a> Examiner<'a> {
             trace_result => trace_result?,
         };
 
+        // Record what the traces show.
         let is_masquerade = |ip: &IpAddr| gateway.role(*ip) == Role::Masquerade;
         let has_snat = packet.has_action(|action| action.contains("nat(src="));
         evidence.egress = Egress {
             ports: packet.external_ports(group),
             is_switched: packet.has_action(|action| action == "NORMAL"),
+            // A masquerade address is internal to the node, so it must not leave without SNAT.
             untranslated: if has_snat {
                 None
             } else {
-                source.filter(is_masquerade)
+                source_ip.filter(is_masquerade)
             },
             request_ports,
         };
@@ -191,7 +226,8 @@ impl<'a> Examiner<'a> {
             steering: steering(&reply, request.as_ref()),
         };
         evidence.reply_flow = reply.deciding_flow();
-        evidence.is_managers_flow = reply.is_decided_by_manager();
+        // The "manager" is ovnkube, which owns the bridge's flows.
+        evidence.is_managers_flow = reply.is_decided_by_ovnkube();
         evidence.is_reply_output =
             reply.has_action(|action| action.strip_prefix("output:") == Some(&router.patch_port));
         evidence.lacks_lease = request.as_ref().is_some_and(Trace::lacks_lease);
@@ -200,7 +236,7 @@ impl<'a> Examiner<'a> {
         // Give the routers time to learn from the probe reply.
         let deadline = Instant::now() + LEARNING_TIMEOUT;
         while matches!(evidence.wire, OnWire::Probed(_)) {
-            evidence.after = self.learnt_macs(neighbor).await?;
+            evidence.after = self.learnt_macs(neighbour).await?;
             if !evidence.awaits_learning() || Instant::now() > deadline {
                 break;
             }
@@ -251,19 +287,19 @@ impl<'a> Examiner<'a> {
         &self,
         tracer: &mut Tracer<'_>,
         frames: &Frames<'_>,
-        source: Option<IpAddr>,
-        neighbor: IpAddr,
+        source_ip: Option<IpAddr>,
+        neighbour: IpAddr,
     ) -> anyhow::Result<Trace> {
-        let address = self.question.address;
-        let mut trace_result = tracer.trace(&frames.packet(source, address)).await;
-        let others = REMOTE.into_iter().chain([neighbor]);
+        let address = self.query.address;
+        let mut trace_result = tracer.trace(&frames.packet(source_ip, address)).await;
+        let others = REMOTE_ADDRESSES.into_iter().chain([neighbour]);
         for other in others.filter(|other| other.is_ipv4() == address.is_ipv4()) {
             if trace_result
                 .as_ref()
                 .is_err_and(anyhow::Error::is::<NotTraced>)
                 && self.match_same_flows(address, other).await?
             {
-                trace_result = tracer.trace(&frames.packet(source, other)).await;
+                trace_result = tracer.trace(&frames.packet(source_ip, other)).await;
             }
         }
         trace_result
@@ -283,7 +319,7 @@ impl<'a> Examiner<'a> {
     /// Runs the checks that are still possible when a bundle is missing the traces. If none fail,
     /// appends a single "unknown" result in place of the remaining checks.
     fn checks_without_traces(&self, evidence: &Evidence<'_>) -> Vec<Check> {
-        let has_port = evidence.port.is_some() || self.group.mac_trouble().is_some();
+        let has_port = evidence.port.is_some() || self.group.describe_mac_mismatch().is_some();
         let mut checks = evidence.checks();
         checks.retain(|check| match check.part {
             Part::Wire | Part::Binding => true,
@@ -292,7 +328,7 @@ impl<'a> Examiner<'a> {
         });
         if verdict(&checks) != Outcome::Wrong {
             let router = &self.router.name;
-            let address = self.question.address;
+            let address = self.query.address;
             let reason = self
                 .source
                 .bundle()
@@ -313,34 +349,35 @@ impl<'a> Examiner<'a> {
     }
 
     /// Looks up the neighbour in `MAC_Binding` and returns `[this router's MAC, the source's MAC]`.
-    async fn learnt_macs(&self, neighbor: IpAddr) -> anyhow::Result<[Option<Mac>; 2]> {
-        let mut members = GroupMembers::of(self.group, Arc::default());
+    async fn learnt_macs(&self, neighbour: IpAddr) -> anyhow::Result<[Option<Mac>; 2]> {
+        let mut members = GroupMembers::for_group(self.group, Arc::default());
         members
             .followers
             .retain(|follower| follower.port == self.router.external_port);
         let rows = self.source.binding_rows(self.model, [&members]).await?;
-        let table = BindingTable::of_rows(rows);
-        Ok([self.router, &self.group.source].map(|router| table.mac(router, neighbor)))
+        let table = BindingTable::from_rows(rows);
+        Ok([self.router, &self.group.source].map(|router| table.mac(router, neighbour)))
     }
 
     /// Whether the router can resolve the neighbour through a learnt binding, a static binding or
     /// the shared lookup.
-    pub(super) async fn has_binding(&self, neighbor: IpAddr) -> anyhow::Result<bool> {
-        let [learnt, _] = self.learnt_macs(neighbor).await?;
+    pub(super) async fn has_binding(&self, neighbour: IpAddr) -> anyhow::Result<bool> {
+        let [learnt, _] = self.learnt_macs(neighbour).await?;
         Ok(learnt.is_some()
-            || self.static_binding(neighbor).await?.is_some()
-            || self.shared_lookup_mac(neighbor).await.is_some())
+            || self.static_binding(neighbour).await?.is_some()
+            || self.shared_lookup_mac(neighbour).await.is_some())
     }
 
-    async fn shared_lookup_mac(&self, neighbor: IpAddr) -> Option<Mac> {
-        let neighbors: Vec<_> = self.source.query_agent(Command::Neighbours).await.ok()?;
-        running::shared_lookup_mac(&neighbors, self.group, self.router, neighbor)
+    /// The neighbour's MAC from the shared lookup, which serves followers without their own row.
+    async fn shared_lookup_mac(&self, neighbour: IpAddr) -> Option<Mac> {
+        let neighbours: Vec<_> = self.source.query_agent(Command::Neighbours).await.ok()?;
+        running::shared_lookup_mac(&neighbours, self.group, self.router, neighbour)
     }
 
-    async fn static_binding(&self, neighbor: IpAddr) -> anyhow::Result<Option<StaticBinding>> {
+    async fn static_binding(&self, neighbour: IpAddr) -> anyhow::Result<Option<StaticBinding>> {
         let port = [&self.router.external_port].into_iter();
         let rows = self.source.static_rows(self.model, port).await?;
-        let row = rows.iter().find(|row| row.ip == Some(neighbor));
+        let row = rows.iter().find(|row| row.ip == Some(neighbour));
         Ok(row.and_then(|row| {
             Some(StaticBinding {
                 mac: row.mac?,
@@ -354,7 +391,7 @@ impl<'a> Examiner<'a> {
         let mut control = self.source.control().await?;
         Ok(Tracer {
             group: self.group,
-            names: PortNames::of(self.model.rows(), &self.group.bridge),
+            names: PortNames::from_rows(self.model.rows(), &self.group.bridge),
             datapath: control.datapath_ports().await?,
             control,
         })

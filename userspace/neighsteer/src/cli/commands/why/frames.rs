@@ -6,14 +6,14 @@ use std::net::IpAddr;
 use super::probe;
 use crate::{
     audit::Fields,
-    frames::Neighbour,
+    frames::NeighbourMessage,
     ids::Mac,
     openflow::{InstalledFlow, Port, unixctl::FdbEntry},
     topology::{BridgeGroup, GatewayRouter, Prefix},
 };
 
 /// A locally administered placeholder for when the neighbour's MAC is unknown.
-const ANY_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
+const PLACEHOLDER_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
 
 /// The input of one `ofproto/trace`: the ingress port and the frame's header fields.
 pub(super) type Frame = (Port, Fields);
@@ -22,8 +22,8 @@ pub(super) type Frame = (Port, Fields);
 /// ping. Nothing is sent.
 pub(super) struct Frames<'a> {
     group: &'a BridgeGroup,
-    patch: Port,
-    neighbor: IpAddr,
+    patch_port: Port,
+    neighbour: IpAddr,
     mac: Mac,
     /// The FDB port for the neighbour's MAC, or `None` if the MAC is unknown or not in the FDB.
     pub(super) port: Option<Port>,
@@ -35,16 +35,16 @@ impl<'a> Frames<'a> {
     pub(super) fn new(
         group: &'a BridgeGroup,
         router: &GatewayRouter,
-        neighbor: IpAddr,
+        neighbour: IpAddr,
         mac: Option<Mac>,
         fdb: &[FdbEntry],
     ) -> Self {
         let entry = fdb.iter().find(|entry| Some(entry.mac) == mac);
         Self {
             group,
-            patch: Port::Number(router.ofport),
-            neighbor,
-            mac: mac.unwrap_or(ANY_MAC),
+            patch_port: Port::Number(router.ofport),
+            neighbour,
+            mac: mac.unwrap_or(PLACEHOLDER_MAC),
             port: entry.and_then(|entry| entry.port),
         }
     }
@@ -53,13 +53,13 @@ impl<'a> Frames<'a> {
     /// node's address.
     pub(super) fn packet(&self, source: Option<IpAddr>, destination: IpAddr) -> Frame {
         let Self { group, mac, .. } = self;
-        let (protocol, from, to, kind) = match destination {
+        let (protocol, src_field, dst_field, echo_type) = match destination {
             IpAddr::V4(_) => ("icmp", "nw_src", "nw_dst", "icmp_type=8"),
             IpAddr::V6(_) => ("icmp6", "ipv6_src", "ipv6_dst", "icmpv6_type=128"),
         };
         let source = source
             .or(group.own_address(destination))
-            .map(|ip| format!(",{from}={ip}"))
+            .map(|ip| format!(",{src_field}={ip}"))
             .unwrap_or_default();
         let vlan = group
             .gateway_vlan
@@ -68,22 +68,26 @@ impl<'a> Frames<'a> {
         let bridge_mac = group.bridge_mac;
         let fields = Fields {
             text: format!(
-                "{vlan},dl_src={bridge_mac},dl_dst={mac},{protocol}{source},{to}={destination},nw_ttl=63,{kind}"
+                "{vlan},dl_src={bridge_mac},dl_dst={mac},{protocol}{source},{dst_field}={destination},nw_ttl=63,{echo_type}"
             ),
+            // The parts of the frame that `text` cannot express: none here.
             unsaid: Vec::new(),
         };
-        (self.patch, fields)
+        (self.patch_port, fields)
     }
 
     /// The router's ARP request or neighbour solicitation.
     pub(super) fn request(&self) -> Frame {
-        let request = probe::request(self.group, self.neighbor, self.group.gateway_vlan);
-        (self.patch, Fields::of(&request.unwrap_or_default()))
+        let request = probe::request(self.group, self.neighbour, self.group.gateway_vlan);
+        (
+            self.patch_port,
+            Fields::from_frame(&request.unwrap_or_default()),
+        )
     }
 
     /// The source router's ARP request or NS for the neighbour. It is forwarded by `NORMAL`, just
     /// like the requests that the agent sends on behalf of followers.
-    pub(super) fn request_of_source(&self) -> Frame {
+    pub(super) fn source_router_request(&self) -> Frame {
         let (_, fields) = self.request();
         (Port::Number(self.group.source.ofport), fields)
     }
@@ -100,9 +104,9 @@ impl<'a> Frames<'a> {
             .unwrap_or(Port::Number(group.uplink.ofport));
         let frame = match received {
             Some(frame) => frame,
-            None => Neighbour::answer(group, self.neighbor, self.mac).to_frame()?,
+            None => NeighbourMessage::answer(group, self.neighbour, self.mac).to_frame()?,
         };
-        Ok((ingress, Fields::of(&frame)))
+        Ok((ingress, Fields::from_frame(&frame)))
     }
 }
 

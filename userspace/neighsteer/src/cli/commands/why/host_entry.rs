@@ -11,18 +11,18 @@ use crate::{
 
 pub(super) struct HostEntry {
     bridge: Arc<str>,
-    neighbor: IpAddr,
+    neighbour: IpAddr,
     /// The MAC before the probe, or `None` if there was no entry or the bridge has no local
     /// interface.
     pub(super) original: Option<Mac>,
 }
 
 impl HostEntry {
-    pub(super) fn read(bridge: &Arc<str>, neighbor: IpAddr) -> Self {
+    pub(super) fn read(bridge: &Arc<str>, neighbour: IpAddr) -> Self {
         Self {
             bridge: Arc::clone(bridge),
-            neighbor,
-            original: lookup_mac(bridge, neighbor),
+            neighbour,
+            original: lookup_mac(bridge, neighbour),
         }
     }
 
@@ -32,7 +32,7 @@ impl HostEntry {
     pub(super) fn restore(&self, repliers: &[Mac]) {
         if let Some(original) = self.original.filter(|original| repliers.contains(original))
             && self.changed_to(repliers).is_some()
-            && let Err(error) = netlink::replace_neighbour(&self.bridge, self.neighbor, original)
+            && let Err(error) = netlink::replace_neighbour(&self.bridge, self.neighbour, original)
         {
             tracing::warn!(%error, "cannot restore the host's neighbour entry, which needs the capability \
                  NET_ADMIN");
@@ -48,7 +48,7 @@ impl HostEntry {
     }
 
     fn changed_to(&self, repliers: &[Mac]) -> Option<Mac> {
-        let mac = lookup_mac(&self.bridge, self.neighbor)?;
+        let mac = lookup_mac(&self.bridge, self.neighbour)?;
         if Some(mac) != self.original && repliers.contains(&mac) {
             Some(mac)
         } else {
@@ -57,6 +57,6 @@ impl HostEntry {
     }
 }
 
-fn lookup_mac(bridge: &str, neighbor: IpAddr) -> Option<Mac> {
-    netlink::all_neighbours(bridge).ok()?.remove(&neighbor)
+fn lookup_mac(bridge: &str, neighbour: IpAddr) -> Option<Mac> {
+    netlink::all_neighbours(bridge).ok()?.remove(&neighbour)
 }

@@ -20,16 +20,18 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Acquires the lock, which is held until the returned socket is dropped. We use an abstract socket
 /// because it needs no file and is visible to both the host and the agent's pod.
-pub(super) async fn acquire(neighbor: IpAddr) -> anyhow::Result<UnixDatagram> {
-    let name = SocketAddr::from_abstract_name(format!("neighsteer-why-{neighbor}"))?;
+pub(super) async fn acquire(neighbour: IpAddr) -> anyhow::Result<UnixDatagram> {
+    let name = SocketAddr::from_abstract_name(format!("neighsteer-why-{neighbour}"))?;
     let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         match UnixDatagram::bind_addr(&name) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => sleep(POLL_INTERVAL).await,
             result => {
-                return result.with_context(|| format!("cannot lock the probe of {neighbor}"));
+                return result.with_context(|| format!("cannot lock the probe of {neighbour}"));
             }
         }
     }
-    bail!("another `neighsteer why` is probing {neighbor}: wait for it to finish, or use --passive")
+    bail!(
+        "another `neighsteer why` is probing {neighbour}: wait for it to finish, or use --passive"
+    )
 }

@@ -1,5 +1,8 @@
 //! Implements `neighsteer why`, which explains why a network cannot reach an address by checking
 //! each step along the path.
+//!
+//! The steps are the route, the "wire" (whether the neighbour answers a probe), the router's
+//! binding, the FDB and the flows.
 
 mod egress_ips;
 mod examiner;
@@ -29,7 +32,7 @@ use tokio::{
     sync::Mutex,
 };
 
-use self::{examiner::Examiner, question::Question};
+use self::{examiner::Examiner, question::Query};
 use crate::{
     agent::api::{
         answers::{why_outcome, why_step},
@@ -67,7 +70,7 @@ Examples:
   neighsteer why shop/blue 172.18.0.9 --from case.tar.gz")]
 pub(crate) struct WhyArgs {
     #[command(flatten)]
-    question: Question,
+    query: Query,
     #[command(flatten)]
     bundle: FromArgs,
     #[command(flatten)]
@@ -106,13 +109,13 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
         }
         probe_lock.lock().await
     };
-    let (report, neighbors) = tokio::select! {
-        result = examine(&args.question, &source, &probe_lock) => result?,
+    let (report, neighbours) = tokio::select! {
+        result = examine(&args.query, &source, &probe_lock) => result?,
         _ = interrupted => bail!("the checks were interrupted by a signal"),
     };
-    output.report(&report.json(), |output| report.print(&neighbors, output))?;
+    output.report(&report.json(), |output| report.print(&neighbours, output))?;
     // With `--passive` the user chose not to probe, so an unknown wire state is not an error.
-    let is_passive = args.question.passive || source.bundle().is_some();
+    let is_passive = args.query.passive || source.bundle().is_some();
     let is_skipped_probe = |step: &Check| is_passive && step.part == Part::Wire;
     let inconclusive = report
         .steps
@@ -134,14 +137,14 @@ pub(crate) fn run_passive(
         connection: Box::new(request.connection),
         state_dir: request.state_dir,
     };
-    let question = Question {
+    let query = Query {
         from: request.from,
         address: request.address,
         passive: true,
         is_http_request: true,
     };
     Box::pin(async move {
-        let (report, _) = examine(&question, &source, &Mutex::new(())).await?;
+        let (report, _) = examine(&query, &source, &Mutex::new(())).await?;
         Ok(serde_json::to_value(report.json())?)
     })
 }
@@ -149,11 +152,11 @@ pub(crate) fn run_passive(
 /// Runs the checks up to the first failure. Returns the report, and the route's neighbours: its
 /// next hops, or the address itself if it is on-link.
 async fn examine(
-    question: &Question,
+    query: &Query,
     source: &Source,
     probe_lock: &Mutex<()>,
 ) -> anyhow::Result<(Report, Vec<IpAddr>)> {
-    let address = question.address;
+    let address = query.address;
     let is_special_address =
         address.is_loopback() || address.is_multicast() || address.is_unspecified();
     ensure!(
@@ -164,13 +167,13 @@ async fn examine(
     // Find the sender's gateway router.
     let model = source.model().await?;
     let northbound = source.northbound(&model).await?;
-    let sender = match sender::find(model.topology(), &northbound, &question.from) {
+    let sender = match sender::find(model.topology(), &northbound, &query.from) {
         Ok(sender) => sender,
         Err(error) => {
             return Err(node_checks::explain_no_router(
                 source,
                 model.topology(),
-                &question.from,
+                &query.from,
                 error,
             )
             .await);
@@ -179,11 +182,11 @@ async fn examine(
     let sender = sender.with_port_towards(model.topology(), &northbound, address);
     let group = sender.group;
     let router = sender.router;
-    let gateway = &Gateway::of(group)
+    let gateway = &Gateway::for_group(group)
         .with_nat_addresses(model.rows())
         .with_host_addresses(source.host_addresses(&group.bridge)?);
     let examiner = Examiner {
-        question,
+        query,
         source,
         model: &model,
         group,
@@ -201,22 +204,24 @@ async fn examine(
     );
     let mut steps = vec![route.check.clone()];
     if sender.has_other_networks {
-        let found =
+        let note =
             "the pod has other networks too, which have no gateway router here and are not checked";
-        steps.push(Part::Route.note(found.to_owned()));
+        steps.push(Part::Route.note(note.to_owned()));
     }
 
     // Check each neighbour on the route, stopping at the first failure.
     let mut hops = Vec::new();
-    for &neighbor in &route.neighbors {
-        let _lock = if question.passive || source.bundle().is_some() {
+    for &neighbour in &route.neighbors {
+        // Keep other `why` processes from probing this neighbour at the same time.
+        let _neighbour_lock = if query.passive || source.bundle().is_some() {
             None
         } else {
-            Some(lock::acquire(neighbor).await?)
+            Some(lock::acquire(neighbour).await?)
         };
         let wire = if route.is_by_host {
-            let probe_result = examiner.check_wire(neighbor, None).await?;
-            let mut checks = vec![probe_result.wire.check(group, gateway, neighbor)];
+            // The host routes these packets, so the router's binding and flows don't matter.
+            let probe_result = examiner.check_wire(neighbour, None).await?;
+            let mut checks = vec![probe_result.wire.check(group, gateway, neighbour)];
             checks.extend(changes_note(
                 &examiner.changed_rows(&probe_result).await?,
                 None,
@@ -224,25 +229,26 @@ async fn examine(
             steps.extend(probe_result.amend_checks(checks));
             probe_result.wire
         } else {
-            let (wire, mut checks) = examiner.examine(neighbor, route.source).await?;
-            node_checks::add_node_faults(&examiner, neighbor, &mut checks).await?;
+            let (wire, mut checks) = examiner.examine(neighbour, route.source).await?;
+            node_checks::add_node_faults(&examiner, neighbour, &mut checks).await?;
             steps.extend(checks);
             wire
         };
         let mac = wire.mac(gateway);
         hops.push(Hop {
-            address: neighbor,
+            address: neighbour,
             mac,
             has_replied: mac.is_some() && matches!(wire, OnWire::Probed(_)),
-            has_binding: !route.is_by_host && examiner.has_binding(neighbor).await?,
+            has_binding: !route.is_by_host && examiner.has_binding(neighbour).await?,
         });
         if verdict(&steps) == Outcome::Wrong {
-            if wire == OnWire::Probed(Vec::new()) {
+            let is_unanswered = wire == OnWire::Probed(Vec::new());
+            if is_unanswered {
                 steps.extend(explain_dead_next_hop(
                     &northbound,
                     router,
                     &route.neighbors,
-                    neighbor,
+                    neighbour,
                 ));
             }
             break;
@@ -285,7 +291,7 @@ impl Report {
         }
     }
 
-    fn print(&self, neighbors: &[IpAddr], output: &mut Output<'_>) -> io::Result<()> {
+    fn print(&self, neighbours: &[IpAddr], output: &mut Output<'_>) -> io::Result<()> {
         let Self {
             network, address, ..
         } = self;
@@ -303,7 +309,7 @@ impl Report {
             }
         }
         match self.verdict {
-            Outcome::Ok if neighbors.iter().all(|neighbor| neighbor == address) => {
+            Outcome::Ok if neighbours.iter().all(|neighbour| neighbour == address) => {
                 writeln!(
                     output,
                     "nothing is wrong between {} and {address}",
@@ -316,7 +322,7 @@ impl Report {
             ),
             Outcome::Unknown => writeln!(
                 output,
-                "no check failed, but whether {address} is reached is unknown"
+                "no check failed, but it is unknown whether {address} is reachable"
             ),
             _ => Ok(()),
         }

@@ -9,7 +9,7 @@ use neighsteer_ovn::node_checks::{Fault, port_faults};
 use super::examiner::Examiner;
 use crate::{
     cli::client::{
-        node_checks::{controller_fault, open_faults, subject_of},
+        node_checks::{controller_fault, open_faults, read_subject},
         source::Source,
     },
     diagnosis::{
@@ -23,7 +23,7 @@ use crate::{
 /// showed its symptom. Other faults are appended as notes.
 pub(super) async fn add_node_faults(
     examiner: &Examiner<'_>,
-    neighbor: IpAddr,
+    neighbour: IpAddr,
     checks: &mut Vec<Check>,
 ) -> anyhow::Result<()> {
     let Examiner {
@@ -34,10 +34,10 @@ pub(super) async fn add_node_faults(
     } = *examiner;
     // The flows may be missing from a bundle.
     let flows = source.flows(&group.bridge).await.unwrap_or_default();
-    let bridge_faults = port_faults(
-        &subject_of(source, group, examiner.model.rows()).await,
-        &flows,
-    );
+    let bridge_faults = {
+        let bridge_state = read_subject(source, group, examiner.model.rows()).await;
+        port_faults(&bridge_state, &flows)
+    };
     if let Some(fault) = bridge_faults
         .iter()
         .find(|fault| !flows.is_empty() && fault.affects(router))
@@ -52,46 +52,47 @@ pub(super) async fn add_node_faults(
     }
 
     // On a steered bridge the reply trace never enters a follower, so rely on the agent's own
-    // check.
-    let dropped = open_faults(source, Cause::FramesDropped)
+    // check for dropped replies.
+    let drop_fault = open_faults(source, Cause::FramesDropped)
         .await
         .into_iter()
         .find(|fault| {
             fault.bridge.as_ref() == Some(&group.bridge)
                 && fault.affects(router)
-                && fault.loses_replies_of(neighbor)
+                && fault.loses_replies_of(neighbour)
         });
     let has_failed = checks.iter().any(|check| check.outcome == Outcome::Wrong);
-    if let Some(fault) = dropped
+    if let Some(fault) = drop_fault
         && !has_failed
     {
-        let must_learn = !examiner.has_binding(neighbor).await?;
+        let lacks_binding = !examiner.has_binding(neighbour).await?;
         insert_fault(checks, &fault, |check| {
-            must_learn && check.part == Part::Answer
+            lacks_binding && check.part == Part::Answer
         });
     }
 
-    let unmirrored = open_faults(source, Cause::NotMirrored)
+    // A fault in ovn-controller or in mirroring can explain a missing binding.
+    let mirror_fault = open_faults(source, Cause::NotMirrored)
         .await
         .into_iter()
         .find(|fault| fault.bridge.as_ref() == Some(&group.bridge) && fault.affects(router));
-    if let Some(fault) = controller_fault(source).await.or(unmirrored) {
-        let must_learn = !examiner.has_binding(neighbor).await?;
+    if let Some(fault) = controller_fault(source).await.or(mirror_fault) {
+        let lacks_binding = !examiner.has_binding(neighbour).await?;
         let binding_check = checks.iter_mut().find(|check| {
             check.part == Part::Binding && matches!(check.outcome, Outcome::Note | Outcome::Ok)
         });
         match binding_check {
             // Only ovn-controller turns a row into flows, and the row may have changed since it
             // stopped.
-            Some(check) if !must_learn && fault.is(Cause::DaemonDown) => {
-                let found = format!(
+            Some(check) if !lacks_binding && fault.is(Cause::DaemonDown) => {
+                let finding = format!(
                     "{}, but {}, so the router's flows may have an older MAC or none",
                     check.found, fault.what
                 );
-                *check = Part::Binding.unknown(found, fault.advice);
+                *check = Part::Binding.unknown(finding, fault.advice);
             }
             _ => insert_fault(checks, &fault, |check| {
-                must_learn && check.part == Part::Binding
+                lacks_binding && check.part == Part::Binding
             }),
         }
     }
@@ -123,20 +124,20 @@ pub(super) async fn explain_no_router(
     }
 }
 
-/// Replaces the first check that matches `is_effect` with `fault`, and drops later checks except
+/// Replaces the first check that matches `is_symptom` with `fault`, and drops later checks except
 /// those about probes and incidents. If none matches, appends `fault` as a note.
-fn insert_fault(checks: &mut Vec<Check>, fault: &Fault, is_effect: impl Fn(&Check) -> bool) {
+fn insert_fault(checks: &mut Vec<Check>, fault: &Fault, is_symptom: impl Fn(&Check) -> bool) {
     let Some((position, part)) = checks
         .iter()
         .enumerate()
-        .find(|(_, check)| is_effect(check))
+        .find(|(_, check)| is_symptom(check))
         .map(|(position, check)| (position, check.part))
     else {
         checks.push(Part::Incident.note(fault.to_string()));
         return;
     };
     let later = checks.split_off(position);
-    checks.push(part.wrong(format!("{}; {}", fault.what, fault.effect), &fault.advice));
+    checks.push(part.failed(format!("{}; {}", fault.what, fault.effect), &fault.advice));
     checks.extend(
         later
             .into_iter()

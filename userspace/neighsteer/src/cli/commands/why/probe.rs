@@ -1,4 +1,9 @@
 //! Probes a neighbour with ARP requests or neighbour solicitations, much like arping and ndisc6.
+//!
+//! Routers learn from the replies. If two hosts claim the address, a probe could therefore move the
+//! routers to the wrong one, so it makes sure that the MAC most routers use (the majority MAC)
+//! replies last. A surplus reply, meaning more replies than requests, distinguishes such a
+//! duplicate address from load-sharing routers, which take turns.
 
 use std::{
     collections::BTreeSet,
@@ -7,22 +12,25 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer_common::{Bytes, Recognised};
+use neighsteer_common::{Bytes, ParsedHeaders};
 use nix::net::if_::if_nametoindex;
 
 use super::host_entry::HostEntry;
 use crate::{
-    datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
+    datapath::{
+        neighbor_socket::{CapturedFrame, NeighborSocket},
+        packet::PacketSocket,
+    },
     diagnosis::incidents::ProbeReplies,
-    frames::{Message, Neighbour},
-    gateway::{Form, Gateway, Received},
+    frames::{Message, NeighbourMessage},
+    gateway::{FrameKind, Gateway, ReceivedFrame},
     ids::Mac,
     topology::BridgeGroup,
 };
 
 /// How long each attempt waits for replies, in ms. We always wait the full time in case a second
 /// host replies.
-const TIMEOUTS_MS: [u64; 3] = [500, 1_000, 2_000];
+const BROADCAST_TIMEOUTS_MS: [u64; 3] = [500, 1_000, 2_000];
 /// Timeout for each unicast attempt, in ms.
 const UNICAST_TIMEOUTS_MS: [u64; 2] = [200, 800];
 /// The longest expected reply delay. Linux delays proxy replies by up to 0.8 s.
@@ -47,30 +55,38 @@ const MAX_FRAMES: usize = 16;
 
 /// A frame that claims the neighbour's address.
 pub(super) struct Claim {
-    pub(super) received: Received,
+    pub(super) received: ReceivedFrame,
     /// The raw frame, if it arrived on the uplink and its VLAN tag needs no translation.
     pub(super) frame: Option<Vec<u8>>,
 }
 
 /// Creates the node's ARP request or NS, tagged with `vlan`. Returns `None` if the node has no
 /// address in the neighbour's IP family.
-fn request_message(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Neighbour> {
-    Some(Neighbour {
-        message: match neighbor {
+fn request_message(
+    group: &BridgeGroup,
+    neighbour: IpAddr,
+    vlan: Option<u16>,
+) -> Option<NeighbourMessage> {
+    Some(NeighbourMessage {
+        message: match neighbour {
             IpAddr::V4(_) => Message::ArpRequest,
             IpAddr::V6(_) => Message::NeighborSolicitation,
         },
         mac: group.bridge_mac,
-        ip: group.own_address(neighbor)?,
+        ip: group.own_address(neighbour)?,
         node_mac: group.bridge_mac,
-        to: neighbor,
+        to: neighbour,
         vlan,
     })
 }
 
 /// Builds the node's broadcast ARP request or multicast NS for the neighbour.
-pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Vec<u8>> {
-    request_message(group, neighbor, vlan)?.to_frame().ok()
+pub(super) fn request(
+    group: &BridgeGroup,
+    neighbour: IpAddr,
+    vlan: Option<u16>,
+) -> Option<Vec<u8>> {
+    request_message(group, neighbour, vlan)?.to_frame().ok()
 }
 
 /// Sends requests for one neighbour through the bridge's local port.
@@ -81,9 +97,10 @@ pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) 
 pub(super) struct Prober<'a> {
     group: &'a BridgeGroup,
     gateway: &'a Gateway,
-    message: Neighbour,
+    message: NeighbourMessage,
     /// The VLAN of the bridge's local port, if it is an access port.
     access_vlan: Option<u16>,
+    /// The neighbour's entry in the host's kernel, which the replies can also overwrite.
     pub(super) host_entry: HostEntry,
 }
 
@@ -101,7 +118,7 @@ impl<'a> Prober<'a> {
     pub(super) fn new(
         group: &'a BridgeGroup,
         gateway: &'a Gateway,
-        neighbor: IpAddr,
+        neighbour: IpAddr,
         access_vlan: Option<u16>,
     ) -> Option<Self> {
         // An access port drops tagged frames, and adds the tag itself.
@@ -113,9 +130,9 @@ impl<'a> Prober<'a> {
         Some(Self {
             group,
             gateway,
-            message: request_message(group, neighbor, tag)?,
+            message: request_message(group, neighbour, tag)?,
             access_vlan,
-            host_entry: HostEntry::read(&group.bridge, neighbor),
+            host_entry: HostEntry::read(&group.bridge, neighbour),
         })
     }
 
@@ -128,14 +145,14 @@ impl<'a> Prober<'a> {
     pub(super) fn unicast(&self, mac: Mac) -> io::Result<Option<Claim>> {
         let mut session = Session::open(self, None)?;
         for timeout in UNICAST_TIMEOUTS_MS {
-            session.send_to(mac)?;
+            session.send_unicast(mac)?;
             session.listen(timeout)?;
             if session.tally.repliers().contains(&mac) {
                 break;
             }
         }
-        let is_reply = |reply: &Received| {
-            reply.mac == mac && reply.form == Form::Reply && self.gateway.is_resolved_by(reply)
+        let is_reply = |reply: &ReceivedFrame| {
+            reply.mac == mac && reply.form == FrameKind::Reply && self.gateway.is_resolved_by(reply)
         };
         Ok(session
             .claims
@@ -151,8 +168,8 @@ impl<'a> Prober<'a> {
         majority_mac: Option<Mac>,
     ) -> io::Result<Replies> {
         let mut session = Session::open(self, majority_mac)?;
-        for timeout in TIMEOUTS_MS {
-            session.send_to_all(timeout)?;
+        for timeout in BROADCAST_TIMEOUTS_MS {
+            session.broadcast_and_listen(timeout)?;
             if session.tally.is_resolved {
                 break;
             }
@@ -160,25 +177,26 @@ impl<'a> Prober<'a> {
         session.await_late_replies()?;
         let is_unsolicited = session.test_if_unsolicited()?;
 
+        // Keep probing until we can distinguish a new MAC, load sharing and a duplicate address.
         for sent in 0..MAX_EXTRA_REQUESTS {
             let tally = &session.tally;
             let repliers = session.tally.repliers();
-            let is_moved = repliers.len() == 1 && sent >= EXTRA_REQUESTS_IF_ONE_MAC;
-            let is_known = bound_mac
+            let has_changed_mac = repliers.len() == 1 && sent >= EXTRA_REQUESTS_IF_ONE_MAC;
+            let have_bound_macs_replied = bound_mac
                 .iter()
                 .chain(&majority_mac)
                 .all(|mac| repliers.contains(mac));
             // An unanswered request from a router, the host or the agent can mask a surplus reply.
-            let is_suspect =
-                session.last_repliers.len() > 1 || repliers.len() > 1 && tally.surplus() > 0;
-            let is_conclusive = (is_known || is_moved) && !is_suspect;
+            let may_be_duplicate =
+                session.last_repliers.len() > 1 || (repliers.len() > 1 && tally.surplus() > 0);
+            let is_conclusive = (have_bound_macs_replied || has_changed_mac) && !may_be_duplicate;
             if is_conclusive || tally.is_duplicate() || repliers.is_empty() {
                 break;
             }
-            session.send_to_all(EXTRA_TIMEOUT_MS)?;
+            session.broadcast_and_listen(EXTRA_TIMEOUT_MS)?;
             // Every reply from a second host diverts the routers' traffic, and a slow host might
             // not answer queued requests until after the probe has finished.
-            if is_suspect {
+            if may_be_duplicate {
                 session.await_late_replies()?;
             }
         }
@@ -192,26 +210,29 @@ impl<'a> Prober<'a> {
             .filter(|received| self.gateway.learns_from(received).is_ok())
             .map(|received| received.mac)
             .collect();
+        // Frames that we did not prompt are announcements rather than replies.
         if is_unsolicited {
-            claims.retain(|claim| !matches!(claim.received.form, Form::Request(_)));
+            claims.retain(|claim| !matches!(claim.received.form, FrameKind::Request(_)));
             for claim in claims
                 .iter_mut()
                 .filter(|claim| self.gateway.is_resolved_by(&claim.received))
             {
                 claim.received.form = if self.message.to.is_ipv4() {
-                    Form::GratuitousRequest
+                    FrameKind::GratuitousRequest
                 } else {
-                    Form::UnsolicitedAdvertisement
+                    FrameKind::UnsolicitedAdvertisement
                 };
             }
         }
+        // Report only one of several load-sharing routers.
         if !tally.is_duplicate() {
-            let mut repliers = tally.repliers();
+            let repliers = tally.repliers();
             let preferred_mac = bound_mac
                 .filter(|mac| repliers.contains(mac))
                 .or_else(|| repliers.first().copied());
-            repliers.retain(|mac| Some(*mac) != preferred_mac);
-            claims.retain(|claim| !repliers.contains(&claim.received.mac));
+            let mut other_repliers = repliers;
+            other_repliers.retain(|mac| Some(*mac) != preferred_mac);
+            claims.retain(|claim| !other_repliers.contains(&claim.received.mac));
         }
         Ok(Replies { claims, macs })
     }
@@ -223,40 +244,40 @@ struct Session<'a> {
     listener: NeighborSocket,
     sender: PacketSocket,
     /// Interface indices for the local port, the uplink, and every port that we accept replies on.
-    bridge_port: Option<usize>,
+    local_port: Option<usize>,
     uplink: Vec<usize>,
     ports: Vec<usize>,
     /// The MAC that most routers have.
     majority_mac: Option<Mac>,
-    /// The remaining budget of corrective unicast request pairs to `majority_mac`. Each broadcast
-    /// adds one.
+    /// How many more times `restore_majority_mac` may send requests. Each broadcast adds one.
     corrections_left: usize,
     last_request: Instant,
     /// The MACs that have replied since `last_request`.
     last_repliers: BTreeSet<Mac>,
     claims: Vec<Claim>,
+    /// Counts the requests and replies, to detect a duplicate address.
     tally: ProbeReplies,
 }
 
 impl<'a> Session<'a> {
     fn open(prober: &'a Prober<'a>, majority_mac: Option<Mac>) -> io::Result<Self> {
         let group = prober.group;
-        let index = |name: &str| usize::try_from(if_nametoindex(name).ok()?).ok();
-        let bridge_port = index(&group.bridge);
+        let ifindex = |name: &str| usize::try_from(if_nametoindex(name).ok()?).ok();
+        let local_port = ifindex(&group.bridge);
         let uplink: Vec<_> = group
             .uplink_interfaces()
-            .filter_map(|name| index(name))
+            .filter_map(|name| ifindex(name))
             .collect();
-        let others = group.other_ports.iter().filter_map(|name| index(name));
+        let others = group.other_ports.iter().filter_map(|name| ifindex(name));
         Ok(Self {
             prober,
             listener: NeighborSocket::open()?,
             sender: PacketSocket::open(&group.bridge)?,
             ports: others
-                .chain(bridge_port)
+                .chain(local_port)
                 .chain(uplink.iter().copied())
                 .collect(),
-            bridge_port,
+            local_port,
             uplink,
             majority_mac,
             corrections_left: 0,
@@ -267,12 +288,12 @@ impl<'a> Session<'a> {
         })
     }
 
-    fn send_to(&self, mac: Mac) -> io::Result<()> {
+    fn send_unicast(&self, mac: Mac) -> io::Result<()> {
         let frame = self.prober.message.to_unicast_frame(mac);
         self.sender.send(&frame.map_err(io::Error::other)?)
     }
 
-    fn send_to_all(&mut self, timeout_ms: u64) -> io::Result<()> {
+    fn broadcast_and_listen(&mut self, timeout_ms: u64) -> io::Result<()> {
         self.sender.send(&self.prober.request()?)?;
         self.corrections_left += 1;
         self.last_request = Instant::now();
@@ -295,12 +316,17 @@ impl<'a> Session<'a> {
 
     fn listen_until(&mut self, deadline: Instant) -> io::Result<()> {
         let Prober { group, gateway, .. } = self.prober;
-        let neighbor = self.prober.message.to;
-        while let Some((port, is_outgoing, frame)) = self.listener.next_either_way(deadline)? {
+        let neighbour = self.prober.message.to;
+        while let Some(CapturedFrame {
+            interface_index: port,
+            is_outgoing,
+            bytes: frame,
+        }) = self.listener.next_frame(deadline)?
+        {
             let is_uplink = self.uplink.contains(&port);
-            let is_local_port = Some(port) == self.bridge_port;
+            let is_local_port = Some(port) == self.local_port;
             if is_outgoing {
-                if is_uplink && is_request(&frame, group, neighbor) {
+                if is_uplink && is_own_request(&frame, group, neighbour) {
                     self.tally.requests += 1;
                 }
                 continue;
@@ -308,12 +334,13 @@ impl<'a> Session<'a> {
             if !self.ports.contains(&port) {
                 continue;
             }
-            let received = Received::parse(&frame);
-            let Some(mut received) = received.filter(|received| received.address == neighbor)
+            let received = ReceivedFrame::parse(&frame);
+            let Some(mut received) = received.filter(|received| received.address == neighbour)
             else {
                 continue;
             };
 
+            // Translate the VLAN to the one that the routers see.
             if is_local_port && let Some(vlan) = self.prober.access_vlan {
                 received.vlan = vlan;
             }
@@ -327,7 +354,9 @@ impl<'a> Session<'a> {
 
             if gateway.is_resolved_by(&received) {
                 self.tally.note(&received, port);
-                if received.form == Form::Reply && self.tally.repliers().contains(&received.mac) {
+                if received.form == FrameKind::Reply
+                    && self.tally.repliers().contains(&received.mac)
+                {
                     self.last_repliers.insert(received.mac);
                 }
                 // Frames on the local port merely duplicate the ones seen on the uplink.
@@ -362,11 +391,11 @@ impl<'a> Session<'a> {
         match displaced {
             Some(majority_mac) if self.corrections_left > 0 && self.tally.surplus() > 0 => {
                 self.corrections_left -= 1;
-                self.send_to(majority_mac)?;
+                self.send_unicast(majority_mac)?;
                 // Send a second request. OVN ignores the first reply if its flows still contain the
                 // majority MAC, and then installs the second host's MAC.
                 self.listen(LEARNING_MS)?;
-                self.send_to(majority_mac)
+                self.send_unicast(majority_mac)
             }
             _ => Ok(()),
         }
@@ -381,27 +410,28 @@ impl<'a> Session<'a> {
         }
         let mut responses = 0;
         for _ in 0..CONFIRMATIONS {
-            let frames = self.tally.frames;
-            self.send_to_all(CONFIRMATION_MS)?;
-            if self.tally.frames > frames {
+            let frames_before = self.tally.frames;
+            self.broadcast_and_listen(CONFIRMATION_MS)?;
+            if self.tally.frames > frames_before {
                 responses += 1;
             }
         }
-        let frames = self.tally.frames;
-        let requests = self.tally.requests;
+        let frames_before = self.tally.frames;
+        let requests_before = self.tally.requests;
         self.listen(CONFIRMATIONS * CONFIRMATION_MS)?;
-        let continues_unprompted = self.tally.frames > frames && self.tally.requests == requests;
-        Ok(self.tally.repliers().is_empty()
-            && (continues_unprompted || responses * 2 < CONFIRMATIONS))
+        let continues_unprompted =
+            self.tally.frames > frames_before && self.tally.requests == requests_before;
+        let is_mostly_unanswered = responses * 2 < CONFIRMATIONS;
+        Ok(self.tally.repliers().is_empty() && (continues_unprompted || is_mostly_unanswered))
     }
 }
 
-/// Whether `frame` is an ARP request or NS for `neighbor` sent by this node.
-fn is_request(frame: &[u8], group: &BridgeGroup, neighbor: IpAddr) -> bool {
+/// Whether `frame` is an ARP request or NS for `neighbour` sent by this node.
+fn is_own_request(frame: &[u8], group: &BridgeGroup, neighbour: IpAddr) -> bool {
     let bytes = Bytes::from(frame);
     let source_mac = frame.get(6..12);
     source_mac == Some(&group.bridge_mac.0)
-        && Recognised::in_frame(&bytes).target(&bytes) == Some(neighbor)
+        && ParsedHeaders::parse(&bytes).target(&bytes) == Some(neighbour)
 }
 
 /// Whether all uplink interfaces have lost carrier. Returns `false` if the interfaces are unknown.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 /// The sender and the address that `why` checks.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct Question {
+pub(super) struct Query {
     /// A UDN as NAMESPACE/NAME, a cluster UDN, `default`, a namespace, a pod as NAMESPACE/POD, or a
     /// gateway router
     #[arg(value_name = "NETWORK|ROUTER|POD")]

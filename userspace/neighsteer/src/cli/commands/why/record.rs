@@ -19,7 +19,7 @@ use crate::{
             socket::{Command, IncidentsAnswer},
         },
         model::Model,
-        monitor::resubmits::flow,
+        monitor::resubmits::flow as trace_input,
     },
     cli::bundle::{Bundle, parts},
     diagnosis::{incidents::BindingTable, why::check_route},
@@ -32,14 +32,14 @@ use crate::{
 
 /// Addresses from the documentation ranges. Their traces stand in for any destination behind a next
 /// hop.
-pub(super) const REMOTE: [IpAddr; 2] = [
+pub(super) const REMOTE_ADDRESSES: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 77)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 0x77)),
 ];
 /// Maximum number of neighbours to trace. The limit applies separately to neighbours in open
 /// incidents and to all others (most recently seen first). Next hops and `--address` values are
 /// exempt.
-const MAX_NEIGHBORS: usize = 32;
+const MAX_NEIGHBOURS: usize = 32;
 
 /// Calls `trace` with the bridge name and `ofproto/trace` packet fields for each frame that `why`
 /// may need, starting with the `requested` addresses. Stops at the first error.
@@ -49,19 +49,19 @@ pub(crate) async fn trace_frames(
     requested: &[IpAddr],
     mut trace: impl AsyncFnMut(&str, &str) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let node = Node::from_bundle(bundle)?;
+    let node = RecordedNode::from_bundle(bundle)?;
     let bridges = model
         .topology()
         .groups
         .iter()
-        .map(|group| Bridge::from_bundle(bundle, model, group))
+        .map(|group| RecordedBridge::from_bundle(bundle, model, group))
         .collect::<anyhow::Result<Vec<_>>>()?;
 
     let incidents = bundle
         .answer::<IncidentsAnswer>(Command::Incidents)
         .unwrap_or_default()
         .open;
-    let subjects = incidents
+    let incident_addresses = incidents
         .iter()
         .filter_map(|incident| incident.issue.subject.address());
     let next_hops: BTreeSet<IpAddr> = model
@@ -70,48 +70,63 @@ pub(crate) async fn trace_frames(
         .values()
         .flat_map(|route| route.next_hop.parse())
         .collect();
-    let high_priority = REMOTE
+    let high_priority = REMOTE_ADDRESSES
         .into_iter()
         .chain(next_hops)
-        .chain(subjects.take(MAX_NEIGHBORS));
-    let mut others: Vec<_> = node.agent_neighbors.iter().collect();
+        .chain(incident_addresses.take(MAX_NEIGHBOURS));
+    let mut others: Vec<_> = node.agent_neighbours.iter().collect();
     others.sort_by_key(|entry| Reverse(entry.claims.first().map(|claim| claim.last_ms)));
     // If no agent was running, the routers' bindings are the only source of neighbours.
-    let learnt = bridges.iter().flat_map(|bridge| &bridge.neighbors);
+    let learnt = bridges.iter().flat_map(|bridge| &bridge.neighbours);
     let others = others
         .iter()
         .map(|entry| entry.address)
         .chain(learnt.copied());
 
-    let mut done = BTreeSet::new();
-    let tiers: [(Vec<IpAddr>, usize); 3] = [
-        (requested.to_vec(), usize::MAX),
-        (high_priority.collect(), usize::MAX),
-        (others.collect(), MAX_NEIGHBORS),
+    let mut traced_addresses = BTreeSet::new();
+    let tiers = [
+        Tier {
+            addresses: requested.to_vec(),
+            limit: usize::MAX,
+        },
+        Tier {
+            addresses: high_priority.collect(),
+            limit: usize::MAX,
+        },
+        Tier {
+            addresses: others.collect(),
+            limit: MAX_NEIGHBOURS,
+        },
     ];
-    for (addresses, max) in tiers {
+    for Tier { addresses, limit } in tiers {
         // Trace requests last. On an unsteered bridge they are flooded to all routers, which makes
         // their traces long.
         let mut requests = Vec::new();
         for address in addresses
             .into_iter()
-            .filter(|address| done.insert(*address))
-            .take(max)
+            .filter(|address| traced_addresses.insert(*address))
+            .take(limit)
         {
             for bridge in &bridges {
                 let name = &*bridge.group.bridge;
                 let frames = bridge.frames(&node, address)?;
                 for (port, fields) in frames.replies_and_packets {
-                    trace(name, &flow(port, &fields)).await?;
+                    trace(name, &trace_input(port, &fields)).await?;
                 }
                 requests.extend(frames.requests.into_iter().map(|frame| (name, frame)));
             }
         }
         for (name, (port, fields)) in requests {
-            trace(name, &flow(port, &fields)).await?;
+            trace(name, &trace_input(port, &fields)).await?;
         }
     }
     Ok(())
+}
+
+/// Addresses of equal priority, of which at most `limit` are traced.
+struct Tier {
+    addresses: Vec<IpAddr>,
+    limit: usize,
 }
 
 struct FramesToTrace {
@@ -119,16 +134,16 @@ struct FramesToTrace {
     requests: Vec<Frame>,
 }
 
-struct Node {
+struct RecordedNode {
     northbound: Northbound,
-    agent_neighbors: Vec<Neighbor>,
+    agent_neighbours: Vec<Neighbor>,
 }
 
-impl Node {
+impl RecordedNode {
     fn from_bundle(bundle: &Bundle) -> anyhow::Result<Self> {
         Ok(Self {
             northbound: bundle.northbound()?,
-            agent_neighbors: bundle.answer(Command::Neighbours).unwrap_or_default(),
+            agent_neighbours: bundle.answer(Command::Neighbours).unwrap_or_default(),
         })
     }
 }
@@ -136,23 +151,23 @@ impl Node {
 /// MACs by router port and address.
 type Macs = BTreeMap<(Arc<str>, IpAddr), Mac>;
 
-struct Bridge<'a> {
+struct RecordedBridge<'a> {
     group: &'a BridgeGroup,
     gateway: Gateway,
     fdb: Vec<FdbEntry>,
     has_our_flows: bool,
     /// External ports for which the bundle contains both learnt and static bindings.
     ports: BTreeSet<Arc<str>>,
-    statics: Macs,
+    static_macs: Macs,
     learnt: BindingTable,
     /// The addresses that `learnt` has rows for.
-    neighbors: BTreeSet<IpAddr>,
+    neighbours: BTreeSet<IpAddr>,
 }
 
-impl<'a> Bridge<'a> {
+impl<'a> RecordedBridge<'a> {
     fn from_bundle(bundle: &Bundle, model: &Model, group: &'a BridgeGroup) -> anyhow::Result<Self> {
         let addresses = bundle.host()?.addresses.remove(&*group.bridge);
-        let gateway = Gateway::of(group)
+        let gateway = Gateway::for_group(group)
             .with_nat_addresses(model.rows())
             .with_host_addresses(addresses.unwrap_or_default());
         let mut fdb = bundle.fdb(&group.bridge)?;
@@ -163,8 +178,9 @@ impl<'a> Bridge<'a> {
             .map(|router| Arc::clone(&router.external_port))
             .collect();
         let manifest = &bundle.manifest;
-        let ports = &(&ports - &manifest.bindings_left_out) - &manifest.static_bindings_left_out;
-        let statics = bundle
+        let omitted_ports = &manifest.bindings_left_out | &manifest.static_bindings_left_out;
+        let ports = &ports - &omitted_ports;
+        let static_macs = bundle
             .static_rows(&ports)?
             .into_iter()
             .filter_map(|row| Some(((row.port, row.ip?), row.mac?)))
@@ -178,17 +194,17 @@ impl<'a> Bridge<'a> {
                 .iter()
                 .any(|installed| installed.flow.cookie == COOKIE),
             ports,
-            statics,
-            neighbors: learnt.iter().map(|row| row.ip).collect(),
-            learnt: BindingTable::of_rows(learnt),
+            static_macs,
+            neighbours: learnt.iter().map(|row| row.ip).collect(),
+            learnt: BindingTable::from_rows(learnt),
         })
     }
 
     /// Returns the frames to trace for `address` from every router and its pods.
-    fn frames(&self, node: &Node, address: IpAddr) -> anyhow::Result<FramesToTrace> {
+    fn frames(&self, node: &RecordedNode, address: IpAddr) -> anyhow::Result<FramesToTrace> {
         let group = self.group;
         let northbound = &node.northbound;
-        let mut frames = Vec::new();
+        let mut replies_and_packets = Vec::new();
         let mut requests = Vec::new();
         let mut last_seen_macs = BTreeMap::new();
         for router in group
@@ -199,47 +215,64 @@ impl<'a> Bridge<'a> {
                 .pods()
                 .filter(|pod| pod.network == router.network);
             // An empty address list stands for the router itself.
-            let senders = [&[][..]].into_iter().chain(pods.map(|pod| &*pod.addresses));
+            let router_itself: &[IpAddr] = &[];
+            let senders = [router_itself]
+                .into_iter()
+                .chain(pods.map(|pod| &*pod.addresses));
             let mut paths = BTreeSet::new();
-            for pod in senders {
-                let route = check_route(northbound, (group, &self.gateway), router, pod, address);
+            for pod_addresses in senders {
+                let route = check_route(
+                    northbound,
+                    (group, &self.gateway),
+                    router,
+                    pod_addresses,
+                    address,
+                );
+                // Packets that the host routes don't use the router's bindings.
                 if route.is_by_host {
                     continue;
                 }
-                let neighbors = route.neighbors.into_iter();
-                paths.extend(neighbors.map(|neighbor| (neighbor, route.source)));
+                let neighbours = route.neighbors.into_iter();
+                paths.extend(neighbours.map(|neighbour| (neighbour, route.source)));
             }
-            for (neighbor, source) in paths {
-                let key = (Arc::clone(&router.external_port), neighbor);
+
+            // Pick the MAC as `why --from` will, so that it finds these traces.
+            for (neighbour, source_ip) in paths {
+                let key = (Arc::clone(&router.external_port), neighbour);
                 let bound_mac = self
-                    .statics
+                    .static_macs
                     .get(&key)
                     .copied()
-                    .or_else(|| self.learnt.mac(router, neighbor))
+                    .or_else(|| self.learnt.mac(router, neighbour))
                     .or_else(|| {
-                        running::shared_lookup_mac(&node.agent_neighbors, group, router, neighbor)
+                        running::shared_lookup_mac(&node.agent_neighbours, group, router, neighbour)
                     });
                 let seen_mac = last_seen_macs
-                    .entry((neighbor, bound_mac))
+                    .entry((neighbour, bound_mac))
                     .or_insert_with(|| {
-                        running::last_claimed_mac(&node.agent_neighbors, group, neighbor, bound_mac)
+                        running::last_claimed_mac(
+                            &node.agent_neighbours,
+                            group,
+                            neighbour,
+                            bound_mac,
+                        )
                     });
                 let router_frames =
-                    Frames::new(group, router, neighbor, seen_mac.or(bound_mac), &self.fdb);
-                frames.extend([
+                    Frames::new(group, router, neighbour, seen_mac.or(bound_mac), &self.fdb);
+                replies_and_packets.extend([
                     router_frames.reply(None)?,
-                    router_frames.packet(source, address),
+                    router_frames.packet(source_ip, address),
                 ]);
                 if bound_mac.is_none() || self.has_our_flows {
                     requests.push(router_frames.request());
                 }
                 if self.has_our_flows {
-                    requests.push(router_frames.request_of_source());
+                    requests.push(router_frames.source_router_request());
                 }
             }
         }
         Ok(FramesToTrace {
-            replies_and_packets: frames,
+            replies_and_packets,
             requests,
         })
     }

@@ -33,7 +33,8 @@ pub(super) async fn agent_state(source: &Source, group: &BridgeGroup) -> AgentSt
             is_standing_down: false,
         };
     };
-    let activity = match (status.steering_gate, status.paused) {
+    let is_steering_enabled = status.steering_gate;
+    let activity = match (is_steering_enabled, status.paused) {
         (false, _) => Agent::Observing,
         (true, true) => Agent::Paused,
         (true, false) => Agent::Steering,
@@ -48,16 +49,16 @@ pub(super) async fn agent_state(source: &Source, group: &BridgeGroup) -> AgentSt
     }
 }
 
-/// Returns a note for each active failover redirect that affects `neighbors`.
+/// Returns a note for each active failover redirect that affects `neighbours`.
 pub(super) async fn redirect_notes(
     source: &Source,
     group: &BridgeGroup,
-    neighbors: &[IpAddr],
+    neighbours: &[IpAddr],
 ) -> Vec<Check> {
     let active = active_redirects(source, group)
         .await
         .into_iter()
-        .filter(|redirect| neighbors.contains(&redirect.ip));
+        .filter(|redirect| neighbours.contains(&redirect.ip));
     let note =
         |redirect| format!("neighsteer redirects until no router uses an old MAC: {redirect}");
     active
@@ -66,22 +67,22 @@ pub(super) async fn redirect_notes(
 }
 
 /// Returns the old-to-new MAC rewrites that an active redirect applies to packets sent to `address`
-/// via `neighbor`.
+/// via `neighbour`.
 pub(super) async fn mac_rewrites(
     source: &Source,
     group: &BridgeGroup,
-    neighbor: IpAddr,
+    neighbour: IpAddr,
     address: IpAddr,
 ) -> BTreeMap<Mac, Mac> {
     let Some(redirect) = active_redirects(source, group)
         .await
         .into_iter()
-        .find(|redirect| redirect.ip == neighbor)
+        .find(|redirect| redirect.ip == neighbour)
     else {
         return BTreeMap::new();
     };
     redirect
-        .rewritten(group, address)
+        .rewritten_macs(group, address)
         .into_iter()
         .map(|old| (old, redirect.to))
         .collect()
@@ -104,57 +105,58 @@ async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect>
 pub(super) async fn last_seen_mac(
     source: &Source,
     group: &BridgeGroup,
-    neighbor: IpAddr,
+    neighbour: IpAddr,
     bound_mac: Option<Mac>,
 ) -> Option<Mac> {
     // Check redirects first. They start as soon as a new MAC is announced, whereas the neighbour
     // list can be two seconds old.
     let mut active = active_redirects(source, group).await.into_iter();
-    if let Some(redirect) = active.find(|redirect| redirect.ip == neighbor) {
+    if let Some(redirect) = active.find(|redirect| redirect.ip == neighbour) {
         return Some(redirect.to);
     }
-    let neighbor_list = source
+    let neighbour_list = source
         .query_agent::<Vec<Neighbor>>(Command::Neighbours)
         .await;
-    last_claimed_mac(&neighbor_list.ok()?, group, neighbor, bound_mac)
+    last_claimed_mac(&neighbour_list.ok()?, group, neighbour, bound_mac)
 }
 
 /// Like [`last_seen_mac`], but uses an existing neighbour list and ignores redirects.
 pub(super) fn last_claimed_mac(
-    neighbor_list: &[Neighbor],
+    neighbour_list: &[Neighbor],
     group: &BridgeGroup,
-    neighbor: IpAddr,
+    neighbour: IpAddr,
     bound_mac: Option<Mac>,
 ) -> Option<Mac> {
-    let entry = find_neighbor(neighbor_list, group, neighbor)?;
-    let last = entry.claims.first()?.mac;
-    let shared = &entry.record.shared_by;
-    let bound_mac = bound_mac.filter(|mac| shared.contains(mac) && shared.contains(&last));
-    Some(bound_mac.unwrap_or(last))
+    let entry = find_neighbour(neighbour_list, group, neighbour)?;
+    let latest_mac = entry.claims.first()?.mac;
+    let load_sharing_macs = &entry.record.shared_by;
+    let bound_mac = bound_mac
+        .filter(|mac| load_sharing_macs.contains(mac) && load_sharing_macs.contains(&latest_mac));
+    Some(bound_mac.unwrap_or(latest_mac))
 }
 
 /// Returns the MAC that the shared lookup supplies to a router without its own row.
 pub(super) fn shared_lookup_mac(
-    neighbor_list: &[Neighbor],
+    neighbour_list: &[Neighbor],
     group: &BridgeGroup,
     router: &GatewayRouter,
-    neighbor: IpAddr,
+    neighbour: IpAddr,
 ) -> Option<Mac> {
     if router.name == group.source.name {
         return None;
     }
-    find_neighbor(neighbor_list, group, neighbor)?
+    find_neighbour(neighbour_list, group, neighbour)?
         .record
         .shared_lookup
 }
 
-fn find_neighbor<'a>(
-    neighbor_list: &'a [Neighbor],
+fn find_neighbour<'a>(
+    neighbour_list: &'a [Neighbor],
     group: &BridgeGroup,
     address: IpAddr,
 ) -> Option<&'a Neighbor> {
     let vlan = group.gateway_vlan.unwrap_or_default();
-    neighbor_list.iter().find(|entry| {
+    neighbour_list.iter().find(|entry| {
         entry.address == address && entry.vlan == vlan && entry.bridge == group.bridge
     })
 }
@@ -167,8 +169,9 @@ pub(super) async fn incident_checks(source: &Source, path: CheckedPath<'_>) -> V
         .await
         .unwrap_or_default();
     let mut checks = path.incidents(&report.open.0);
-    let not_seen = report.not_seen.remove(&path.group.bridge);
-    checks.extend(not_seen.map(|reason| Part::Incident.note(reason.to_string())));
+    if let Some(detection_gap) = report.not_seen.remove(&path.group.bridge) {
+        checks.push(Part::Incident.note(detection_gap.to_string()));
+    }
     checks
 }
 

@@ -33,14 +33,14 @@ impl<'a> Sender<'a> {
             .iter()
             .filter(|group| group.is_egress_gateway)
             .flat_map(|group| group.routers().map(move |router| (group, router)));
-        let found = ports.find(|(_, router)| {
+        let egress_port = ports.find(|(_, router)| {
             router.name == self.router.name
                 && matches!(
                     northbound.path(router, self.addresses, address),
                     Path::External { .. }
                 )
         });
-        match found {
+        match egress_port {
             Some((group, router)) => Self {
                 group,
                 router,
@@ -73,7 +73,8 @@ pub(super) fn find<'a>(
         pod.name()
             .is_some_and(|pod_name| name.split_once('/') == Some(pod_name))
     };
-    let ports: Vec<_> = northbound.pods().filter(matches_name).collect();
+    // A `Pod` is one logical port, so a pod on several networks appears several times.
+    let pod_ports: Vec<_> = northbound.pods().filter(matches_name).collect();
 
     // Pods on a primary UDN also have a port on the default network, but only the kubelet uses it.
     let primary_port = |pods: &[&'a Pod]| {
@@ -83,7 +84,7 @@ pub(super) fn find<'a>(
             // Prefer a UDN port, since `true` sorts last.
             .max_by_key(|pod| pod.network.is_some())
     };
-    let pod = primary_port(&ports);
+    let pod = primary_port(&pod_ports);
     let in_namespace = |pod: &&Pod| pod.name().is_some_and(|(namespace, _)| namespace == name);
     let namespace_pod = primary_port(&northbound.pods().filter(in_namespace).collect::<Vec<_>>());
 
@@ -92,6 +93,7 @@ pub(super) fn find<'a>(
         let (namespace, udn) = network.split_once('/')?;
         Some((namespace.to_owned(), udn.to_owned()))
     };
+    // The first rule that matches any router decides. It must match exactly one.
     let rules: [&dyn Fn(&GatewayRouter) -> bool; 5] = [
         &|router| pod.is_some_and(|pod| pod.network == router.network),
         &|router| *router.name == *name || is_network_named(router.network.as_deref(), name),
@@ -106,15 +108,15 @@ pub(super) fn find<'a>(
         &|router| namespace_pod.is_some_and(|pod| pod.network == router.network),
     ];
     for rule in rules {
-        let mut found = routers.iter().copied().filter(|(_, router)| rule(router));
-        match (found.next(), found.next()) {
+        let mut matching = routers.iter().copied().filter(|(_, router)| rule(router));
+        match (matching.next(), matching.next()) {
             (None, _) => {}
             (Some((group, router)), None) => {
                 return Ok(Sender {
                     group,
                     router,
                     addresses: pod.map_or(&[], |pod| &pod.addresses),
-                    has_other_networks: !ports.iter().all(has_router),
+                    has_other_networks: !pod_ports.iter().all(has_router),
                 });
             }
             (Some((_, one)), Some((_, other))) => {
@@ -125,7 +127,7 @@ pub(super) fn find<'a>(
         }
     }
     bail!(
-        "no gateway router of this node shares a bridge and belongs to {name}: give a UDN as \
+        "no gateway router of this node on a shared bridge belongs to {name}: give a UDN as \
          NAMESPACE/NAME, a cluster UDN, a namespace with pods here, or a pod as NAMESPACE/POD; \
          see `neighsteer topology`"
     )

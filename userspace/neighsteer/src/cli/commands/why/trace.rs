@@ -49,6 +49,7 @@ impl Tracer<'_> {
 }
 
 impl Trace {
+    /// The first table lookup. A trace has a visit for each bridge entered, and a step per lookup.
     fn first_step(&self) -> Option<&Step> {
         self.translation.visits.first()?.steps.first()
     }
@@ -80,7 +81,7 @@ impl Trace {
     }
 
     /// Whether the frame matched one of our flows and then missed in the lease table, meaning that
-    /// no agent holds the lease.
+    /// no agent is renewing the lease (an expiring flow that shows that the agent is alive).
     pub(super) fn lacks_lease(&self) -> bool {
         self.begins_with_our_flow()
             && self
@@ -100,7 +101,7 @@ impl Trace {
             .or_else(|| self.steps().filter(|step| step.priority.is_some()).last())
     }
 
-    pub(super) fn is_decided_by_manager(&self) -> bool {
+    pub(super) fn is_decided_by_ovnkube(&self) -> bool {
         self.deciding_step()
             .is_some_and(|step| step.cookie == MANAGER_COOKIE)
     }
@@ -142,7 +143,8 @@ impl Trace {
                     .iter()
                     .any(|visit| visit.bridge == **bridge)
             };
-            words.any(|word| *word == **port)
+            let is_in_datapath_actions = words.any(|word| *word == **port);
+            is_in_datapath_actions
                 || self
                     .deliveries
                     .iter()
@@ -172,6 +174,7 @@ pub(super) fn port_name(group: &BridgeGroup, interface: &Arc<str>) -> Arc<str> {
     })
 }
 
+/// Infers who steers the bridge from the first flows that the reply and the request match.
 pub(super) fn steering(reply: &Trace, request: Option<&Trace>) -> Steering {
     match reply.first_step() {
         Some(step) if step.cookie == COOKIE => {

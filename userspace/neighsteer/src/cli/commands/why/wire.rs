@@ -1,5 +1,7 @@
 //! Probes a neighbour for `why`. Replies can overwrite bindings on the routers and the host, so
 //! this also restores the original MAC if it still responds.
+//!
+//! "The wire" is the external network, as opposed to the bindings stored in OVN.
 
 use std::{
     io,
@@ -25,7 +27,7 @@ use crate::{
         incidents::BindingTable,
         why::{Check, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only},
     },
-    gateway::Form,
+    gateway::FrameKind,
     ids::Mac,
     openflow::Port,
 };
@@ -38,8 +40,8 @@ const RESTORE_PAUSE: Duration = Duration::from_secs(1);
 /// How long to keep trying to restore rows while ovn-controller is busy or the meter is dropping
 /// replies.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How many consecutive clean reads are required when we can't check whether ovn-controller is
-/// busy.
+/// How many consecutive clean reads (in which no row has moved to another replier) are required
+/// when we can't check whether ovn-controller is busy.
 const READS_WITHOUT_CONTROLLER: usize = 8;
 /// Maximum number of reads while waiting for the rows to stabilise.
 const MAX_READS: usize = 6;
@@ -49,7 +51,7 @@ pub(super) struct ProbeResult {
     pub(super) wire: OnWire,
     /// The raw reply, if it arrived on the uplink.
     pub(super) reply: Option<Vec<u8>>,
-    neighbor: IpAddr,
+    neighbour: IpAddr,
     /// The rows before the probe.
     pub(super) rows_before: RouterMacs,
     /// Whether routers may have, or may still learn, the MAC of a second host.
@@ -58,44 +60,53 @@ pub(super) struct ProbeResult {
     host_change: Option<Check>,
     /// The MACs that routers may have learnt from the probe.
     macs: Vec<Mac>,
-    kept: Option<KeptMac>,
+    confirmed: Option<ConfirmedMac>,
 }
 
 /// The routers' original MAC, confirmed by a unicast request.
 #[derive(Clone, Copy)]
-struct KeptMac {
+struct ConfirmedMac {
     mac: Mac,
     /// `true` if another MAC answered the broadcasts, `false` if they went unanswered.
     has_other_replier: bool,
 }
 
 impl ProbeResult {
-    fn without_probe(neighbor: IpAddr, wire: OnWire) -> Self {
+    fn without_probe(neighbour: IpAddr, wire: OnWire) -> Self {
         Self {
             wire,
             reply: None,
-            neighbor,
+            neighbour,
             rows_before: RouterMacs::default(),
             restore_failed: false,
             host_change: None,
             macs: Vec::new(),
-            kept: None,
+            confirmed: None,
         }
     }
 
     /// Updates a neighbour's checks with the outcome of the unicast requests to the routers' MAC.
     pub(super) fn amend_checks(&self, mut checks: Vec<Check>) -> Vec<Check> {
-        checks.extend(self.host_change.clone());
-        match self.kept {
-            Some(kept) if self.restore_failed => checks.push(Part::Probe.unknown(
-                format!("OVN has not caught up with the probe, so routers may end up with a different MAC \
-                     than {}, which they had", kept.mac),
-                "check that ovn-controller runs, and then the routers' MACs with `neighsteer neighbors`",
+        if let Some(note) = &self.host_change {
+            checks.push(note.clone());
+        }
+        match self.confirmed {
+            Some(confirmed) if self.restore_failed => checks.push(Part::Probe.unknown(
+                format!(
+                    "OVN has not caught up with the probe, so routers may end up with a \
+                     different MAC than {}, which they had",
+                    confirmed.mac
+                ),
+                "check that ovn-controller runs, and then the routers' MACs with \
+                 `neighsteer neighbors`",
             )),
-            Some(kept) if kept.has_other_replier => checks.push(restored_note(self.neighbor, kept.mac)),
-            Some(kept) => {
+            Some(confirmed) if confirmed.has_other_replier => {
+                checks.push(restored_note(self.neighbour, confirmed.mac))
+            }
+            // The neighbour only answers unicast requests. That finding replaces the path checks.
+            Some(confirmed) => {
                 checks.retain(|check| check.part == Part::Probe);
-                checks.insert(0, unicast_only(self.neighbor, kept.mac));
+                checks.insert(0, unicast_only(self.neighbour, confirmed.mac));
             }
             None => {}
         }
@@ -108,32 +119,32 @@ impl Examiner<'_> {
     /// `bound_mac` is the router's current binding.
     pub(super) async fn check_wire(
         &self,
-        neighbor: IpAddr,
+        neighbour: IpAddr,
         bound_mac: Option<Mac>,
     ) -> anyhow::Result<ProbeResult> {
         let group = self.group;
         let bridge = &self.group.bridge;
         let not_probed = async |reason: String, advice| {
-            let mac = running::last_seen_mac(self.source, group, neighbor, bound_mac).await;
+            let mac = running::last_seen_mac(self.source, group, neighbour, bound_mac).await;
             let wire = OnWire::NotProbed {
                 reason,
                 advice,
                 mac,
             };
-            Ok(ProbeResult::without_probe(neighbor, wire))
+            Ok(ProbeResult::without_probe(neighbour, wire))
         };
         let has_other_ports = !(group.secondary.is_empty() && group.other_ports.is_empty());
-        let is_down = probe::is_uplink_down(group, &self.source.without_carrier()?);
-        let is_passive = self.question.passive || self.source.bundle().is_some();
-        if is_down && (is_passive || !has_other_ports) {
-            return Ok(ProbeResult::without_probe(neighbor, OnWire::LinkDown));
+        let is_uplink_down = probe::is_uplink_down(group, &self.source.without_carrier()?);
+        let is_passive = self.query.passive || self.source.bundle().is_some();
+        if is_uplink_down && (is_passive || !has_other_ports) {
+            return Ok(ProbeResult::without_probe(neighbour, OnWire::LinkDown));
         }
         let Source::Live { connection, .. } = self.source else {
             let reason = "this is a bundle".to_owned();
             return not_probed(reason, "run this command on the node").await;
         };
-        if self.question.passive {
-            let advice = if self.question.is_http_request {
+        if self.query.passive {
+            let advice = if self.query.is_http_request {
                 "a probe needs permission to create pods/exec in the agent's namespace: have a \
                  user with that permission run `kubectl neighsteer why` without --passive"
             } else {
@@ -143,19 +154,19 @@ impl Examiner<'_> {
         }
 
         let access_vlan = live::access_vlan(connection, self.model, bridge).await?;
-        let Some(prober) = Prober::new(group, self.gateway, neighbor, access_vlan) else {
+        let Some(prober) = Prober::new(group, self.gateway, neighbour, access_vlan) else {
             let reason = format!("the node has no address of this family on {bridge}");
             return not_probed(reason, "check the node's addresses").await;
         };
 
-        let rows_before = self.router_macs(neighbor).await?;
-        let probe = Probe {
+        let rows_before = self.router_macs(neighbour).await?;
+        let probe_report = Probe {
             bridge: Arc::clone(bridge),
-            address: neighbor,
+            address: neighbour,
             began_ns: now_ns(),
         };
         let _probing = self.probe_lock.lock().await;
-        let mut result = match self.probe(&prober, neighbor, bound_mac, rows_before) {
+        let mut result = match self.probe(&prober, neighbour, bound_mac, rows_before) {
             Ok(result) => result,
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let reason = "this process lacks the capability NET_RAW".to_owned();
@@ -168,11 +179,12 @@ impl Examiner<'_> {
                 return not_probed(format!("sending on {bridge} failed: {error}"), advice).await;
             }
         };
+        // If there was no reply, check whether the request could leave the node at all.
         if result.wire == OnWire::Probed(Vec::new()) {
-            if is_down {
-                return Ok(ProbeResult::without_probe(neighbor, OnWire::LinkDown));
+            if is_uplink_down {
+                return Ok(ProbeResult::without_probe(neighbour, OnWire::LinkDown));
             }
-            let request = (Port::Local, Fields::of(&prober.request()?));
+            let request = (Port::Local, Fields::from_frame(&prober.request()?));
             let trace = self.tracer().await?.trace(&request).await?;
             if !trace.external_ports(group).contains(group.uplink_name()) {
                 let reason =
@@ -181,7 +193,7 @@ impl Examiner<'_> {
             }
         }
 
-        running::report_probe(self.source, probe).await;
+        running::report_probe(self.source, probe_report).await;
         result.restore_failed = !self.restore_rows(&prober, &result).await?;
         result.host_change = prober.host_entry.change_note(&result.macs);
         Ok(result)
@@ -192,25 +204,26 @@ impl Examiner<'_> {
     fn probe(
         &self,
         prober: &Prober<'_>,
-        neighbor: IpAddr,
+        neighbour: IpAddr,
         bound_mac: Option<Mac>,
         rows_before: RouterMacs,
     ) -> io::Result<ProbeResult> {
         // In local gateway mode the host routes pod traffic, so it may be the only one with a
         // binding.
-        let mut in_use = rows_before.by_use(bound_mac);
-        if in_use.is_empty() {
-            in_use.extend(prober.host_entry.original);
+        let mut macs_in_use = rows_before.most_common_first(bound_mac);
+        if macs_in_use.is_empty() {
+            macs_in_use.extend(prober.host_entry.original);
         }
         // Look for the majority MAC even if this router has no row, since the extra requests reveal
         // load sharing.
-        let majority_mac = in_use.first().copied();
+        let majority_mac = macs_in_use.first().copied();
         let replies = prober.broadcast(bound_mac.or(majority_mac), majority_mac)?;
         let mut claims = replies.claims;
         let mut macs = replies.macs;
-        let mut kept = None;
-        for mac in in_use.into_iter().take(MAX_MACS) {
+        let mut confirmed = None;
+        for mac in macs_in_use.into_iter().take(MAX_MACS) {
             let has_other_replier = macs.iter().any(|other| *other != mac);
+            // The broadcasts were answered, and no other MAC can have displaced this one.
             if !has_other_replier && !claims.is_empty() {
                 break;
             }
@@ -221,7 +234,7 @@ impl Examiner<'_> {
                 }
                 // Move this MAC's claims to the front (`false` sorts first).
                 claims.sort_by_key(|claim| claim.received.mac != mac);
-                kept = Some(KeptMac {
+                confirmed = Some(ConfirmedMac {
                     mac,
                     has_other_replier,
                 });
@@ -230,7 +243,7 @@ impl Examiner<'_> {
         }
 
         let is_reply = |claim: &&Claim| {
-            claim.received.form == Form::Reply && self.gateway.is_resolved_by(&claim.received)
+            claim.received.form == FrameKind::Reply && self.gateway.is_resolved_by(&claim.received)
         };
         Ok(ProbeResult {
             wire: OnWire::Probed(claims.iter().map(|claim| claim.received).collect()),
@@ -238,12 +251,12 @@ impl Examiner<'_> {
                 .iter()
                 .find(is_reply)
                 .and_then(|claim| claim.frame.clone()),
-            neighbor,
+            neighbour,
             rows_before,
             restore_failed: false,
             host_change: None,
             macs,
-            kept,
+            confirmed,
         })
     }
 
@@ -254,7 +267,10 @@ impl Examiner<'_> {
         prober: &Prober<'_>,
         result: &ProbeResult,
     ) -> anyhow::Result<bool> {
-        let Some(KeptMac { mac, .. }) = result.kept.filter(|kept| kept.has_other_replier) else {
+        let Some(ConfirmedMac { mac, .. }) = result
+            .confirmed
+            .filter(|confirmed| confirmed.has_other_replier)
+        else {
             return Ok(true);
         };
         // The host also learns from the replies that restore the routers' rows, but its original
@@ -269,7 +285,7 @@ impl Examiner<'_> {
             let state_before = self.query_controller().await;
             sleep(RESTORE_PAUSE).await;
             let state_after = self.query_controller().await;
-            let rows = self.router_macs(result.neighbor).await?;
+            let rows = self.router_macs(result.neighbour).await?;
             let changes = rows.changes_since(&result.rows_before, &result.macs);
             if changes.iter().any(|change| change.new != mac) {
                 clean_reads = 0;
@@ -277,12 +293,10 @@ impl Examiner<'_> {
                 prober.host_entry.restore(&result.macs);
                 continue;
             }
+            // The less we know about ovn-controller, the more clean reads we require.
+            let replied_promptly = start.elapsed() < RESTORE_PAUSE * 3 / 2;
             let required_reads = match (state_before, state_after) {
-                (DaemonState::Works, DaemonState::Works)
-                    if start.elapsed() < RESTORE_PAUSE * 3 / 2 =>
-                {
-                    1
-                }
+                (DaemonState::Works, DaemonState::Works) if replied_promptly => 1,
                 (DaemonState::Works, DaemonState::Works) | (_, DaemonState::Gone) => 2,
                 (_, DaemonState::Unknown) => READS_WITHOUT_CONTROLLER,
                 _ => {
@@ -316,7 +330,7 @@ impl Examiner<'_> {
         }
         let mut rows = result.rows_before.clone();
         for _ in 0..MAX_READS {
-            let next = self.router_macs(result.neighbor).await?;
+            let next = self.router_macs(result.neighbour).await?;
             if next == rows {
                 break;
             }
@@ -326,16 +340,16 @@ impl Examiner<'_> {
         Ok(rows.changes_since(&result.rows_before, &result.macs))
     }
 
-    async fn router_macs(&self, neighbor: IpAddr) -> anyhow::Result<RouterMacs> {
+    async fn router_macs(&self, neighbour: IpAddr) -> anyhow::Result<RouterMacs> {
         let Source::Live { connection, .. } = self.source else {
             return Ok(RouterMacs::default());
         };
-        let rows = live::binding_rows_for(connection, self.model, neighbor).await?;
-        let table = BindingTable::of_rows(rows);
+        let rows = live::binding_rows_for(connection, self.model, neighbour).await?;
+        let table = BindingTable::from_rows(rows);
         let macs = self
             .group
             .routers()
-            .filter_map(|router| Some((Arc::clone(&router.name), table.mac(router, neighbor)?)));
+            .filter_map(|router| Some((Arc::clone(&router.name), table.mac(router, neighbour)?)));
         Ok(RouterMacs(macs.collect()))
     }
 }

@@ -122,7 +122,7 @@ const MOVED_TARGETS: &[(&str, &str)] = &[
         "neighsteer::datapath::attach",
         "neighsteer_datapath::other_versions",
     ),
-    // Both releases used this target as the example in `--help`.
+    // Older releases used this target as the example in `--help`.
     ("neighsteer::mirror", "neighsteer::agent::bindings::mirrors"),
     ("neighsteer::openflow", "neighsteer_openflow"),
     ("neighsteer::ovsdb", "neighsteer_ovsdb"),
@@ -147,10 +147,10 @@ pub(super) fn parse(text: &str, default: &str) -> anyhow::Result<(EnvFilter, Opt
 }
 
 /// Splits `--log` into directives, adding extra ones for modules that have moved. If two directives
-/// have the same target, the later one wins.
+/// have the same target, the later one wins. Also returns a warning for a mistyped level.
 fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<String>)> {
     let mut explicit = Vec::new();
-    let mut unknown = None;
+    let mut unknown_word = None;
     for directive in text
         .split(',')
         .map(str::trim)
@@ -168,7 +168,7 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
                 Some(level) => level.to_string(),
                 None => {
                     if !directive.starts_with("neighsteer") && !directive.contains("::") {
-                        unknown = Some(directive);
+                        unknown_word = Some(directive);
                     }
                     directive.to_owned()
                 }
@@ -178,13 +178,15 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
 
     // Keep an unknown word in case it is a crate name, but add the default level so that it doesn't
     // silence all other crates.
-    let default = (unknown.is_some() || explicit.is_empty()).then(|| default.to_owned());
-    let warning = unknown.map(|word| {
+    let default = (unknown_word.is_some() || explicit.is_empty()).then(|| default.to_owned());
+    let warning = unknown_word.map(|word| {
         format!(
             "--log: {word} is not a log level and is taken as the name of a crate; the levels \
              are {LEVELS}"
         )
     });
+
+    // Translate longer targets last, so that the more specific directive wins.
     let mut by_length: Vec<&String> = explicit.iter().collect();
     by_length.sort_by_key(|directive| target_of(directive).len());
     let moved: Vec<String> = by_length
@@ -216,12 +218,14 @@ fn target_of(directive: &str) -> &str {
 /// Translates a directive for an old log target into directives for the current modules.
 fn translate_moved(directive: &str) -> Vec<String> {
     let target = target_of(directive);
-    let rest = directive.strip_prefix(target).unwrap_or_default();
+    // The part after the target, such as `=debug`.
+    let suffix = directive.strip_prefix(target).unwrap_or_default();
     // Directives match targets by prefix.
     let descendants = MOVED_TARGETS
         .iter()
         .filter(|(old, new)| old.starts_with(target) && !new.starts_with(target))
-        .map(|(_, new)| format!("{new}{rest}"));
+        .map(|(_, new)| format!("{new}{suffix}"));
+    // The target may also be a submodule of a module that has moved.
     let ancestor = MOVED_TARGETS
         .iter()
         .rev()
@@ -230,7 +234,7 @@ fn translate_moved(directive: &str) -> Vec<String> {
             let child = target
                 .strip_prefix(old)
                 .filter(|child| child.starts_with("::"))?;
-            Some(format!("{new}{child}{rest}"))
+            Some(format!("{new}{child}{suffix}"))
         });
     descendants.chain(ancestor).collect()
 }

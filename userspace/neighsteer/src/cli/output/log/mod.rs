@@ -19,7 +19,7 @@ use tracing_subscriber::{fmt, prelude::*};
 
 use super::{
     Format,
-    terminal::{Terminal, say},
+    terminal::{Terminal, print_to_stderr},
 };
 
 /// How long the agent waits for a slow log consumer, in ms.
@@ -69,7 +69,7 @@ pub(in crate::cli) fn start(
 pub(in crate::cli) fn warn(format: Format, warning: &str) {
     match format {
         Format::Json => tracing::warn!("{warning}"),
-        Format::Text => say(&format!("warning: {warning}")),
+        Format::Text => print_to_stderr(&format!("warning: {warning}")),
     }
 }
 
@@ -77,35 +77,36 @@ pub(in crate::cli) fn warn(format: Format, warning: &str) {
 /// the line and reports success.
 struct LossyLine<W> {
     log: W,
-    has_begun: bool,
-    is_lost: bool,
+    is_partly_written: bool,
+    is_dropped: bool,
 }
 
 impl<W> LossyLine<W> {
     const fn new(log: W) -> Self {
         Self {
             log,
-            has_begun: false,
-            is_lost: false,
+            is_partly_written: false,
+            is_dropped: false,
         }
     }
 }
 
 impl<W: Write + AsFd> Write for LossyLine<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if !self.is_lost && !is_writable(&self.log) {
-            self.is_lost = true;
+        if !self.is_dropped && !is_writable(&self.log) {
+            self.is_dropped = true;
             DROPPED_LINES.fetch_add(1, Ordering::Relaxed);
-            LAST_LINE_TRUNCATED.fetch_or(self.has_begun, Ordering::Relaxed);
+            LAST_LINE_TRUNCATED.fetch_or(self.is_partly_written, Ordering::Relaxed);
         }
-        if self.is_lost {
+        if self.is_dropped {
             return Ok(bytes.len());
         }
         if LAST_LINE_TRUNCATED.swap(false, Ordering::Relaxed) {
             self.log.write_all(b"\n")?;
+            // Start over, since the newline may have filled the pipe.
             return self.write(bytes);
         }
-        self.has_begun = true;
+        self.is_partly_written = true;
         self.log.write(bytes.get(..PIPE_BUF).unwrap_or(bytes))
     }
 
@@ -149,6 +150,7 @@ mod tests {
         let long = vec![b'a'; 4 << 20];
         LossyLine::new(&log).write_all(&long).unwrap();
         assert_eq!(DROPPED_LINES.load(Ordering::Relaxed), 1);
+        // Drain the pipe, which only holds the start of the line.
         assert!(reader.read(&mut long.clone()).unwrap() < long.len());
         LossyLine::new(&log).write_all(b"next\n").unwrap();
         drop(log);

@@ -1,10 +1,14 @@
 //! Extracts OpenFlow match fields from IPv4 and IPv6 headers and their upper-layer protocols.
+//!
+//! Each `parse_*` method returns the number of bytes that it could not express as fields, or `None`
+//! if the header is malformed or unknown.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use super::Fields;
 use crate::ids::Mac;
 
+// IP protocol numbers.
 const HOP_BY_HOP: u8 = 0;
 const ICMP: u8 = 1;
 const IGMP: u8 = 2;
@@ -21,6 +25,9 @@ const NEIGHBOR_SOLICITATION: u8 = 135;
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 const SOURCE_MAC_OPTION: u8 = 1;
 const TARGET_MAC_OPTION: u8 = 2;
+
+const IPV4_MIN_HEADER_LEN: usize = 20;
+const TCP_MIN_HEADER_LEN: usize = 20;
 
 const IPV4_OFFSET_MASK: u16 = 0x1fff;
 const IPV4_MORE_FRAGMENTS: u16 = 0x2000;
@@ -68,17 +75,29 @@ impl Fields {
         let (header, addresses) = packet.split_first_chunk::<12>()?;
         let (src, rest) = addresses.split_first_chunk::<4>()?;
         let dst = rest.first_chunk::<4>()?;
-        let [version, class, l0, l1, _, _, f0, f1, ttl, protocol, ..] = *header;
-        let header_len = usize::from(version & 0x0f) * 4;
-        let length = usize::from(u16::from_be_bytes([l0, l1]));
-        if header_len < 20 {
+        let [
+            version_and_ihl,
+            class,
+            len_hi,
+            len_lo,
+            _,
+            _,
+            frag_hi,
+            frag_lo,
+            ttl,
+            protocol,
+            ..,
+        ] = *header;
+        let header_len = usize::from(version_and_ihl & 0x0f) * 4;
+        let length = usize::from(u16::from_be_bytes([len_hi, len_lo]));
+        if header_len < IPV4_MIN_HEADER_LEN {
             return None;
         }
         let payload = packet.get(header_len..length)?;
 
         self.add("nw_src", Ipv4Addr::from(*src));
         self.add("nw_dst", Ipv4Addr::from(*dst));
-        let flags_and_offset = u16::from_be_bytes([f0, f1]);
+        let flags_and_offset = u16::from_be_bytes([frag_hi, frag_lo]);
         let fragment = if flags_and_offset & IPV4_OFFSET_MASK != 0 {
             LATER_FRAGMENT
         } else if flags_and_offset & IPV4_MORE_FRAGMENTS != 0 {
@@ -86,7 +105,7 @@ impl Fields {
         } else {
             UNFRAGMENTED
         };
-        if header_len > 20 {
+        if header_len > IPV4_MIN_HEADER_LEN {
             self.note_unparsed("IPv4 options");
         }
         self.add_ip_header_fields(protocol, class, ttl, fragment);
@@ -95,6 +114,7 @@ impl Fields {
             (_, ICMP) => self.parse_icmp(payload),
             _ => self.parse_transport(protocol, payload),
         };
+        // Padding after the IP packet also counts as unparsed.
         Some(unparsed.unwrap_or(payload.len()) + packet.len() - length)
     }
 
@@ -102,8 +122,8 @@ impl Fields {
         let (header, body) = packet.split_first_chunk::<8>()?;
         let (src, body) = body.split_first_chunk::<16>()?;
         let (dst, body) = body.split_first_chunk::<16>()?;
-        let [v0, v1, v2, v3, l0, l1, next, ttl] = *header;
-        let length = usize::from(u16::from_be_bytes([l0, l1]));
+        let [v0, v1, v2, v3, len_hi, len_lo, next, ttl] = *header;
+        let length = usize::from(u16::from_be_bytes([len_hi, len_lo]));
         let payload = body.get(..length)?;
         self.add("ipv6_src", Ipv6Addr::from(*src));
         self.add("ipv6_dst", Ipv6Addr::from(*dst));
@@ -136,8 +156,9 @@ impl Fields {
     fn parse_transport(&mut self, protocol: u8, payload: &[u8]) -> Option<usize> {
         let (name, length) = match protocol {
             TCP => {
+                // The data offset, in 4-byte words.
                 let length = usize::from(payload.get(12)? >> 4) * 4;
-                if length < 20 {
+                if length < TCP_MIN_HEADER_LEN {
                     return None;
                 }
                 ("tcp", length)
@@ -151,9 +172,9 @@ impl Fields {
             _ => return None,
         };
         let rest = payload.get(length..)?;
-        let [s0, s1, d0, d1, ..] = *payload.first_chunk::<8>()?;
-        self.add(&format!("{name}_src"), u16::from_be_bytes([s0, s1]));
-        self.add(&format!("{name}_dst"), u16::from_be_bytes([d0, d1]));
+        let [src_hi, src_lo, dst_hi, dst_lo, ..] = *payload.first_chunk::<8>()?;
+        self.add(&format!("{name}_src"), u16::from_be_bytes([src_hi, src_lo]));
+        self.add(&format!("{name}_dst"), u16::from_be_bytes([dst_hi, dst_lo]));
         if protocol == TCP
             && let Some([high, low]) = payload.get(12..14)
         {
@@ -183,11 +204,11 @@ impl Fields {
     }
 
     /// Parses an NS or NA body. Adds the target address, and stores the MAC from the option of type
-    /// `kind` in the field `name`. Parsing stops at the first malformed option.
+    /// `mac_option` in `mac_field`. Parsing stops at the first malformed option.
     ///
     /// Returns the number of unparsed bytes. If the option is duplicated, adds nothing and returns
     /// `None`.
-    fn parse_ndp(&mut self, body: &[u8], kind: u8, name: &str) -> Option<usize> {
+    fn parse_ndp(&mut self, body: &[u8], mac_option: u8, mac_field: &str) -> Option<usize> {
         let (target, mut options) = body.split_first_chunk::<16>()?;
         let mut address = None;
         let mut unparsed = 0;
@@ -201,7 +222,7 @@ impl Fields {
             let Some(rest) = options.get(length..) else {
                 break;
             };
-            if *option_type == kind && length == 8 {
+            if *option_type == mac_option && length == 8 {
                 if address.replace(Mac(*mac)).is_some() {
                     return None;
                 }
@@ -212,7 +233,7 @@ impl Fields {
         }
         self.add("nd_target", Ipv6Addr::from(*target));
         if let Some(address) = address {
-            self.add(name, address);
+            self.add(mac_field, address);
         }
         Some(unparsed + options.len())
     }

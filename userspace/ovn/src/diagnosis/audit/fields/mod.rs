@@ -12,9 +12,9 @@ use std::{
 use crate::ids::Mac;
 
 /// The lowest EtherType. Lower values are lengths (IEEE 802.3).
-const FIRST_TYPE: u16 = 0x0600;
+const MIN_ETHER_TYPE: u16 = 0x0600;
 /// The `dl_type` that flows see for a frame without an EtherType.
-const NO_TYPE: u16 = 0x05ff;
+const NO_ETHER_TYPE: u16 = 0x05ff;
 /// How many VLAN tags Open vSwitch reads on a node with OVN (`other_config:vlan-limit=0`).
 const MAX_TAGS: usize = 2;
 /// The bit in `vlan_tci` that marks a frame as tagged.
@@ -42,7 +42,7 @@ impl Fields {
     /// Parses a frame the way ovs-vswitchd does, even if it is malformed. Produces no fields if the
     /// Ethernet header is missing.
     #[must_use]
-    pub fn of(frame: &[u8]) -> Self {
+    pub fn from_frame(frame: &[u8]) -> Self {
         let mut fields = Self::default();
         let unparsed = fields.parse_ethernet(frame).unwrap_or(frame.len());
         match unparsed {
@@ -77,28 +77,30 @@ impl Fields {
             if !matches!(ether_type, 0x8100 | 0x88a8) {
                 break;
             }
-            let Some(([a, b, c, d], rest)) = body.split_first_chunk() else {
+            let Some(([tci_hi, tci_lo, type_hi, type_lo], rest)) = body.split_first_chunk() else {
                 break;
             };
             if tag == 0 {
-                let tci = u16::from_be_bytes([*a, *b]) | TAGGED;
+                let tci = u16::from_be_bytes([*tci_hi, *tci_lo]) | TAGGED;
                 self.add("vlan_tci", format_args!("{tci:#06x}"));
             } else {
                 self.note_unparsed(
                     "the inner VLAN tag, which flows see once the outer one is removed",
                 );
             }
-            ether_type = u16::from_be_bytes([*c, *d]);
+            ether_type = u16::from_be_bytes([*type_hi, *type_lo]);
             body = rest;
         }
-        if ether_type < FIRST_TYPE {
-            ether_type = NO_TYPE;
+        if ether_type < MIN_ETHER_TYPE {
+            ether_type = NO_ETHER_TYPE;
             // LLC and SNAP (RFC 1042).
-            if let Some(([0xaa, 0xaa, 3, 0, 0, 0, a, b], rest)) = body.split_first_chunk() {
+            if let Some(([0xaa, 0xaa, 3, 0, 0, 0, type_hi, type_lo], rest)) =
+                body.split_first_chunk()
+            {
                 body = rest;
-                ether_type = u16::from_be_bytes([*a, *b]);
-                if ether_type < FIRST_TYPE {
-                    ether_type = NO_TYPE;
+                ether_type = u16::from_be_bytes([*type_hi, *type_lo]);
+                if ether_type < MIN_ETHER_TYPE {
+                    ether_type = NO_ETHER_TYPE;
                 }
             }
         }
@@ -118,17 +120,17 @@ impl Fields {
         // Only ARP for Ethernet and IPv4 (6- and 4-byte addresses) produces fields.
         let rest = body.strip_prefix(&[0, 1, 8, 0, 6, 4])?;
         let (operation, rest) = rest.split_first_chunk::<2>()?;
-        let (sender, rest) = rest.split_first_chunk()?;
-        let (from, rest) = rest.split_first_chunk::<4>()?;
-        let (target, rest) = rest.split_first_chunk()?;
-        let (to, padding) = rest.split_first_chunk::<4>()?;
+        let (sender_mac, rest) = rest.split_first_chunk()?;
+        let (sender_ip, rest) = rest.split_first_chunk::<4>()?;
+        let (target_mac, rest) = rest.split_first_chunk()?;
+        let (target_ip, padding) = rest.split_first_chunk::<4>()?;
         if let [0, operation] = operation {
             self.add("arp_op", operation);
         }
-        self.add("arp_spa", Ipv4Addr::from(*from));
-        self.add("arp_tpa", Ipv4Addr::from(*to));
-        self.add("arp_sha", Mac(*sender));
-        self.add("arp_tha", Mac(*target));
+        self.add("arp_spa", Ipv4Addr::from(*sender_ip));
+        self.add("arp_tpa", Ipv4Addr::from(*target_ip));
+        self.add("arp_sha", Mac(*sender_mac));
+        self.add("arp_tha", Mac(*target_mac));
         Some(padding.len())
     }
 

@@ -10,7 +10,7 @@ fn fields(hex: &str) -> Fields {
         .map(|pair| str::from_utf8(pair).unwrap())
         .map(|pair| u8::from_str_radix(pair, 16).unwrap())
         .collect();
-    Fields::of(&frame)
+    Fields::from_frame(&frame)
 }
 
 fn unparsed(hex: &str) -> Vec<String> {

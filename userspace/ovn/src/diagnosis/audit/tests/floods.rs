@@ -8,6 +8,7 @@ use crate::diagnosis::audit::{
 };
 
 /// The match each release uses to send IPv6 traffic to conntrack.
+/// The constants are named after the OVN-Kubernetes version.
 const V1_1: &str = "in_port=1";
 const V1_3: &str = "dl_dst=02:42:ac:12:00:03";
 
@@ -36,6 +37,7 @@ fn legacy_bridge_with_no_flood(conntrack_match: &str) -> Bridge {
     bridge
 }
 
+/// Returns the follower ports that no-flood cuts off, and the traffic that they miss.
 fn missed_traffic(bridge: &Bridge) -> Option<(Vec<OfPort>, Vec<TrafficKind>)> {
     let found = FollowerNoFlood::find(
         &bridge.group,
@@ -56,6 +58,7 @@ fn flooding_is_reported_as_fan_out_without_requiring_no_flood() {
         let bridge = legacy_bridge(release);
         assert_eq!(bridge.fan_outs(), expected);
         let messages = bridge.messages();
+        // `NotSteered` comes first, so `messages[4]` is about the `FLOOD` flow in table 1.
         assert_eq!(messages.len(), 1 + expected.len(), "{messages:#?}");
         assert!(
             messages[4].starts_with("fan-out to 3 gateway routers"),

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use neighsteer_common::{Bytes, Decision, Kind, NodeAddresses, Policy, classify};
 
 use super::*;
-use crate::diagnosis::audit::{FrameError, Message, Neighbour, TrafficKind, probes};
+use crate::diagnosis::audit::{FrameError, Message, NeighbourMessage, TrafficKind, probes};
 
-fn neighbour(message: Message, ip: &str, to: &str, vlan: Option<u16>) -> Neighbour {
-    Neighbour {
+fn neighbour(message: Message, ip: &str, to: &str, vlan: Option<u16>) -> NeighbourMessage {
+    NeighbourMessage {
         message,
         mac: "02:42:ac:12:00:01".parse().unwrap(),
         ip: ip.parse().unwrap(),
@@ -19,8 +19,9 @@ fn neighbour(message: Message, ip: &str, to: &str, vlan: Option<u16>) -> Neighbo
     }
 }
 
-/// Returns the frame's kind, the classifier's decision, and whether the frame is free of anomalies.
-fn verdict(frame: &[u8], vlan: Option<u16>) -> (Kind, Decision, bool) {
+/// Asserts that the frame is free of anomalies, and returns its kind and the classifier's decision.
+#[track_caller]
+fn classify_well_formed(frame: &[u8], vlan: Option<u16>) -> (Kind, Decision) {
     let mac: crate::ids::Mac = BRIDGE_MAC.parse().unwrap();
     let policy = Policy {
         bridge_mac: mac.0,
@@ -28,7 +29,8 @@ fn verdict(frame: &[u8], vlan: Option<u16>) -> (Kind, Decision, bool) {
         node_addresses: NodeAddresses::NONE,
     };
     let verdict = classify(&Bytes::from(frame), Some(&policy));
-    (verdict.kind, verdict.decision, verdict.notes.is_empty())
+    assert!(verdict.notes.is_empty(), "malformed frame: {frame:02x?}");
+    (verdict.kind, verdict.decision)
 }
 
 #[test]
@@ -80,8 +82,12 @@ fn generated_frames_are_well_formed() {
     ] {
         for vlan in [None, Some(5)] {
             let frame = neighbour(message, ip, to, vlan).to_frame().unwrap();
-            let expected = (kind, decision, true);
-            assert_eq!(verdict(&frame, vlan), expected, "{message:?} {vlan:?}");
+            let expected = (kind, decision);
+            assert_eq!(
+                classify_well_formed(&frame, vlan),
+                expected,
+                "{message:?} {vlan:?}"
+            );
         }
     }
 }
@@ -110,7 +116,7 @@ fn wrong_address_family_is_rejected() {
 fn icmpv6_checksum_is_valid() {
     let neighbour = neighbour(Message::NeighborAdvertisement, "fd00::1", "fd00::3", None);
     let frame = neighbour.to_frame().unwrap();
-    let words = |bytes: &[u8]| -> u32 {
+    let sum_words = |bytes: &[u8]| -> u32 {
         bytes
             .chunks(2)
             .map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])))
@@ -118,7 +124,8 @@ fn icmpv6_checksum_is_valid() {
     };
     // The ICMPv6 message starts at byte 54, and the pseudo-header's addresses at byte 22.
     let length = u32::try_from(frame.len() - 54).unwrap();
-    let mut sum = words(&frame[22..]) + length + 58;
+    let icmpv6_protocol = 58;
+    let mut sum = sum_words(&frame[22..]) + length + icmpv6_protocol;
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);
     }
@@ -132,14 +139,14 @@ fn generated_reply_is_steered() {
         ("172.18.0.9", Kind::ArpReply, Decision::SteerArp),
         ("fd00::9", Kind::NeighborAdvertisement, Decision::SteerNa),
     ] {
-        let answer = Neighbour::answer(
+        let answer = NeighbourMessage::answer(
             &bridge.group,
             ip.parse().unwrap(),
             "02:00:00:00:00:09".parse().unwrap(),
         );
         assert_eq!(
-            verdict(&answer.to_frame().unwrap(), None),
-            (kind, decision, true)
+            classify_well_formed(&answer.to_frame().unwrap(), None),
+            (kind, decision)
         );
     }
 }
@@ -155,16 +162,13 @@ fn probes_cover_only_configured_address_families() {
         kinds(&bridge.group),
         [UnicastArp, BroadcastArp, UnicastNa, MulticastNa]
     );
-    let ipv4_only = Bridge::with(
+    let ipv4_only = Bridge::customised(
         |network| network.addresses = vec!["172.18.0.3/16".to_owned()],
         &[],
     );
     assert_eq!(kinds(&ipv4_only.group), [UnicastArp, BroadcastArp]);
     for (kind, frame) in probes(&bridge.group) {
-        let (_, decision, clean) = verdict(&frame, None);
-        assert!(
-            clean && (decision == Decision::Flood) == kind.is_multicast(),
-            "{kind}"
-        );
+        let (_, decision) = classify_well_formed(&frame, None);
+        assert_eq!(decision == Decision::Flood, kind.is_multicast(), "{kind}");
     }
 }

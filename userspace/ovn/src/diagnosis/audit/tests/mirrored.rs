@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use super::Bridge;
 use crate::{
     base::time::{Millis, Now},
-    diagnosis::audit::{Finding, RouterRows, mirrored},
+    diagnosis::audit::{Finding, RouterRows, check_mirrored_rows},
     fixtures::uuid,
     mirroring::{mirror::BindingRow, statics::StaticRow},
     model::topology::GatewayRouter,
@@ -45,7 +45,7 @@ fn audit_rows(bridge: &Bridge, rows: &[BindingRow], statics: &[StaticRow]) -> Ve
         at: Millis(0),
         wall_ms: NOW_MS,
     };
-    let findings = mirrored(&bridge.group, &rows, statics, now);
+    let findings = check_mirrored_rows(&bridge.group, &rows, statics, now);
     findings
         .into_iter()
         .map(|finding| match finding {
@@ -55,6 +55,7 @@ fn audit_rows(bridge: &Bridge, rows: &[BindingRow], statics: &[StaticRow]) -> Ve
         .collect()
 }
 
+/// Each follower's rows are compared with the source's, and reported per follower.
 #[test]
 fn rows_of_another_mirror_are_held_against_the_sources_router_by_router() {
     let bridge = Bridge::steered();
@@ -97,11 +98,11 @@ fn static_node_bindings_must_match_across_followers() {
         panic!("expected two followers");
     };
     let source_rows = [row(source, "172.18.0.4", CORRECT_MAC, 20_000)];
-    let gateway = "169.254.0.4";
+    let masquerade_ip = "169.254.0.4";
     let complete = [
         static_row(blue, "172.18.0.4", CORRECT_MAC),
         static_row(green, "172.18.0.4", CORRECT_MAC),
-        static_row(blue, gateway, WRONG_MAC),
+        static_row(blue, masquerade_ip, WRONG_MAC),
     ];
     assert_eq!(audit_rows(&bridge, &source_rows, &complete), []);
 

@@ -30,21 +30,32 @@ pub(super) fn ofport(number: u16) -> OfPort {
     OfPort::from_column(Some(number.into())).unwrap()
 }
 
+/// Returns feature gates that enable all steering.
+fn all_gates() -> Gates {
+    Gates::new(true, true).unwrap()
+}
+
 impl Bridge {
     /// Builds a bridge as configured by the agent, without fan-out flows from other programs.
     pub(super) fn steered() -> Self {
-        Self::with(|_| {}, &[])
+        Self::with_secondary_ports(&[])
     }
 
-    pub(super) fn with(change: impl Fn(&mut Network), secondary: &[u16]) -> Self {
+    /// Builds a steered bridge with secondary localnet networks on these port numbers.
+    pub(super) fn with_secondary_ports(ports: &[u16]) -> Self {
+        Self::customised(|_| {}, ports)
+    }
+
+    /// Like [`Self::with_secondary_ports`], but also applies `change` to each network.
+    pub(super) fn customised(change: impl Fn(&mut Network), secondary: &[u16]) -> Self {
         let secondary_numbers = secondary.iter().map(|number| i64::from(*number));
         let node = Node::with_two_followers(change, secondary_numbers);
         let rows = node.rows();
         let group = node.topology().group("breth0").unwrap().clone();
-        let plan = plan(&group, Gates::new(true, true).unwrap(), Install::Complete);
+        let plan = plan(&group, all_gates(), Install::Complete);
 
         let mut observed = Observed {
-            names: PortNames::of(&rows, "breth0"),
+            names: PortNames::from_rows(&rows, "breth0"),
             ..Observed::default()
         };
         let ports = [1, 2, 3, 4].into_iter().chain(secondary.iter().copied());
@@ -74,7 +85,7 @@ impl Bridge {
 
     /// Returns the flows that the agent installs on top of the manager's flows.
     pub(super) fn overlay(&self) -> Vec<String> {
-        let gates = Gates::new(true, true).unwrap();
+        let gates = all_gates();
         let overlay = plan(&self.group, gates, Install::Overlay);
         overlay.flows.iter().map(ToString::to_string).collect()
     }

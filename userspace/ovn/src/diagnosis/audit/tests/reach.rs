@@ -10,6 +10,9 @@ const MULTICAST: (u8, u16) = (0, 11);
 const UNICAST: (u8, u16) = (0, 10);
 const ADVERTISEMENT: (u8, u16) = (1, 14);
 
+/// The port number of a secondary localnet network.
+const SECONDARY_PORT: u16 = 7;
+
 /// Where ovnkube-node puts `NORMAL` or `FLOOD` among the outputs. Newer releases put it first.
 #[derive(Clone, Copy, PartialEq)]
 enum Order {
@@ -17,7 +20,8 @@ enum Order {
     FloodLast,
 }
 
-/// Returns ovnkube-node's flows that ARP and NDP can reach.
+/// Returns ovnkube-node's flows that ARP and NDP can reach. `vlan` is empty, or a match such as
+/// `dl_vlan=5, `.
 fn ovnkube_flows(vlan: &str, order: Order) -> String {
     let mac = BRIDGE_MAC;
     let (broadcast, flood) = if order == Order::FloodFirst {
@@ -69,14 +73,15 @@ fn ovnkube_flows(vlan: &str, order: Order) -> String {
     flows.join("\n")
 }
 
-/// Builds a bridge with ovnkube-node's flows, the catch-all and the agent's overlay.
+/// Builds a bridge with ovnkube-node's flows, the catch-all and the agent's flows on top of them
+/// (the overlay). `change` is applied to each network, and `secondary` lists localnet ports.
 fn with_overlay(
     change: impl Fn(&mut Network),
     secondary: &[u16],
     vlan: &str,
     order: Order,
 ) -> Bridge {
-    let mut bridge = Bridge::with(change, secondary);
+    let mut bridge = Bridge::customised(change, secondary);
     let overlay = bridge.overlay();
     bridge.observed.flows.clear();
     bridge.install(&ovnkube_flows(vlan, order));
@@ -85,6 +90,12 @@ fn with_overlay(
     bridge
 }
 
+/// Like [`with_overlay`], without a gateway VLAN or secondary ports.
+fn untagged_overlay(order: Order) -> Bridge {
+    with_overlay(|_| {}, &[], "", order)
+}
+
+/// Applies `change` to the match of each of our flows, except the steering flows.
 fn change_matches(bridge: &mut Bridge, change: impl Fn(&mut crate::openflow::Match)) {
     for installed in &mut bridge.observed.flows {
         if installed.flow.cookie == crate::steering::plan::COOKIE
@@ -174,11 +185,13 @@ fn steering_flows_do_not_cover_broadcast_multicast_or_internal_arp() {
 #[test]
 fn overlay_shadows_all_ovnkube_fan_outs() {
     for order in [Order::FloodFirst, Order::FloodLast] {
-        assert_eq!(
-            with_overlay(|_| {}, &[], "", order).messages(),
-            Vec::<String>::new()
+        assert_eq!(untagged_overlay(order).messages(), Vec::<String>::new());
+        let tagged = with_overlay(
+            |network| network.vlan = 5,
+            &[SECONDARY_PORT],
+            "dl_vlan=5, ",
+            order,
         );
-        let tagged = with_overlay(|network| network.vlan = 5, &[7], "dl_vlan=5, ", order);
         assert_eq!(tagged.messages(), Vec::<String>::new());
     }
 }
@@ -195,16 +208,16 @@ fn flows_for_another_vlan_do_not_shadow() {
     assert_eq!(bridge.fan_outs(), [MULTICAST, MULTICAST, UNICAST]);
     // Without a gateway VLAN, frames must be steered regardless of their tag, so matching a single
     // VLAN is not enough.
-    let mut bridge = with_overlay(|_| {}, &[], "", Order::FloodFirst);
+    let mut bridge = untagged_overlay(Order::FloodFirst);
     change_matches(&mut bridge, |matches| matches.dl_vlan = Some(5));
     assert_eq!(bridge.fan_outs(), [MULTICAST, MULTICAST, UNICAST]);
 }
 
 #[test]
 fn secondary_ingress_port_needs_dedicated_flows() {
-    let mut bridge = with_overlay(|_| {}, &[7], "", Order::FloodFirst);
+    let mut bridge = with_overlay(|_| {}, &[SECONDARY_PORT], "", Order::FloodFirst);
     assert_eq!(bridge.messages(), Vec::<String>::new());
-    let secondary = Some(ofport(7).into());
+    let secondary = Some(ofport(SECONDARY_PORT).into());
     bridge
         .observed
         .flows
@@ -223,7 +236,7 @@ fn steering_below_conntrack_priority_leaves_ndp_fan_out() {
     let mut bridge = unsteered();
     bridge.install(&ovnkube_flows("", Order::FloodFirst));
     let steering = bridge.plan.flows.iter();
-    let low: Vec<String> = steering
+    let low_priority_flows: Vec<String> = steering
         .filter(|flow| crate::steering::plan::is_steering(flow))
         .map(|flow| {
             let mut flow = flow.clone();
@@ -231,7 +244,7 @@ fn steering_below_conntrack_priority_leaves_ndp_fan_out() {
             flow.to_string()
         })
         .collect();
-    bridge.install(&low.join("\n"));
+    bridge.install(&low_priority_flows.join("\n"));
     // External ARP is still steered before the priority 10 fan-out, but NDP hits the priority 50
     // conntrack flow first.
     assert!(!fan_out(&bridge, UNICAST).in_ports.contains("eth0"));
@@ -336,6 +349,7 @@ fn frames_are_followed_across_tables() {
         "resubmit(,9)",
         "resubmit(1,9)",
         "goto_table:9",
+        // `resubmit(,9)` as the switch reports it.
         "action(65535,0x2320000efff809000000)",
         &conntrack(9),
         // An unknown action may lead to any table.
@@ -352,6 +366,7 @@ fn frames_are_followed_across_tables() {
         "strip_vlan,output:2",
         "action(65535,0x2320000efff808000000)",
         &conntrack(8),
+        // Table 0xff means that `ct` does not recirculate.
         &conntrack(0xff),
         "drop",
     ] {
@@ -393,7 +408,7 @@ fn arp_to_shared_mac_is_checked_from_every_port() {
 
 #[test]
 fn ndp_from_other_ports_is_followed_through_conntrack() {
-    let mut bridge = with_overlay(|_| {}, &[], "", Order::FloodFirst);
+    let mut bridge = untagged_overlay(Order::FloodFirst);
     // Reuse the uplink port to simulate a virtual machine's port.
     bridge.group.other_ports = vec!["eth0".into()];
     bridge.group.uplink.ofport = ofport(9);

@@ -11,7 +11,7 @@ use crate::{
 fn correctly_configured_bridge_passes() {
     assert_eq!(Bridge::steered().messages(), Vec::<String>::new());
     assert_eq!(
-        Bridge::with(|network| network.vlan = 5, &[7, 8]).messages(),
+        Bridge::customised(|network| network.vlan = 5, &[7, 8]).messages(),
         Vec::<String>::new()
     );
     assert!(Bridge::steered().audit().steered);
@@ -60,13 +60,16 @@ fn missing_modified_or_stray_resolver_flow_is_reported() {
 
 #[test]
 fn older_release_only_fans_out_services_and_internal_arp() {
-    // On the node with a VLAN, frames from the host are untagged and so do not match the fan-out.
-    for ((node, released), by_host) in Recorded::UPGRADED.into_iter().zip([true, true, false]) {
+    // The third node has a VLAN, so the host's untagged frames do not match the fan-out.
+    for ((node, old_flows), host_arp_fans_out) in
+        Recorded::UPGRADED.into_iter().zip([true, true, false])
+    {
         let group = &node.topology().groups[0];
-        let plan = plan(group, Gates::new(true, true).unwrap(), Install::Complete);
+        let plan = plan(group, all_gates(), Install::Complete);
         let mut observed = node.observed(&plan);
-        observed.flows.extend(parse_dump(released).unwrap());
+        observed.flows.extend(parse_dump(old_flows).unwrap());
         let mut findings = audit(group, &plan, &observed, Vec::new()).findings;
+        // Ignore ovnkube-node's flows for service addresses, which have priority 110.
         findings.retain(
             |finding| !matches!(finding, Finding::FanOut(fan_out) if fan_out.flow.priority == 110),
         );
@@ -74,13 +77,17 @@ fn older_release_only_fans_out_services_and_internal_arp() {
             panic!("{findings:#?}");
         };
         assert_eq!(fan_out.traffic, [TrafficKind::UnicastArp].into());
-        assert_eq!(fan_out.in_ports.contains("br-ex"), by_host, "{fan_out}");
+        assert_eq!(
+            fan_out.in_ports.contains("br-ex"),
+            host_arp_fans_out,
+            "{fan_out}"
+        );
     }
 }
 
 #[test]
 fn each_missing_flow_is_named() {
-    let mut bridge = Bridge::with(|_| {}, &[7]);
+    let mut bridge = Bridge::with_secondary_ports(&[7]);
     let is_advertisement = |installed: &crate::openflow::InstalledFlow| {
         installed.flow.matches.icmpv6_type == Some(136)
     };
@@ -141,9 +148,10 @@ fn flow_for_removed_port_is_stray_only_with_our_cookie() {
     assert!(matches!(bridge.findings()[..], [Finding::StrayFlow { .. }]));
 }
 
+/// Inverts every no-flood flag and removes one follower port, to trigger each port finding.
 #[test]
 fn no_flood_is_wanted_on_followers_and_on_nobody_else() {
-    let mut bridge = Bridge::with(|_| {}, &[7]);
+    let mut bridge = Bridge::with_secondary_ports(&[7]);
     for port in &mut bridge.observed.ports {
         port.no_flood = !port.no_flood;
     }
@@ -162,7 +170,7 @@ fn static_fdb_entry_must_point_to_host_on_gateway_vlan() {
         mac: BRIDGE_MAC.parse().unwrap(),
         is_static: true,
     };
-    let mut bridge = Bridge::with(|network| network.vlan = 5, &[]);
+    let mut bridge = Bridge::customised(|network| network.vlan = 5, &[]);
     for missing in [
         FdbEntry {
             is_static: false,
@@ -269,17 +277,25 @@ fn wrong_receivers_are_reported_despite_correct_flows() {
         trace_missing_source(TrafficKind::MulticastNa, 1),
     ];
     let audit = audit(&bridge.group, &bridge.plan, &bridge.observed, lookups);
-    let wrong = |frame, is_seen, followers| Finding::WrongReceivers {
-        frame,
-        is_seen,
-        followers,
-    };
+
     assert_eq!(
         audit.findings,
         [
-            wrong(TrafficKind::UnicastArp, false, 0),
-            wrong(TrafficKind::UnicastNa, true, 2),
-            wrong(TrafficKind::MulticastNa, false, 1),
+            Finding::WrongReceivers {
+                frame: TrafficKind::UnicastArp,
+                is_seen: false,
+                followers: 0
+            },
+            Finding::WrongReceivers {
+                frame: TrafficKind::UnicastNa,
+                is_seen: true,
+                followers: 2
+            },
+            Finding::WrongReceivers {
+                frame: TrafficKind::MulticastNa,
+                is_seen: false,
+                followers: 1
+            },
         ]
     );
 }
@@ -318,10 +334,10 @@ fn fully_shadowed_steering_flow_is_reported() {
 #[test]
 fn excluded_bridge_is_reported() {
     let mut node = Node::new(&[Network::default_network()]);
-    node.map("net-br-up", "br-up");
-    node.bridge("br-up", "eth1", &[("bridge-uplink", "gone")]);
-    node.network(&Network::user_defined("coral", 6).on_uplink("br-up"));
-    let audits = crate::diagnosis::audit::left_out(&node.topology(), &node.rows());
+    node.add_bridge_mapping("net-br-up", "br-up");
+    node.add_bridge("br-up", "eth1", &[("bridge-uplink", "gone")]);
+    node.add_network(&Network::user_defined("coral", 6).on_uplink("br-up"));
+    let audits = crate::diagnosis::audit::skipped_bridges(&node.topology(), &node.rows());
     let [audit] = &audits[..] else {
         panic!("{audits:?}");
     };
@@ -332,7 +348,7 @@ fn excluded_bridge_is_reported() {
     );
     let healthy = Node::new(&[Network::default_network()]);
     assert_eq!(
-        crate::diagnosis::audit::left_out(&healthy.topology(), &healthy.rows()),
+        crate::diagnosis::audit::skipped_bridges(&healthy.topology(), &healthy.rows()),
         []
     );
 }

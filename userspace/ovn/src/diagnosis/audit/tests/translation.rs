@@ -68,20 +68,23 @@ fn routers_are_identified_by_ingress_patch_port() {
     let bridge = Bridge::steered();
     let translation = Translation::parse(TWO_ROUTERS);
     // The fixture has no integration bridge, so the ports keep their names from the trace.
-    let seen = deliveries(&bridge.group, &bridge.observed.names, &translation);
-    assert_eq!(seen.len(), 2);
-    assert_eq!(*seen[0].port, *"patch-br-int-to-breth0_node-1 of br-int");
+    let delivered = deliveries(&bridge.group, &bridge.observed.names, &translation);
+    assert_eq!(delivered.len(), 2);
+    assert_eq!(
+        *delivered[0].port,
+        *"patch-br-int-to-breth0_node-1 of br-int"
+    );
 
     let mut node = Node::new(&[Network::default_network(), Network::user_defined("blue", 3)]);
-    node.bridge("br-int", "none", &[]);
+    node.add_bridge("br-int", "none", &[]);
     for localnet in ["breth0_node-1", "breth0_blue_node-1"] {
         let name = format!("patch-br-int-to-{localnet}");
         let ids = [("ovn-localnet-port", localnet)];
-        node.port("br-int", &name, "patch", crate::fixtures::number(40), &ids);
+        node.add_port("br-int", &name, "patch", crate::fixtures::number(40), &ids);
     }
-    let names = PortNames::of(&node.rows(), "breth0");
-    let seen = deliveries(&bridge.group, &names, &translation);
-    let routers: Vec<_> = seen
+    let names = PortNames::from_rows(&node.rows(), "breth0");
+    let delivered = deliveries(&bridge.group, &names, &translation);
+    let routers: Vec<_> = delivered
         .iter()
         .map(|delivery| {
             (
@@ -121,7 +124,7 @@ bridge(\"breth0\")
 
 Datapath actions: userspace(pid=0,controller(reason=1)),push_vlan(vid=2,pcp=0),2,1,77
 ";
-    let show = "\
+    let dpif_show = "\
 netdev@ovs-netdev: hit:15 missed:12
   breth0:
     breth0 65534/1: (tap)
@@ -129,11 +132,11 @@ netdev@ovs-netdev: hit:15 missed:12
     patch-breth0_blue_node-1-to-br-int 3/none: (patch: peer=patch-br-int-to-x)
 ";
     let mut node = Node::new(&[Network::user_defined("blue", 3)]);
-    node.bridge("br-int", "none", &[]);
-    let number = crate::fixtures::number(40);
-    node.port("br-int", "patch-br-int-to-x", "patch", number, &[]);
-    let names = PortNames::of(&node.rows(), "breth0");
-    let named = Translation::parse(text).with_names(&names, &DatapathPorts::parse(show));
+    node.add_bridge("br-int", "none", &[]);
+    let patch_ofport = crate::fixtures::number(40);
+    node.add_port("br-int", "patch-br-int-to-x", "patch", patch_ofport, &[]);
+    let names = PortNames::from_rows(&node.rows(), "breth0");
+    let named = Translation::parse(text).with_names(&names, &DatapathPorts::parse(dpif_show));
     let [outer, inner] = named.visits.as_slice() else {
         panic!("{named:?}")
     };

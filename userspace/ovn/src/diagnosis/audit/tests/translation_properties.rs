@@ -6,38 +6,60 @@ use crate::{diagnosis::audit::Translation, openflow::Cookie};
 
 const RECORDED: &str = include_str!("two_routers.txt");
 
+/// Where a flow is, relative to the previous flow's bridge.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Transition {
+    Enter,
+    Return,
+    Stay,
+}
+
+fn any_transition() -> impl Strategy<Value = Transition> {
+    prop::sample::select(vec![
+        Transition::Enter,
+        Transition::Return,
+        Transition::Stay,
+    ])
+}
+
 proptest! {
     /// Generates a trace in OVS format where each flow stays in the current bridge, enters a nested
     /// bridge through a patch port, or returns to the outer bridge.
     #[test]
     fn flows_are_attributed_to_correct_bridge(
-        flows in vec((0..=254_u8, any::<u16>(), any::<u64>(), 0..3), 1..30),
+        flows in vec((0..=254_u8, any::<u16>(), any::<u64>(), any_transition()), 1..30),
     ) {
         let mut text = "Flow: arp,in_port=1\n".to_owned();
+        // The bridges that the frame is still inside, as indices into `expected`.
         let mut open = Vec::new();
+        // The depth and steps of each bridge.
         let mut expected = Vec::new();
         for (table, priority, cookie, transition) in &flows {
-            // 0 enters a new bridge, 1 returns to the outer one, and 2 stays.
-            if *transition == 0 || open.is_empty() {
+            if *transition == Transition::Enter || open.is_empty() {
                 let indent = " ".repeat((8 * open.len()).saturating_sub(4));
-                text += &format!("\n{indent}bridge(\"b{}\")\n{indent}------------\n", expected.len());
-                open.push(expected.len());
+                let index = expected.len();
+                text += &format!("\n{indent}bridge(\"b{index}\")\n{indent}------------\n");
+                open.push(index);
                 expected.push((open.len() - 1, Vec::new()));
-            } else if *transition == 1 && open.len() > 1 {
+            } else if *transition == Transition::Return && open.len() > 1 {
                 open.pop();
             }
             let indent = " ".repeat(8 * (open.len() - 1));
             text += &format!("{indent}{table:>2}. arp, priority {priority}, cookie \
                 {cookie:#x}\n{indent}    output:{table}\n");
             let actions = vec![format!("output:{table}")];
-            expected[*open.last().unwrap()].1.push((*table, Some(*priority), Cookie(*cookie), actions));
+            let (_, steps) = &mut expected[*open.last().unwrap()];
+            steps.push((*table, Some(*priority), Cookie(*cookie), actions));
         }
         text += "\nFinal flow: unchanged\nDatapath actions: 2\n";
 
         let translation = Translation::parse(&text);
         prop_assert_eq!(translation.lookups, flows.len());
         let visits = translation.visits.into_iter().map(|visit| {
-            let steps = visit.steps.into_iter().map(|step| (step.table, step.priority, step.cookie, step.actions));
+            let steps = visit
+                .steps
+                .into_iter()
+                .map(|step| (step.table, step.priority, step.cookie, step.actions));
             (visit.depth, steps.collect::<Vec<_>>())
         });
         prop_assert_eq!(visits.collect::<Vec<_>>(), expected, "{}", text);

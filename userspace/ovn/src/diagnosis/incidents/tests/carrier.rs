@@ -3,8 +3,10 @@
 
 use super::*;
 
+// Values for `LinkState::has_carrier`.
 const UP: bool = true;
 const DOWN: bool = false;
+/// What `Uplink::read` returns if the simulated symptoms, which have no text, are not suppressed.
 const SYMPTOMS: [&str; 2] = ["no-answer: ", "silent-host: "];
 const NONE: [&str; 0] = [];
 
@@ -33,6 +35,7 @@ struct Uplink {
     is_receiving: bool,
     /// Whether to simulate an unreachable neighbour in each address family.
     has_symptoms: bool,
+    /// Whether an eBPF program counts outgoing requests.
     sees_requests: bool,
 }
 
@@ -58,7 +61,7 @@ impl Uplink {
 
     /// Simulates a reading with the given state for each member, and returns the findings.
     fn read(&mut self, members: &[LinkState]) -> Vec<String> {
-        self.now = self.now.after(PERIOD);
+        self.now = self.now.after(PERIOD_MS);
         let links = self
             .group
             .uplink_interfaces()
@@ -70,7 +73,7 @@ impl Uplink {
         } else {
             None
         };
-        self.carrier.read(links, last_frame, self.now);
+        self.carrier.update(links, last_frame, self.now);
 
         let symptoms = [
             (Cause::NoAnswer, "172.18.0.9"),
@@ -87,7 +90,7 @@ impl Uplink {
             findings.extend(symptoms.map(Finding::from));
         }
         self.carrier
-            .explain(&self.group, &mut findings, self.sees_requests, self.now);
+            .replace_symptoms(&self.group, &mut findings, self.sees_requests, self.now);
         let line = |finding: &Finding| format!("{}: {}", finding.cause(), finding.diagnosis.what);
         findings.iter().map(line).collect()
     }
@@ -171,14 +174,14 @@ fn bfd_down_is_suppressed_during_handshake_grace_period() {
         ..Diagnosis::default()
     };
     let bfd_down = Finding::from(diagnosis);
-    let shown = [DOWN, DOWN, UP, UP, UP, UP, UP].map(|has_carrier| {
+    let is_bfd_down_reported = [DOWN, DOWN, UP, UP, UP, UP, UP].map(|has_carrier| {
         uplink.is_receiving = has_carrier;
         uplink.read(&[LinkState {
             has_carrier,
             losses: INITIAL_LOSSES + 1,
         }]);
         let mut findings = vec![bfd_down.clone()];
-        uplink.carrier.explain(
+        uplink.carrier.replace_symptoms(
             &uplink.group,
             &mut findings,
             uplink.sees_requests,
@@ -187,5 +190,8 @@ fn bfd_down_is_suppressed_during_handshake_grace_period() {
         findings.contains(&bfd_down)
     });
     // Only the last reading, 8 s after the carrier returns, is past the 6 s grace period.
-    assert_eq!(shown, [false, false, false, false, false, false, true]);
+    assert_eq!(
+        is_bfd_down_reported,
+        [false, false, false, false, false, false, true]
+    );
 }

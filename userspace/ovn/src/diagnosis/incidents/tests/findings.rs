@@ -11,29 +11,28 @@ fn busy_healthy_segment_raises_no_incidents() {
     for period in 0..120_u8 {
         // Eighty responsive hosts, plus a DHCP client that does not have an address yet.
         for host in 20..100 {
-            segment.answer(
-                &format!("172.18.0.{host}"),
-                Mac([0x52, 0, 0, 0, 1, host]),
-                1,
-            );
+            segment.reply(&format!("172.18.0.{host}"), Mac([0x52, 0, 0, 0, 1, host]));
         }
-        segment.answer("0.0.0.0", Mac([0x52, 0, 0, 0, 2, period]), 1);
+        segment.reply("0.0.0.0", Mac([0x52, 0, 0, 0, 2, period]));
         // Two routers share a virtual address and its MAC (VRRP, RFC 5798).
-        segment.answer("172.18.0.2", vrrp, 2);
+        segment.reply_times("172.18.0.2", vrrp, 2);
         // keepalived without a virtual MAC fails over and later fails back.
-        let holder = if (40..80).contains(&period) { B } else { A };
-        segment.answer("172.18.0.5", holder, 1);
+        let holder = if (40..80).contains(&period) {
+            MAC_B
+        } else {
+            MAC_A
+        };
+        segment.reply("172.18.0.5", holder);
         // A migrating virtual machine or a bond failover announces the same MAC from a new
         // location.
-        segment.answer("172.18.0.4", Mac([0x52, 0, 0, 0, 3, 1]), 3);
+        segment.reply_times("172.18.0.4", Mac([0x52, 0, 0, 0, 3, 1]), 3);
         // A host periodically rotates its temporary address (RFC 8981).
-        segment.answer(
+        segment.reply(
             &format!("fd00::10{}", period / 13),
             Mac([0x52, 0, 0, 0, 4, 1]),
-            1,
         );
         frames += 89; // The 80 hosts' replies, plus 9 other frames.
-        assert_eq!(segment.advance(1), [], "{period}");
+        assert_eq!(segment.run_readings(1), [], "{period}");
     }
     assert!(frames > 10_000);
 }
@@ -41,12 +40,12 @@ fn busy_healthy_segment_raises_no_incidents() {
 #[test]
 fn claim_on_node_address_is_reported_immediately() {
     let mut segment = Segment::new();
-    let own = segment.group.node_addresses[0].to_string();
+    let node_address = segment.group.node_addresses[0].to_string();
     let bridge_mac = segment.group.bridge_mac;
-    segment.answer(&own, bridge_mac, 9);
-    assert_eq!(segment.advance(1), []);
-    segment.answer(&own, B, 1);
-    segment.advance(1);
+    segment.reply_times(&node_address, bridge_mac, 9);
+    assert_eq!(segment.run_readings(1), []);
+    segment.reply(&node_address, MAC_B);
+    segment.run_readings(1);
     let [(Cause::NodeAddressTaken, _, what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
     };
@@ -56,11 +55,11 @@ fn claim_on_node_address_is_reported_immediately() {
 #[test]
 fn old_mac_lists_affected_networks() {
     let mut segment = Segment::new();
-    segment.learn("172.18.0.9", A, SOURCE_AND_BLUE);
-    segment.answer("172.18.0.9", A, 1);
-    assert_eq!(segment.advance(4), []);
-    segment.answer("172.18.0.9", B, 1);
-    segment.advance(4);
+    segment.add_bindings("172.18.0.9", MAC_A, SOURCE_AND_BLUE);
+    segment.reply("172.18.0.9", MAC_A);
+    assert_eq!(segment.run_readings(4), []);
+    segment.reply("172.18.0.9", MAC_B);
+    segment.run_readings(4);
     let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
     };
@@ -85,12 +84,12 @@ fn unresponsive_neighbour_is_reported_once_across_routers() {
     let request_from_all = |segment: &mut Segment, address| {
         for port in &ports {
             segment.request_packet_in(port, ip(address));
-            segment.request(ip(address), 1);
+            segment.request(ip(address));
         }
     };
     for _ in 0..3 {
         request_from_all(&mut segment, "172.18.0.9");
-        segment.advance(1);
+        segment.run_readings(1);
     }
     let [(Cause::NoAnswer, "172.18.0.9", what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
@@ -102,8 +101,8 @@ fn unresponsive_neighbour_is_reported_once_across_routers() {
     // The neighbour starts replying, but the routers still do not create a row.
     for _ in 0..6 {
         request_from_all(&mut segment, "172.18.0.9");
-        segment.answer("172.18.0.9", A, 1);
-        segment.advance(1);
+        segment.reply("172.18.0.9", MAC_A);
+        segment.run_readings(1);
     }
     assert_eq!(
         segment.first_open().cause,
@@ -119,9 +118,9 @@ fn scan_raises_single_incident() {
     let port = Arc::clone(&segment.group.followers[0].external_port);
     for host in 20..200_u8 {
         segment.request_packet_in(&port, [172, 18, 0, host].into());
-        segment.request([172, 18, 0, host].into(), 1);
+        segment.request([172, 18, 0, host].into());
     }
-    segment.advance(2);
+    segment.run_readings(2);
     let [(Cause::Scan, _, what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
     };
@@ -136,12 +135,12 @@ fn scan_raises_single_incident() {
 fn spoofed_neighbours_do_not_evict_existing_ones() {
     let mut segment = Segment::new();
     for host in 1..=200_u8 {
-        segment.answer(&format!("172.18.0.{host}"), A, 1);
+        segment.reply(&format!("172.18.0.{host}"), MAC_A);
     }
-    segment.advance(1);
+    segment.run_readings(1);
     segment.now.at = segment.now.at.after(60_000);
     for host in 1..=200_u8 {
-        segment.answer(&format!("172.18.0.{host}"), A, 1);
+        segment.reply(&format!("172.18.0.{host}"), MAC_A);
     }
     let now = segment.now.at;
     let forged = (0..50_000_u32).map(|number| SenderCounts {
@@ -165,14 +164,17 @@ fn spoofed_neighbours_do_not_evict_existing_ones() {
         last_answer: None,
     });
     let sent = segment.senders.iter().cloned().chain(forged);
-    segment.neighbors.read(sent, 50_200, now.after(PERIOD));
-    assert!(segment.neighbors.neighbours().count() <= 10_000);
+    let new_frames = 50_000 + 200;
+    segment
+        .neighbours
+        .update(sent, new_frames, now.after(PERIOD_MS));
+    assert!(segment.neighbours.neighbours().count() <= 10_000);
     for host in 1..=200_u8 {
-        let place = VlanAddress {
+        let key = VlanAddress {
             vlan: 0,
             address: [172, 18, 0, host].into(),
         };
-        assert!(segment.neighbors.get(place).is_some(), "{host}");
+        assert!(segment.neighbours.get(key).is_some(), "{host}");
     }
 }
 
@@ -184,41 +186,45 @@ fn totals_survive_ebpf_counter_reset() {
             vlan: 5,
             address: ip("fd00::9"),
         },
-        mac: A,
+        mac: MAC_A,
         is_proxied: false,
         port: Some("eth1".into()),
+        // Requests, replies and announcements.
         frames: [1, 10, 2],
         first: Millis(1),
         last: Millis(2),
         last_answer: Some(Millis(2)),
     };
-    table.read([counts.clone()], 13, Millis(10));
+    // The second argument is the number of frames since the previous reading.
+    table.update([counts.clone()], 13, Millis(10));
     // The counters reset, and then count 3 replies on top of the earlier 10.
     counts.frames = [0, 3, 0];
     counts.last = Millis(1_000);
-    table.read([counts.clone()], 3, Millis(1_010));
-    let place = counts.place;
-    let claim = |table: &NeighborTable| {
-        let claim = &table.get(place).unwrap().claims[0];
+    table.update([counts.clone()], 3, Millis(1_010));
+    let key = counts.place;
+    // Returns the total `(requests, replies, announcements)`.
+    let totals = |table: &NeighborTable| {
+        let claim = &table.get(key).unwrap().claims[0];
         <(u64, u64, u64)>::from(claim.frames)
     };
-    assert_eq!(claim(&table), (1, 13, 2));
+    assert_eq!(totals(&table), (1, 13, 2));
     assert_eq!(table.rate().frames, 3);
-    assert_eq!(table.rate().most, Some((A, 3)));
+    let busiest_sender = table.rate().most;
+    assert_eq!(busiest_sender, Some((MAC_A, 3)));
     let later = SenderCounts {
         frames: [0, 4, 0],
         last: Millis(2_000),
         ..counts
     };
-    table.read([later], 1, Millis(2_010));
-    assert_eq!(claim(&table), (1, 14, 2));
+    table.update([later], 1, Millis(2_010));
+    assert_eq!(totals(&table), (1, 14, 2));
 }
 
 #[test]
 fn incident_update_is_timestamped_but_not_logged_again() {
     let mut incidents = Incidents::default();
     let updates = [(1, "blue"), (2, "blue"), (3, "red"), (4, "red")];
-    let seen = updates.map(|(wall_ms, what)| {
+    let outcomes = updates.map(|(wall_ms, what)| {
         let issue = Diagnosis {
             cause: Cause::NoAnswer,
             bridge: None,
@@ -229,10 +235,11 @@ fn incident_update_is_timestamped_but_not_logged_again() {
         };
         let at = Millis(1);
         let changes = incidents.update([issue.into()], Now { at, wall_ms });
-        (changes.len(), incidents.open().next().unwrap().changed_ms)
+        let logged_count = changes.len();
+        (logged_count, incidents.open().next().unwrap().changed_ms)
     });
     // Only the first update is logged, and only the one at 3 ms changes the description.
-    assert_eq!(seen, [(1, None), (0, None), (0, Some(3)), (0, Some(3))]);
+    assert_eq!(outcomes, [(1, None), (0, None), (0, Some(3)), (0, Some(3))]);
 }
 
 #[test]
@@ -257,14 +264,14 @@ fn incidents_are_bounded() {
         max_open
     );
     assert_eq!(incidents.open().count(), max_open);
-    assert_eq!(incidents.left_out(), 1_000 - max_open as u64);
+    assert_eq!(incidents.dropped_findings(), 1_000 - max_open as u64);
     let later = Now {
         at: Millis(20_000),
         ..now
     };
     assert_eq!(incidents.update([], later).len(), max_open);
     assert_eq!(
-        (incidents.open().count(), incidents.over().count()),
+        (incidents.open().count(), incidents.closed().count()),
         (0, max_closed)
     );
 }
@@ -272,41 +279,46 @@ fn incidents_are_bounded() {
 #[test]
 fn forwarded_frame_is_counted_once() {
     let mut table = NeighborTable::default();
-    let place = VlanAddress {
+    let key = VlanAddress {
         vlan: 0,
         address: ip("172.18.0.9"),
     };
-    let counts = |port: Option<&str>, frames, at| SenderCounts {
-        place,
-        mac: A,
+    // Builds counters for replies received on `port`, or sent on the uplink if it is `None`.
+    let counts = |port: Option<&str>, replies, at| SenderCounts {
+        place: key,
+        mac: MAC_A,
         is_proxied: false,
         port: port.map(Into::into),
-        frames: [0, frames, 0],
+        frames: [0, replies, 0],
         first: Millis(0),
         last: Millis(at),
         last_answer: None,
     };
+    // Applies a reading, and returns the newest claim's port and reply count.
     let mut read = |counts: Vec<SenderCounts>, at| {
-        table.read(counts, 0, Millis(at));
-        let claim = &table.get(place).unwrap().claims[0];
+        table.update(counts, 0, Millis(at));
+        let claim = &table.get(key).unwrap().claims[0];
         (
             claim.port.as_deref().map(ToOwned::to_owned),
             claim.frames[1],
         )
     };
-    let both = vec![counts(Some("veth1"), 5, 100), counts(None, 5, 100)];
-    assert_eq!(read(both, 1_000), (Some("veth1".to_owned()), 5));
+    let received_and_forwarded = vec![counts(Some("veth1"), 5, 100), counts(None, 5, 100)];
+    assert_eq!(
+        read(received_and_forwarded, 1_000),
+        (Some("veth1".to_owned()), 5)
+    );
     // The virtual machine now runs as a pod on this node.
-    let inside = vec![counts(None, 7, 9_000)];
-    assert_eq!(read(inside, 10_000), (None, 7));
+    let outgoing_only = vec![counts(None, 7, 9_000)];
+    assert_eq!(read(outgoing_only, 10_000), (None, 7));
 }
 
 #[test]
 fn stale_kernel_entry_is_reported() {
     let mut segment = Segment::new();
-    segment.answer("172.18.0.9", A, 1);
-    segment.host.insert(ip("172.18.0.9"), B);
-    segment.advance(4);
+    segment.reply("172.18.0.9", MAC_A);
+    segment.kernel_neighbours.insert(ip("172.18.0.9"), MAC_B);
+    segment.run_readings(4);
     let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
     };
@@ -319,11 +331,11 @@ fn stale_kernel_entry_is_reported() {
 #[test]
 fn multicast_source_mac_is_ignored() {
     let mut segment = Segment::new();
-    segment.host.insert(ip("172.18.0.9"), A);
-    segment.answer("172.18.0.9", A, 1);
-    segment.advance(4);
-    segment.answer("172.18.0.9", Mac([0x53, 0, 0, 0, 0, 0xa]), 1);
-    assert_eq!(segment.advance(4), []);
+    segment.kernel_neighbours.insert(ip("172.18.0.9"), MAC_A);
+    segment.reply("172.18.0.9", MAC_A);
+    segment.run_readings(4);
+    segment.reply("172.18.0.9", Mac([0x53, 0, 0, 0, 0, 0xa]));
+    assert_eq!(segment.run_readings(4), []);
 }
 
 #[test]
@@ -338,7 +350,7 @@ fn meter_advice_suggests_steering_only_when_observing() {
             meter: "arp-rate-limiter".to_owned(),
             packets: 100,
         };
-        history.read(&[drops], &[].into(), Millis(1_000));
+        history.record_drops(&[drops], &[].into(), Millis(1_000));
         let finding = history.take_findings(mode, None).remove(0);
         assert!(finding.diagnosis.advice.starts_with(advice), "{finding:?}");
     }
@@ -352,10 +364,10 @@ fn arp_and_ndp_meter_drops_are_summed_and_reported_once() {
         packets: 100,
     });
     let rates = [("arp-rate-limiter".to_owned(), 25)].into();
-    history.read(&[], &rates, Millis(1_000));
-    history.read(&drops, &rates, Millis(3_000));
-    history.read(&drops[..1], &rates, Millis(5_000));
-    history.read(&[], &rates, Millis(60_000));
+    history.record_drops(&[], &rates, Millis(1_000));
+    history.record_drops(&drops, &rates, Millis(3_000));
+    history.record_drops(&drops[..1], &rates, Millis(5_000));
+    history.record_drops(&[], &rates, Millis(60_000));
     let findings = history
         .take_findings(AgentMode::Observing, None)
         .into_iter()
@@ -388,15 +400,15 @@ fn small_drop_counts_are_reported_only_when_harmful() {
             meter,
             packets: load.drops_per_read,
         }];
-        history.read(&[], &BTreeMap::new(), segment.now.at);
+        history.record_drops(&[], &BTreeMap::new(), segment.now.at);
         for host in 0..load.new_neighbours {
-            segment.answer(&format!("172.18.3.{host}"), A, 1);
+            segment.reply(&format!("172.18.3.{host}"), MAC_A);
         }
         for _ in 0..load.reads {
-            segment.advance(1);
-            history.read(&drops, &BTreeMap::new(), segment.now.at);
+            segment.run_readings(1);
+            history.record_drops(&drops, &BTreeMap::new(), segment.now.at);
         }
-        let findings = history.take_findings(AgentMode::Observing, Some(&segment.neighbors));
+        let findings = history.take_findings(AgentMode::Observing, Some(&segment.neighbours));
         !findings.is_empty()
     };
     let short_burst = Load {
@@ -434,13 +446,13 @@ fn small_drop_counts_are_reported_only_when_harmful() {
 #[test]
 fn stale_rows_are_ignored_during_stall() {
     let mut segment = Segment::new();
-    segment.learn("172.18.0.9", A, SOURCE_AND_BLUE);
-    segment.answer("172.18.0.9", B, 1);
+    segment.add_bindings("172.18.0.9", MAC_A, SOURCE_AND_BLUE);
+    segment.reply("172.18.0.9", MAC_B);
     for _ in 0..10 {
         segment.stalled = segment.now.at;
-        assert_eq!(segment.advance(1), []);
+        assert_eq!(segment.run_readings(1), []);
     }
-    assert_eq!(segment.advance(3)[0].issue.cause, Cause::OldMac);
+    assert_eq!(segment.run_readings(3)[0].issue.cause, Cause::OldMac);
 }
 
 #[test]
@@ -458,9 +470,9 @@ fn flood_advice_covers_single_and_multiple_senders() {
         let mut segment = Segment::new();
         for host in 0..hosts {
             let mac = Mac([0x52, 0, 0, 0, 1, host]);
-            segment.answer(&format!("172.18.0.{}", 100 + host), mac, 5_000);
+            segment.reply_times(&format!("172.18.0.{}", 100 + host), mac, 5_000);
         }
-        segment.advance(1);
+        segment.run_readings(1);
         let flood = segment
             .incidents
             .open()

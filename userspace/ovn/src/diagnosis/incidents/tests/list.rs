@@ -7,16 +7,16 @@ fn masquerade_address_is_listed_as_local() {
     let mut segment = Segment::new();
     let addresses = ["169.254.0.2", "fd69::2"].map(ip);
     for address in addresses {
-        segment.send(address, segment.group.bridge_mac, None, REQUEST);
+        segment.send_from_node(address, segment.group.bridge_mac, REQUEST);
     }
-    segment.advance(1);
+    segment.run_readings(1);
     let evidence = Evidence {
         group: &segment.group,
-        book: &segment.neighbors,
+        book: &segment.neighbours,
         mirror: None,
         missed: &[],
         forwarding: &segment.forwarding,
-        host: &segment.host,
+        host: &segment.kernel_neighbours,
         nodes: None,
     };
     #[expect(deprecated, reason = "does not need the agent's other evidence")]
@@ -33,9 +33,9 @@ fn masquerade_address_is_listed_as_local() {
 fn duplicate_address_detection_probes_are_not_listed() {
     let mut segment = Segment::new();
     for address in ["::", "0.0.0.0", "172.18.0.9"] {
-        segment.send(ip(address), A, Some("eth1"), REQUEST);
+        segment.send(ip(address), MAC_A, Some("eth1"), REQUEST);
     }
-    segment.advance(1);
+    segment.run_readings(1);
     let listed = segment.records.iter().map(|(listed, _)| listed.address);
     assert_eq!(listed.collect::<Vec<_>>(), [ip("172.18.0.9")]);
 }

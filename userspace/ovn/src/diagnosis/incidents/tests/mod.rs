@@ -32,17 +32,17 @@ use crate::{
     },
 };
 
-const A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
-const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
+const MAC_A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
+const MAC_B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 /// The interval between eBPF counter readings, in ms.
-const PERIOD: u64 = 2_000;
+const PERIOD_MS: u64 = 2_000;
 
 // Frame counts for a single frame of each kind, to pass to `Segment::send`.
 const REQUEST: [u64; 3] = [1, 0, 0];
 const REPLY: [u64; 3] = [0, 1, 0];
 const ANNOUNCEMENT: [u64; 3] = [0, 0, 1];
 
-// Router counts to pass to `Segment::learn`. The routers are the source, blue and green, in order.
+// Router counts for `Segment::add_bindings`. The routers are the source, blue and green, in order.
 const SOURCE_ONLY: usize = 1;
 const SOURCE_AND_BLUE: usize = 2;
 const ALL_ROUTERS: usize = 3;
@@ -52,11 +52,13 @@ struct Segment {
     group: BridgeGroup,
     next_hops: NextHops,
     mirror: Mirror,
-    neighbors: NeighborTable,
+    neighbours: NeighborTable,
     incidents: Incidents,
-    forwarding: Forwarding,
-    host: BTreeMap<IpAddr, Mac>,
+    forwarding: FdbHistory,
+    kernel_neighbours: BTreeMap<IpAddr, Mac>,
+    /// The simulated eBPF counters for ARP and NDP frames, by sender.
     senders: Vec<SenderCounts>,
+    /// The simulated eBPF counters for outgoing requests. Each reading feeds them to `requests`.
     requested: BTreeMap<IpAddr, RequestCounts>,
     requests: RequestTable,
     attempts: Vec<Attempts>,
@@ -65,11 +67,13 @@ struct Segment {
     meters: MeterHistory,
     host_addresses: Vec<IpAddr>,
     inventory: Option<Inventory>,
-    records: Vec<(Listed, Record)>,
+    records: Vec<(ListedNeighbour, Record)>,
     mode: AgentMode,
     is_local_gateway: bool,
     redirects: Vec<crate::steering::redirect::Redirect>,
+    /// When the agent or ovs-vswitchd last stalled.
     stalled: Millis,
+    /// The total number of frames at the last reading.
     frames_read: u64,
     /// The time between reading the counters and diagnosing them.
     diagnosis_delay_ms: u64,
@@ -98,20 +102,21 @@ impl Segment {
         };
         let mut mirror = Mirror::new(Settings::default());
         let members = GroupMembers {
+            // Mirror each binding only to the followers that request it.
             recipients: Recipients::Askers,
-            ..GroupMembers::of(&group, Arc::default())
+            ..GroupMembers::for_group(&group, Arc::default())
         };
         mirror.set_group(members, now);
-        mirror.synced(now);
+        mirror.on_synced(now);
 
         let mut segment = Self {
             group,
             next_hops: NextHops::default(),
             mirror,
-            neighbors: NeighborTable::default(),
+            neighbours: NeighborTable::default(),
             incidents: Incidents::default(),
-            forwarding: Forwarding::default(),
-            host: BTreeMap::new(),
+            forwarding: FdbHistory::default(),
+            kernel_neighbours: BTreeMap::new(),
             senders: Vec::new(),
             requested: BTreeMap::new(),
             requests: RequestTable::default(),
@@ -133,12 +138,17 @@ impl Segment {
             now,
         };
         // Take the initial reading, which the agent treats as containing counts of unknown age.
-        segment.advance(1);
+        segment.run_readings(1);
         segment
     }
 
+    /// Simulates one reply from a host for an address.
+    fn reply(&mut self, address: &str, mac: Mac) {
+        self.reply_times(address, mac, 1);
+    }
+
     /// Simulates `times` replies from a host for an address.
-    fn answer(&mut self, address: &str, mac: Mac, times: u64) {
+    fn reply_times(&mut self, address: &str, mac: Mac, times: u64) {
         self.send(ip(address), mac, Some("eth1"), [0, times, 0]);
     }
 
@@ -146,15 +156,15 @@ impl Segment {
     /// is `None`.
     fn send(&mut self, address: IpAddr, mac: Mac, port: Option<&str>, frames: [u64; 3]) {
         let vlan = self.group.gateway_vlan.unwrap_or_default();
-        let place = VlanAddress { vlan, address };
+        let key = VlanAddress { vlan, address };
         let now = self.now.at;
         let index = self
             .senders
             .iter()
-            .position(|counts| counts.place == place && counts.mac == mac)
+            .position(|counts| counts.place == key && counts.mac == mac)
             .unwrap_or_else(|| {
                 self.senders.push(SenderCounts {
-                    place,
+                    place: key,
                     mac,
                     is_proxied: false,
                     port: port.map(Into::into),
@@ -177,8 +187,18 @@ impl Segment {
         }
     }
 
+    /// Records `[requests, replies, announcements]` as sent out on the uplink.
+    fn send_from_node(&mut self, address: IpAddr, mac: Mac, frames: [u64; 3]) {
+        self.send(address, mac, None, frames);
+    }
+
+    /// Simulates one outgoing request for an address.
+    fn request(&mut self, address: IpAddr) {
+        self.request_times(address, 1);
+    }
+
     /// Simulates `times` outgoing requests for an address.
-    fn request(&mut self, address: IpAddr, times: u64) {
+    fn request_times(&mut self, address: IpAddr, times: u64) {
         let before = self
             .requested
             .get(&address)
@@ -201,7 +221,7 @@ impl Segment {
     }
 
     /// Adds a MAC binding to the first `routers` routers. Returns the rows' UUIDs.
-    fn learn(&mut self, address: &str, mac: Mac, routers: usize) -> Vec<crate::ovsdb::Uuid> {
+    fn add_bindings(&mut self, address: &str, mac: Mac, routers: usize) -> Vec<crate::ovsdb::Uuid> {
         // Derive the UUIDs from the address, so that a later call replaces the same rows.
         let hash = address.bytes().fold(900, |sum: u128, byte| {
             sum.wrapping_mul(31) + u128::from(byte)
@@ -224,25 +244,26 @@ impl Segment {
     }
 
     /// Advances time, taking one reading per period. Returns the incidents that opened or closed.
-    fn advance(&mut self, periods: u64) -> Vec<Incident> {
+    fn run_readings(&mut self, periods: u64) -> Vec<Incident> {
         let mut changes = Vec::new();
         for _ in 0..periods {
-            self.now.at = self.now.at.after(PERIOD);
-            self.now.wall_ms += i64::try_from(PERIOD).unwrap();
+            self.now.at = self.now.at.after(PERIOD_MS);
+            self.now.wall_ms += i64::try_from(PERIOD_MS).unwrap();
 
+            // Feed the simulated counters to the evidence tables, as the monitor does.
             let total = self
                 .senders
                 .iter()
                 .flat_map(|counts| counts.frames)
                 .sum::<u64>();
-            let new = total - std::mem::replace(&mut self.frames_read, total);
+            let new_frames = total - std::mem::replace(&mut self.frames_read, total);
             let requested: Vec<_> = self.requested.values().copied().collect();
-            self.neighbors.read_requests(Some(&requested));
-            self.neighbors
-                .read(self.senders.iter().cloned(), new, self.now.at);
-            self.neighbors.follow_repairs(
+            self.neighbours.update_requests(Some(&requested));
+            self.neighbours
+                .update(self.senders.iter().cloned(), new_frames, self.now.at);
+            self.neighbours.close_repaired_disputes(
                 Some(Bindings::from(&self.mirror)),
-                &self.host,
+                &self.kernel_neighbours,
                 self.now.at,
             );
 
@@ -251,28 +272,33 @@ impl Segment {
 
             let evidence = Evidence {
                 group: &self.group,
-                book: &self.neighbors,
+                book: &self.neighbours,
                 mirror: Some(&self.mirror),
+                // No router misses frames because of the resubmit limit.
                 missed: &[],
                 forwarding: &self.forwarding,
-                host: &self.host,
+                host: &self.kernel_neighbours,
                 nodes: None,
             };
-            let gateway = Gateway::of(&self.group)
+            let gateway = Gateway::for_group(&self.group)
                 .with_host_addresses(self.host_addresses.clone())
                 .with_routes(&self.next_hops)
                 .with_local_mode(self.is_local_gateway);
             let bindings = Some(Bindings::from(&self.mirror).with_redirects(&self.redirects));
             let now = self.now;
             self.requests
-                .read(requested, &self.neighbors, &gateway, bindings, now.at);
-            let name = Arc::from("this");
-            let nodes = self.inventory.as_ref().map(|all| (all, Some(&name)));
+                .update(requested, &self.neighbours, &gateway, bindings, now.at);
+            let node_name = Arc::from("this");
+            let nodes = self
+                .inventory
+                .as_ref()
+                .map(|inventory| (inventory, Some(&node_name)));
             self.own
-                .read_identity((&self.group, &gateway), nodes, now.at);
+                .update_identity(&self.group, &gateway, nodes, now.at);
             self.own
-                .read(&self.neighbors, &gateway, self.group.bridge_mac, now.at);
+                .update_conflicts(&self.neighbours, &gateway, self.group.bridge_mac, now.at);
 
+            // Run the detectors.
             let inspection = Inspection {
                 evidence,
                 gateway: &gateway,

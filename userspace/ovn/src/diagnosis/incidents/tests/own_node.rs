@@ -10,14 +10,14 @@ impl Segment {
     fn lose_pings(&mut self, address: &str) -> Vec<String> {
         self.attempts = vec![Attempts {
             address: ip(address),
-            mac: A,
+            mac: MAC_A,
             count: 5,
             first: self.now.at,
-            last: self.now.at.after(2 * PERIOD),
+            last: self.now.at.after(2 * PERIOD_MS),
             has_answered: true,
             silent_since: Some(self.now.at),
         }];
-        self.advance(2);
+        self.run_readings(2);
         self.incidents
             .open()
             .map(|incident| &incident.issue)
@@ -25,15 +25,16 @@ impl Segment {
             .collect()
     }
 
-    /// Builds a segment where the host has a second interface, eth2, with MAC `B`.
+    /// Builds a segment where the host has a second interface, eth2, with MAC `MAC_B`.
+    /// `arp_peers` are the neighbours that eth2 has exchanged ARP with.
     fn with_second_nic(arp_peers: &[&str]) -> Self {
         let mut segment = Self::new();
         segment.own.interfaces = HostInterfaces {
-            macs: [(B, "eth2".into())].into(),
+            macs: [(MAC_B, "eth2".into())].into(),
             addresses: [ip("172.18.0.4")].into(),
             responders: vec![ArpResponder {
                 name: "eth2".into(),
-                mac: B,
+                mac: MAC_B,
                 neighbours: arp_peers.iter().map(|address| ip(address)).collect(),
             }],
             ..HostInterfaces::default()
@@ -63,14 +64,14 @@ fn second_nic_is_blamed_when_its_arp_peer_is_silent() {
 fn second_nic_is_reported_only_for_claiming_node_address() {
     let mut segment = Segment::with_second_nic(&[]);
     let mac = segment.group.bridge_mac;
-    let own = segment.group.node_addresses[0];
+    let node_address = segment.group.node_addresses[0];
     for _ in 0..8 {
-        segment.send(ip("172.18.0.4"), mac, None, REPLY);
-        segment.answer("172.18.0.4", B, 1);
-        assert_eq!(segment.advance(1), []);
+        segment.send_from_node(ip("172.18.0.4"), mac, REPLY);
+        segment.reply("172.18.0.4", MAC_B);
+        assert_eq!(segment.run_readings(1), []);
     }
-    segment.send(own, B, Some("eth1"), REQUEST);
-    let issue = segment.advance(1).remove(0).issue;
+    segment.send(node_address, MAC_B, Some("eth1"), REQUEST);
+    let issue = segment.run_readings(1).remove(0).issue;
     assert!(
         issue.what.starts_with("this node's interface eth2")
             && issue.advice.contains("arp_announce"),
@@ -80,23 +81,31 @@ fn second_nic_is_reported_only_for_claiming_node_address() {
 
 #[test]
 fn not_learnt_is_reported_only_on_switched_vlans() {
-    for (learnt_vlan, incidents) in [(0, 0), (300, 1)] {
+    // A host on VLAN 300 is missing from the FDB. That is only a fault if the bridge has learnt
+    // other MACs on that VLAN.
+    for (learnt_vlan, expected_count) in [(0, 0), (300, 1)] {
         let mut segment = Segment::new();
         for _ in 0..5 {
             segment.senders.clear();
-            segment.answer("10.3.0.9", A, 1);
+            segment.reply("10.3.0.9", MAC_A);
             segment.senders[0].place.vlan = 300;
+            let capacity = 8_192;
             let snapshot = FdbSnapshot {
                 entries: 1,
-                most: 8_192,
-                ports: Some([((learnt_vlan, B), "eth1".into())].into()),
+                most: capacity,
+                ports: Some([((learnt_vlan, MAC_B), "eth1".into())].into()),
             };
+            let just_before_reply = Millis(segment.now.at.0 - 1);
             segment
                 .forwarding
-                .take(snapshot, &segment.neighbors, Millis(segment.now.at.0 - 1));
-            segment.advance(1);
+                .update(snapshot, &segment.neighbours, just_before_reply);
+            segment.run_readings(1);
         }
-        assert_eq!(segment.open_incidents().len(), incidents, "{learnt_vlan}");
+        assert_eq!(
+            segment.open_incidents().len(),
+            expected_count,
+            "{learnt_vlan}"
+        );
     }
 }
 
@@ -106,12 +115,12 @@ fn local_pod_is_not_blamed_for_packets_sent_to_uplink() {
     let port = Arc::clone(&group.secondary[0].name);
     let mut segment = Segment::from_group(group);
     let snapshot = FdbSnapshot {
-        ports: Some([((0, A), Arc::clone(&port))].into()),
+        ports: Some([((0, MAC_A), Arc::clone(&port))].into()),
         ..FdbSnapshot::default()
     };
     segment
         .forwarding
-        .take(snapshot, &segment.neighbors, segment.now.at);
+        .update(snapshot, &segment.neighbours, segment.now.at);
     let [message] = segment.lose_pings("172.18.0.9").try_into().unwrap();
     assert!(
         message.contains(&format!("is behind {port}")) && message.ends_with("to another node"),
@@ -128,34 +137,39 @@ fn incidents_without_answers(on_each_period: impl Fn(&mut Segment)) -> Vec<Incid
         [ip(GATEWAY)],
     ));
     for host in 10..13 {
-        segment.answer(&format!("172.18.0.{host}"), A, 1);
+        segment.reply(&format!("172.18.0.{host}"), MAC_A);
     }
-    let mut changes = segment.advance(1);
+    let mut changes = segment.run_readings(1);
     for _ in 0..8 {
         for host in (10..25).chain([1]) {
-            segment.request([172, 18, 0, host].into(), 2);
+            segment.request_times([172, 18, 0, host].into(), 2);
         }
         on_each_period(&mut segment);
-        changes.extend(segment.advance(1));
+        changes.extend(segment.run_readings(1));
     }
     changes
 }
 
 #[test]
 fn wrong_gateway_vlan_raises_single_incident() {
-    let [silent] = incidents_without_answers(|_| {}).try_into().unwrap();
+    let [incident] = incidents_without_answers(|_| {}).try_into().unwrap();
     assert_eq!(
-        (silent.cause(), &*silent.issue.subject),
+        (incident.cause(), &*incident.issue.subject),
         (Cause::NoAnswer, GATEWAY)
     );
-    assert!(silent.issue.advice.contains("gateway VLAN") && silent.figures.unwrap().is_next_hop);
-    let seen = incidents_without_answers(|segment| {
-        segment.answer(GATEWAY, B, 1);
+    assert!(
+        incident.issue.advice.contains("gateway VLAN") && incident.figures.unwrap().is_next_hop
+    );
+
+    // If the gateway is seen on another VLAN, the advice names that VLAN.
+    let incidents = incidents_without_answers(|segment| {
+        segment.reply(GATEWAY, MAC_B);
         segment.senders.last_mut().unwrap().place.vlan = 100;
     });
+    let vlan_hint = "172.18.0.1 sends on VLAN 100";
     assert!(
-        matches!(&*seen, [only] if only.issue.advice.ends_with("172.18.0.1 sends on VLAN 100")),
-        "{seen:?}"
+        matches!(&*incidents, [only] if only.issue.advice.ends_with(vlan_hint)),
+        "{incidents:?}"
     );
 }
 
@@ -163,7 +177,7 @@ fn wrong_gateway_vlan_raises_single_incident() {
 fn incidents_are_not_merged_while_any_neighbour_is_active() {
     let incidents = incidents_without_answers(|segment| {
         let uplink = Arc::clone(segment.group.uplink_name());
-        segment.send(ip("172.18.0.99"), B, Some(&uplink), REQUEST);
+        segment.send(ip("172.18.0.99"), MAC_B, Some(&uplink), REQUEST);
     });
     assert!(
         incidents

@@ -14,7 +14,9 @@ impl Segment {
         let recorded = Recorded::WITHOUT_AGENT.topology();
         segment.group.on_link = Arc::clone(&recorded.groups[0].on_link);
         let synthetic_mac = Mac([0x0a, 0x58, 169, 254, 0, 11]);
-        segment.host.insert(ip(MASQUERADE), synthetic_mac);
+        segment
+            .kernel_neighbours
+            .insert(ip(MASQUERADE), synthetic_mac);
         segment
     }
 
@@ -22,10 +24,12 @@ impl Segment {
     fn probe(&mut self, sender: &str, times: u64) {
         let mac = self.group.bridge_mac;
         let now = self.now.at;
+        // Replace the counters for outgoing frames, which are the ones without a port.
         let before = self
             .senders
             .extract_if(.., |counts| counts.port.is_none())
             .last();
+        let earlier_requests = before.as_ref().map_or(0, |counts| counts.frames[0]);
         self.senders.push(SenderCounts {
             place: VlanAddress {
                 vlan: 0,
@@ -34,11 +38,7 @@ impl Segment {
             mac,
             is_proxied: false,
             port: None,
-            frames: [
-                times + before.as_ref().map_or(0, |counts| counts.frames[0]),
-                0,
-                0,
-            ],
+            frames: [times + earlier_requests, 0, 0],
             first: before.map_or(now, |counts| counts.first),
             last: now,
             last_answer: None,
@@ -53,22 +53,23 @@ fn masquerade_probe_does_not_trigger_old_mac() {
     let mut segment = Segment::with_masquerade();
     for _ in 0..10 {
         segment.probe(MASQUERADE, 1);
-        assert_eq!(segment.advance(1), []);
+        assert_eq!(segment.run_readings(1), []);
     }
 }
 
 #[test]
 fn shared_masquerade_address_is_not_a_dispute() {
     let mut segment = Segment::with_masquerade();
-    for mac in [A, B].repeat(5) {
-        segment.answer(MASQUERADE, mac, 1);
-        assert_eq!(segment.advance(1), []);
+    for mac in [MAC_A, MAC_B].repeat(5) {
+        segment.reply(MASQUERADE, mac);
+        assert_eq!(segment.run_readings(1), []);
     }
 }
 
 #[test]
 fn only_sustained_solicited_floods_are_blamed_on_node() {
-    for (requests, rounds, expected) in [
+    // Each round brings 5,000 replies. Those beyond the number of requests are unsolicited.
+    for (requests, rounds, expected_subject) in [
         (5_000, 2, None),
         (5_000, 5, Some("this node")),
         (2_000, 1, Some("uplink")),
@@ -76,13 +77,16 @@ fn only_sustained_solicited_floods_are_blamed_on_node() {
         let mut segment = Segment::with_masquerade();
         for _ in 0..rounds {
             segment.probe(MASQUERADE, requests);
-            segment.answer("172.18.0.9", A, 5_000);
-            segment.advance(1);
+            segment.reply_times("172.18.0.9", MAC_A, 5_000);
+            segment.run_readings(1);
         }
         let found = segment
             .open_incidents()
             .first()
             .map(|&(cause, subject, _)| (cause, subject));
-        assert_eq!(found, expected.map(|subject| (Cause::Flood, subject)));
+        assert_eq!(
+            found,
+            expected_subject.map(|subject| (Cause::Flood, subject))
+        );
     }
 }

@@ -1,13 +1,13 @@
 //! Replays traffic captured on healthy OVN-Kubernetes nodes and checks that it does not raise any
 //! incidents.
 
-use neighsteer_common::{Act, Bytes, Recognised};
+use neighsteer_common::{Bytes, MessageRole, ParsedHeaders};
 
 use super::*;
 use crate::fixtures::Recorded;
 
 /// Parses a little-endian pcap file into `(timestamp in ms, frame)` pairs.
-fn frames(capture: &[u8]) -> Vec<(u64, &[u8])> {
+fn parse_pcap(capture: &[u8]) -> Vec<(u64, &[u8])> {
     // Skip the 24-byte file header. Each record has a 16-byte header with seconds at offset 0,
     // microseconds at 4 and the captured length at 8.
     let mut rest = &capture[24..];
@@ -26,7 +26,7 @@ fn frames(capture: &[u8]) -> Vec<(u64, &[u8])> {
 
 #[test]
 fn recorded_stale_row_probes_raise_no_incidents() {
-    let frames = frames(Recorded::STALE_PROBES);
+    let frames = parse_pcap(Recorded::STALE_PROBES);
     for node in [
         Recorded::WITHOUT_AGENT,
         Recorded::STEERED,
@@ -36,31 +36,33 @@ fn recorded_stale_row_probes_raise_no_incidents() {
         Recorded::SCAN_LIMIT,
     ] {
         let mut segment = Segment::from_group(node.topology().group("br-ex").unwrap().clone());
-        let own = segment.group.bridge_mac;
+        let bridge_mac = segment.group.bridge_mac;
         let (mut read_at, _) = frames[0];
         let mut requests = 0;
         for (at, frame) in &frames {
-            while *at >= read_at + PERIOD {
-                assert_eq!(segment.advance(1), []);
-                read_at += PERIOD;
+            // Take the readings that fell due before this frame.
+            while *at >= read_at + PERIOD_MS {
+                assert_eq!(segment.run_readings(1), []);
+                read_at += PERIOD_MS;
             }
 
             let bytes = Bytes::from(*frame);
-            let recognised = Recognised::in_frame(&bytes);
-            let Some(sender) = recognised.sender(&bytes) else {
+            let headers = ParsedHeaders::parse(&bytes);
+            let Some(sender) = headers.sender(&bytes) else {
                 continue;
             };
             let address = std::net::Ipv6Addr::from(sender.address).to_canonical();
-            let counts = match sender.act {
-                Act::Asks => REQUEST,
-                Act::Answers => REPLY,
-                Act::Announces => ANNOUNCEMENT,
+            let role = sender.act;
+            let counts = match role {
+                MessageRole::Asks => REQUEST,
+                MessageRole::Answers => REPLY,
+                MessageRole::Announces => ANNOUNCEMENT,
             };
-            let is_outgoing = Mac(sender.mac) == own;
+            let is_outgoing = Mac(sender.mac) == bridge_mac;
             let port = if is_outgoing { None } else { Some("eth1") };
             segment.send(address, Mac(sender.mac), port, counts);
-            if is_outgoing && let Some(target) = recognised.target(&bytes) {
-                segment.request(target, 1);
+            if is_outgoing && let Some(target) = headers.target(&bytes) {
+                segment.request(target);
                 requests += 1;
             }
 
@@ -69,10 +71,15 @@ fn recorded_stale_row_probes_raise_no_incidents() {
                 && segment.group.on_link.is_masquerade(address)
             {
                 let [a, b, c, d] = masquerade.octets();
-                segment.host.insert(address, Mac([0x0a, 0x58, a, b, c, d]));
+                segment
+                    .kernel_neighbours
+                    .insert(address, Mac([0x0a, 0x58, a, b, c, d]));
             }
         }
-        assert_eq!(segment.advance(10), []);
-        assert!(requests > 10 && !segment.host.is_empty(), "{requests}");
+        assert_eq!(segment.run_readings(10), []);
+        assert!(
+            requests > 10 && !segment.kernel_neighbours.is_empty(),
+            "{requests}"
+        );
     }
 }

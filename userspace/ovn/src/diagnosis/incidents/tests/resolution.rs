@@ -19,8 +19,8 @@ fn dead_next_hop_is_reported_within_6s_without_packet_ins() {
     segment.group.on_link = Arc::new(OnLink::new([], [ip(HOST)]));
     let mut changes = Vec::new();
     for _ in 0..3 {
-        segment.request(ip(HOST), 2);
-        changes.extend(segment.advance(1));
+        segment.request_times(ip(HOST), 2);
+        changes.extend(segment.run_readings(1));
     }
     let Incident { issue, figures, .. } = &changes[0];
     assert_eq!(
@@ -37,12 +37,12 @@ fn next_hop_advice_matches_address_family() {
         let mut segment = Segment::new();
         segment.group.on_link =
             Arc::new(OnLink::new(["172.18.0.3/16".parse().unwrap()], [ip(hop)]));
-        segment.answer(hop, A, 1);
-        segment.learn(hop, A, SOURCE_AND_BLUE);
-        let mut changes = segment.advance(1);
+        segment.reply(hop, MAC_A);
+        segment.add_bindings(hop, MAC_A, SOURCE_AND_BLUE);
+        let mut changes = segment.run_readings(1);
         for _ in 0..4 {
-            segment.request(ip(hop), 2);
-            changes.extend(segment.advance(1));
+            segment.request_times(ip(hop), 2);
+            changes.extend(segment.run_readings(1));
         }
         let issue = &changes[0].issue;
         assert_eq!(issue.cause, Cause::NoAnswer);
@@ -53,14 +53,15 @@ fn next_hop_advice_matches_address_family() {
 #[test]
 fn pod_requests_raise_no_answer_but_ovn_probes_do_not() {
     let mut segment = fast_aging_segment();
-    segment.learn(HOST, A, ALL_ROUTERS);
+    segment.add_bindings(HOST, MAC_A, ALL_ROUTERS);
+    // One request per router every 4 s can be explained by probes. Ten every 2 s cannot.
     for _ in 0..8 {
-        segment.request(ip(HOST), 3);
-        assert_eq!(segment.advance(2), []);
+        segment.request_times(ip(HOST), 3);
+        assert_eq!(segment.run_readings(2), []);
     }
     for _ in 0..3 {
-        segment.request(ip(HOST), 10);
-        segment.advance(1);
+        segment.request_times(ip(HOST), 10);
+        segment.run_readings(1);
     }
     assert_eq!(segment.first_open().cause, Cause::NoAnswer);
 }
@@ -68,21 +69,21 @@ fn pod_requests_raise_no_answer_but_ovn_probes_do_not() {
 #[test]
 fn late_probe_round_spanning_two_readings_is_ignored() {
     let mut segment = fast_aging_segment();
-    segment.learn(HOST, A, ALL_ROUTERS);
+    segment.add_bindings(HOST, MAC_A, ALL_ROUTERS);
     for requests in [1, 2, 3, 3, 3] {
-        segment.request(ip(HOST), requests);
-        assert_eq!(segment.advance(1), []);
+        segment.request_times(ip(HOST), requests);
+        assert_eq!(segment.run_readings(1), []);
     }
 }
 
 #[test]
 fn probes_batched_by_stall_are_ignored() {
     let mut segment = fast_aging_segment();
-    segment.learn(HOST, A, SOURCE_ONLY);
-    segment.request(ip(HOST), 5);
-    segment.advance(2);
-    segment.request(ip(HOST), 1);
-    assert_eq!(segment.advance(2), []);
+    segment.add_bindings(HOST, MAC_A, SOURCE_ONLY);
+    segment.request_times(ip(HOST), 5);
+    segment.run_readings(2);
+    segment.request(ip(HOST));
+    assert_eq!(segment.run_readings(2), []);
 }
 
 #[test]
@@ -90,9 +91,9 @@ fn probe_packet_in_after_row_expiry_is_ignored() {
     let mut segment = fast_aging_segment();
     for router in segment.group.followers.clone() {
         segment.request_packet_in(&router.external_port, ip(HOST));
-        segment.request(ip(HOST), 5);
+        segment.request_times(ip(HOST), 5);
     }
-    assert_eq!(segment.advance(10), []);
+    assert_eq!(segment.run_readings(10), []);
 }
 
 #[test]
@@ -102,11 +103,12 @@ fn requests_for_non_neighbour_addresses_are_ignored() {
     let port = Arc::clone(&segment.group.followers[0].external_port);
     let node = segment.group.node_addresses[0];
     for _ in 0..10 {
+        // The node address, another host address, the unspecified one, and a masquerade address.
         for address in [node, ip("172.18.0.60"), ip("0.0.0.0"), ip("169.254.0.4")] {
             segment.request_packet_in(&port, address);
-            segment.request(address, 2);
+            segment.request_times(address, 2);
         }
-        assert_eq!(segment.advance(1), []);
+        assert_eq!(segment.run_readings(1), []);
     }
 }
 
@@ -114,9 +116,9 @@ fn requests_for_non_neighbour_addresses_are_ignored() {
 fn announce_only_host_raises_answer_lost() {
     let mut segment = Segment::new();
     for _ in 0..4 {
-        segment.request(ip(HOST), 1);
-        segment.send(ip(HOST), A, Some("eth1"), ANNOUNCEMENT);
-        segment.advance(1);
+        segment.request(ip(HOST));
+        segment.send(ip(HOST), MAC_A, Some("eth1"), ANNOUNCEMENT);
+        segment.run_readings(1);
     }
     let [(Cause::AnswerLost, HOST, what)] = *segment.open_incidents() else {
         panic!("{:?}", segment.open_incidents());
@@ -127,13 +129,14 @@ fn announce_only_host_raises_answer_lost() {
 #[test]
 fn short_lived_rows_prove_replies_are_learnt() {
     let mut segment = Segment::new();
+    // Resolves `HOST` while rows for `learnt` are added and deleted. Returns the open causes.
     let mut resolve = |learnt: &str| {
-        segment.request(ip(HOST), 1);
-        segment.answer(HOST, A, 1);
-        for row in segment.learn(learnt, A, ALL_ROUTERS) {
+        segment.request(ip(HOST));
+        segment.reply(HOST, MAC_A);
+        for row in segment.add_bindings(learnt, MAC_A, ALL_ROUTERS) {
             segment.mirror.remove(row, segment.now);
         }
-        segment.advance(1);
+        segment.run_readings(1);
         segment
             .open_incidents()
             .iter()
@@ -156,16 +159,15 @@ fn large_scan_stays_bounded_and_does_not_mask_next_hop() {
     for round in 0..4_u32 {
         segment.requested.retain(|address, _| *address == hop);
         for host in 0..4_000 {
-            segment.request(
-                std::net::Ipv4Addr::from_bits(0x0a01_0000 + round * 4_000 + host).into(),
-                1,
-            );
+            segment
+                .request(std::net::Ipv4Addr::from_bits(0x0a01_0000 + round * 4_000 + host).into());
         }
-        segment.request(hop, 1);
+        segment.request(hop);
         // Keep one neighbour active so that the routers are not considered cut off.
         let uplink = Arc::clone(segment.group.uplink_name());
-        segment.send(ip("10.0.0.9"), A, Some(&uplink), REQUEST);
-        segment.advance(1);
+        segment.send(ip("10.0.0.9"), MAC_A, Some(&uplink), REQUEST);
+        segment.run_readings(1);
+        // The table holds 4,096 addresses, plus the next hop.
         assert!(segment.requests.targets().count() <= 4_097);
     }
     let open: Vec<_> = segment
@@ -184,30 +186,39 @@ fn large_scan_stays_bounded_and_does_not_mask_next_hop() {
 
 #[test]
 fn advice_matches_agent_mode() {
-    let steering = |limits_scans| AgentMode::Steering { limits_scans };
     let hints = [
         "neighsteer status",
         "neighsteer resume",
         "an agent that steers",
     ];
     let [status_hint, resume_hint, steer_hint] = hints;
-    for (mode, old_mac, scan) in [
+    for (mode, old_mac_hint, scan_hint) in [
         (AgentMode::Observing, None, Some(steer_hint)),
         (AgentMode::Paused, Some(resume_hint), Some(resume_hint)),
         (AgentMode::StandingDown, None, None),
-        (steering(false), Some(status_hint), None),
-        (steering(true), Some(status_hint), None),
+        (
+            AgentMode::Steering {
+                limits_scans: false,
+            },
+            Some(status_hint),
+            None,
+        ),
+        (
+            AgentMode::Steering { limits_scans: true },
+            Some(status_hint),
+            None,
+        ),
     ] {
         let mut segment = Segment::new();
         segment.mode = mode;
-        segment.learn("172.18.0.9", A, SOURCE_AND_BLUE);
-        segment.advance(2);
-        segment.answer("172.18.0.9", B, 1);
+        segment.add_bindings("172.18.0.9", MAC_A, SOURCE_AND_BLUE);
+        segment.run_readings(2);
+        segment.reply("172.18.0.9", MAC_B);
         for _ in 0..5 {
             for host in 100..120 {
-                segment.request([172, 18, 0, host].into(), 1);
+                segment.request([172, 18, 0, host].into());
             }
-            segment.advance(1);
+            segment.run_readings(1);
         }
         let hint = |advice: &str| hints.into_iter().find(|hint| advice.contains(hint));
         let open: Vec<_> = segment
@@ -217,7 +228,7 @@ fn advice_matches_agent_mode() {
             .collect();
         assert_eq!(
             open,
-            [(Cause::OldMac, old_mac), (Cause::Scan, scan)],
+            [(Cause::OldMac, old_mac_hint), (Cause::Scan, scan_hint)],
             "{mode:?}"
         );
     }
@@ -241,11 +252,11 @@ fn unmirrored_row_is_reported_only_on_retries_while_standing_down() {
     ] {
         let mut segment = Segment::new();
         segment.mode = mode;
-        segment.learn(HOST, A, rows);
+        segment.add_bindings(HOST, MAC_A, rows);
         for _ in 0..requests {
-            segment.request(ip(HOST), 1);
-            segment.answer(HOST, A, 1);
-            segment.advance(1);
+            segment.request(ip(HOST));
+            segment.reply(HOST, MAC_A);
+            segment.run_readings(1);
         }
         let causes: Vec<_> = segment
             .open_incidents()
@@ -270,14 +281,16 @@ fn next_hop_with_existing_rows_recovers_when_forwarding_resumes() {
     let gateway = "172.18.0.1";
     let networks = ["172.18.0.0/16".parse().unwrap()];
     segment.group.on_link = Arc::new(OnLink::new(networks, [ip(gateway)]));
-    segment.learn(gateway, A, ALL_ROUTERS);
-    segment.answer(gateway, A, 1);
+    segment.add_bindings(gateway, MAC_A, ALL_ROUTERS);
+    segment.reply(gateway, MAC_A);
     for _ in 0..4 {
-        segment.advance(1);
-        segment.request(ip(gateway), 2);
+        segment.run_readings(1);
+        segment.request_times(ip(gateway), 2);
     }
-    segment.advance(1);
-    for (forwarder, open_count) in [(B, 1), (A, 0)] {
+    segment.run_readings(1);
+    // Answered traffic (`count: 0`) only closes the incident if it went
+    // through the gateway's MAC.
+    for (forwarder, open_count) in [(MAC_B, 1), (MAC_A, 0)] {
         segment.attempts = vec![Attempts {
             address: ip("198.51.100.1"),
             mac: forwarder,
@@ -287,7 +300,7 @@ fn next_hop_with_existing_rows_recovers_when_forwarding_resumes() {
             has_answered: true,
             silent_since: None,
         }];
-        segment.advance(12);
+        segment.run_readings(12);
         assert_eq!(
             segment.open_incidents().len(),
             open_count,
@@ -304,12 +317,13 @@ fn subnet_sweep_raises_single_incident() {
         segment.mode = AgentMode::Observing;
         let mut opened = Vec::new();
         for reading in 0..40_u8 {
+            // Eight batches start one reading apart, and each is requested in three readings.
             for batch in reading.saturating_sub(2)..=reading.min(7) {
                 for host in 1..=per_reading {
-                    segment.request([172, 18, 1 + batch, host].into(), 2);
+                    segment.request_times([172, 18, 1 + batch, host].into(), 2);
                 }
             }
-            let changes = segment.advance(1);
+            let changes = segment.run_readings(1);
             opened.extend(
                 changes
                     .iter()
@@ -323,19 +337,19 @@ fn subnet_sweep_raises_single_incident() {
 
 /// Sends `[requests, replies, announcements]` from a next hop's new MAC, and returns the resulting
 /// `old-mac` diagnosis.
-fn old_mac(mut segment: Segment, hop: &str, frames: [u64; 3]) -> Diagnosis {
+fn diagnose_mac_change(mut segment: Segment, hop: &str, frames: [u64; 3]) -> Diagnosis {
     segment.group.on_link = Arc::new(OnLink::new(segment.group.on_link.networks(), [ip(hop)]));
-    segment.learn(hop, A, ALL_ROUTERS);
-    segment.advance(2);
-    segment.send(ip(hop), B, Some("eth1"), frames);
-    let issue = segment.advance(4).remove(0).issue;
+    segment.add_bindings(hop, MAC_A, ALL_ROUTERS);
+    segment.run_readings(2);
+    segment.send(ip(hop), MAC_B, Some("eth1"), frames);
+    let issue = segment.run_readings(4).remove(0).issue;
     assert_eq!(issue.cause, Cause::OldMac);
     issue
 }
 
 #[test]
 fn mirror_is_not_blamed_when_ovn_ignores_solicitation() {
-    let advice = old_mac(Segment::new(), "fd00:18::9", REQUEST).advice;
+    let advice = diagnose_mac_change(Segment::new(), "fd00:18::9", REQUEST).advice;
     assert!(
         advice.contains("OVN ignores") && !advice.contains("mirror"),
         "{advice}"
@@ -348,18 +362,22 @@ fn mirror_is_not_blamed_when_ovn_ignores_solicitation() {
 
 #[test]
 fn local_gateway_is_cut_off_only_if_host_entry_is_stale() {
-    for (is_local, host_entry, is_cut_off) in [(false, B, true), (true, B, false), (true, A, true)]
-    {
+    for (is_local, host_entry, is_cut_off) in [
+        (false, MAC_B, true),
+        (true, MAC_B, false),
+        (true, MAC_A, true),
+    ] {
         let mut segment = Segment::new();
         segment.is_local_gateway = is_local;
-        segment.host.insert(ip(HOST), host_entry);
-        let effect = old_mac(segment, HOST, ANNOUNCEMENT).effect;
+        segment.kernel_neighbours.insert(ip(HOST), host_entry);
+        let effect = diagnose_mac_change(segment, HOST, ANNOUNCEMENT).effect;
         assert_eq!(effect.contains("cut off"), is_cut_off, "{effect}");
     }
 }
 
 #[test]
 fn local_gateway_reports_stale_udn_only_with_egress_ip() {
+    // Both followers keep the old MAC. Either both of them lack an EgressIP, or only one does.
     for (without_egress_ip, incidents) in [(2, 0), (1, 1)] {
         let mut segment = Segment::new();
         segment.is_local_gateway = true;
@@ -367,10 +385,10 @@ fn local_gateway_reports_stale_udn_only_with_egress_ip() {
         segment.next_hops.without_egress_ip = followers
             .map(|router| Arc::clone(&router.external_port))
             .collect();
-        segment.learn(HOST, A, ALL_ROUTERS);
-        segment.advance(2);
-        segment.answer(HOST, B, 1);
-        segment.learn(HOST, B, SOURCE_ONLY);
-        assert_eq!(segment.advance(4).len(), incidents);
+        segment.add_bindings(HOST, MAC_A, ALL_ROUTERS);
+        segment.run_readings(2);
+        segment.reply(HOST, MAC_B);
+        segment.add_bindings(HOST, MAC_B, SOURCE_ONLY);
+        assert_eq!(segment.run_readings(4).len(), incidents);
     }
 }

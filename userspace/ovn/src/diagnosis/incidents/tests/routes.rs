@@ -4,7 +4,11 @@
 use super::*;
 use crate::model::routes::tests::{FAMILIES, Zone};
 
+/// The BFD status of a next hop that has no session.
+const NO_BFD: &str = "";
+
 impl Segment {
+    /// Builds a segment from `zone`, a fixture holding one node's OVN routes and BFD sessions.
     fn from_zone(zone: &Zone) -> Self {
         let mut segment = Self::from_group(zone.group.clone());
         segment.update_routes(zone);
@@ -20,9 +24,9 @@ impl Segment {
     fn lose_requests(&mut self, addresses: &[&str]) -> Vec<Incident> {
         for _ in 0..5 {
             for address in addresses {
-                self.request(ip(address), 10);
+                self.request_times(ip(address), 10);
             }
-            self.advance(1);
+            self.run_readings(1);
         }
         self.incidents.open().cloned().collect()
     }
@@ -32,6 +36,7 @@ impl Segment {
 fn dead_gateway_is_reported_but_drained_node_is_not() {
     for family in FAMILIES {
         let mut zone = Zone::new();
+        // A route to a pod subnet identifies its next hop as another node.
         zone.route(family.subnets[0], family.hops[0]);
         let hops = [family.hops[0], family.default_gateway];
         zone.group.on_link = Arc::new(OnLink::new(zone.group.on_link.networks(), hops.map(ip)));
@@ -58,7 +63,7 @@ fn next_hop_withdrawn_by_bfd_is_not_reported() {
 #[test]
 fn dead_ecmp_hop_without_bfd_is_reported_as_partial_loss() {
     for family in FAMILIES {
-        let zone = Zone::with_external_gateways(family, ["", ""]);
+        let zone = Zone::with_external_gateways(family, [NO_BFD, NO_BFD]);
         let open = Segment::from_zone(&zone).lose_requests(&family.hops[..1]);
         let Diagnosis { effect, advice, .. } = &open[0].issue;
         assert!(
@@ -75,28 +80,32 @@ fn bfd_down_stays_open_until_any_session_recovers() {
         let zone = Zone::with_external_gateways(family, ["down", "down"]);
         let mut segment = Segment::from_zone(&zone);
         // Nothing is reported during the handshake grace period.
-        assert_eq!(segment.advance(2), []);
+        assert_eq!(segment.run_readings(2), []);
         segment.update_routes(&zone);
-        let new_incidents = segment.advance(1);
+        let new_incidents = segment.run_readings(1);
         let [incident] = new_incidents.as_slice() else {
             panic!("{new_incidents:?}");
         };
         assert_eq!(incident.cause().to_string(), "bfd-down");
+        // The cause must survive a round trip through the released API's `Finding` type.
         let released = crate::incidents::Finding {
             diagnosis: incident.issue.clone().into(),
             figures: incident.figures.clone(),
         };
         assert_eq!(Finding::from(released).cause(), Cause::BfdDown);
-        let start = format!(
-            "BFD to {} is down, so OVN has taken out the route from {}/",
+        let expected_prefix = format!(
+            "BFD to {} is down, so OVN has withdrawn the route from {}/",
             family.hops.join(", "),
             family.pod
         );
-        assert!(incident.issue.what.starts_with(&start), "{incident:?}");
+        assert!(
+            incident.issue.what.starts_with(&expected_prefix),
+            "{incident:?}"
+        );
         assert_eq!(incident.figures.as_ref().unwrap().networks, ["default"]);
 
         segment.update_routes(&Zone::with_external_gateways(family, ["down", "up"]));
-        segment.advance(7);
+        segment.run_readings(7);
         assert_eq!(segment.open_incidents(), []);
     }
 }
@@ -108,7 +117,7 @@ fn no_answer_supersedes_bfd_down_when_all_hops_are_dead() {
         let open = Segment::from_zone(&zone).lose_requests(&family.hops);
         let causes = open.iter().map(|incident| incident.issue.cause);
         assert_eq!(causes.collect::<Vec<_>>(), [Cause::NoAnswer; 2]);
-        assert!(open[0].issue.effect.starts_with("BFD has taken out"));
+        assert!(open[0].issue.effect.starts_with("BFD has withdrawn"));
     }
 }
 

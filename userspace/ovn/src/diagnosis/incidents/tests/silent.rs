@@ -1,25 +1,51 @@
 //! Tests that `silent-host` catches hosts that fail or move without announcing it, but not hosts
 //! that merely filter packets.
+//!
+//! An attempt is a TCP SYN or a ping. In a `Destination`, `all` covers every unanswered attempt,
+//! while `expected` is the `(count, first, last)` of those to ports that have answered before.
 
 use super::*;
 
-/// The `[host, gateway, remote]` addresses for each family.
-const FAMILIES: [[&str; 3]; 2] = [
-    ["172.18.0.9", "172.18.0.1", "192.0.2.1"],
-    ["fd00:18::9", "fd00:18::1", "2001:db8::1"],
-];
+/// The test addresses of one IP family.
+#[derive(Clone, Copy)]
+struct Family {
+    /// A host in the node's subnet.
+    host: &'static str,
+    gateway: &'static str,
+    /// A host behind the gateway.
+    remote: &'static str,
+}
+
+const IPV4: Family = Family {
+    host: "172.18.0.9",
+    gateway: "172.18.0.1",
+    remote: "192.0.2.1",
+};
+const IPV6: Family = Family {
+    host: "fd00:18::9",
+    gateway: "fd00:18::1",
+    remote: "2001:db8::1",
+};
+const FAMILIES: [Family; 2] = [IPV4, IPV6];
+
+impl Family {
+    /// Returns `(neighbour, destination)` for a direct path and for one through the gateway.
+    const fn paths(self) -> [(&'static str, &'static str); 2] {
+        [(self.host, self.host), (self.gateway, self.remote)]
+    }
+}
 
 /// Leaves the default scenario unchanged, where the port has answered before.
 fn answered_before(_: &mut Destination) {}
 
 /// Simulates a port that has never answered, on an otherwise responsive host.
-fn filtered(destination: &mut Destination) {
+fn filtered_port(destination: &mut Destination) {
     destination.expected = Default::default();
 }
 
 /// Simulates pinging a host that has never sent a packet.
 fn first_pings(destination: &mut Destination) {
-    filtered(destination);
+    filtered_port(destination);
     destination.has_echoes = true;
     destination.all.has_answered = false;
     destination.all.silent_since = None;
@@ -30,15 +56,16 @@ fn answered(address: &str, mac: Mac, at: Millis) -> Destination {
     let mut destination = unanswered(address, at, at);
     destination.all.count = 0;
     destination.all.mac = mac;
-    filtered(&mut destination);
+    filtered_port(&mut destination);
     destination
 }
 
+/// Builds a destination that used to answer, with five unanswered attempts sent to `MAC_A`.
 fn unanswered(address: &str, first: Millis, last: Millis) -> Destination {
     Destination {
         all: Attempts {
             address: ip(address),
-            mac: A,
+            mac: MAC_A,
             count: 5,
             first,
             last,
@@ -47,32 +74,36 @@ fn unanswered(address: &str, first: Millis, last: Millis) -> Destination {
         },
         expected: (5, first, last),
         has_echoes: false,
-        answered_by: Some(A),
+        answered_by: Some(MAC_A),
     }
 }
 
 impl Segment {
     /// Simulates five unanswered attempts in four seconds, and returns the hosts reported as
     /// silent.
-    fn attempt(&mut self, address: &str, change: impl Fn(&mut Destination)) -> Vec<String> {
-        let mut destination = unanswered(address, self.now.at, self.now.at.after(2 * PERIOD));
+    fn silent_after_attempts(
+        &mut self,
+        address: &str,
+        change: impl Fn(&mut Destination),
+    ) -> Vec<String> {
+        let mut destination = unanswered(address, self.now.at, self.now.at.after(2 * PERIOD_MS));
         change(&mut destination);
-        self.advance(1);
+        self.run_readings(1);
         self.silent_after_reading(vec![destination])
     }
 
     /// Returns the hosts reported as silent after a reading of these destinations.
     fn silent_after_reading(&mut self, reading: Vec<Destination>) -> Vec<String> {
         let mut destinations = Destinations::default();
-        destinations.read(reading);
+        destinations.update(reading);
         self.silent_hosts(&destinations)
     }
 
     fn silent_hosts(&mut self, destinations: &Destinations) -> Vec<String> {
-        let gateway = Gateway::of(&self.group);
-        let now = self.now.at.after(PERIOD);
+        let gateway = Gateway::for_group(&self.group);
+        let now = self.now.at.after(PERIOD_MS);
         self.attempts = destinations.evidence(&gateway, Some(&self.requests), now);
-        self.advance(1);
+        self.run_readings(1);
         self.open_incidents()
             .into_iter()
             .map(|(cause, subject, _)| {
@@ -82,20 +113,22 @@ impl Segment {
             .collect()
     }
 
+    /// Builds a segment where two routers have a binding for `address`, but no frame was seen.
     fn with_row(address: &str) -> Self {
         let mut segment = Self::new();
         let subnets = ["172.18.0.3/16", "fd00:18::3/64"].map(|subnet| subnet.parse().unwrap());
-        let gateways = FAMILIES.map(|[_, gateway, _]| ip(gateway));
+        let gateways = FAMILIES.map(|family| ip(family.gateway));
         segment.group.on_link = Arc::new(OnLink::new(subnets, gateways));
-        segment.learn(address, A, SOURCE_AND_BLUE);
+        segment.add_bindings(address, MAC_A, SOURCE_AND_BLUE);
         segment
     }
 
+    /// Like [`Self::with_row`], but the agent has also seen a request and its reply.
     fn with_resolved(address: &str) -> Self {
         let mut segment = Self::with_row(address);
-        segment.request(ip(address), 1);
-        segment.answer(address, A, 1);
-        segment.advance(1);
+        segment.request(ip(address));
+        segment.reply(address, MAC_A);
+        segment.run_readings(1);
         segment
     }
 }
@@ -104,9 +137,9 @@ const NONE: [&str; 0] = [];
 
 #[test]
 fn newly_silent_host_is_reported_with_router_count() {
-    for [host, ..] in FAMILIES {
+    for Family { host, .. } in FAMILIES {
         let mut segment = Segment::with_resolved(host);
-        assert_eq!(segment.attempt(host, answered_before), [host]);
+        assert_eq!(segment.silent_after_attempts(host, answered_before), [host]);
         assert_eq!(
             segment.first_open().what,
             format!(
@@ -114,18 +147,23 @@ fn newly_silent_host_is_reported_with_router_count() {
                  this node has sent 5 TCP SYNs or echo requests to {host} in 4 s"
             )
         );
-        segment.advance(8);
+        segment.run_readings(8);
         assert_eq!(segment.open_incidents(), []);
     }
 }
 
 #[test]
 fn filtered_port_is_not_reported() {
-    for [host, gateway, remote] in FAMILIES {
-        for (neighbor, address) in [(host, host), (gateway, gateway), (gateway, remote)] {
-            for start in [Segment::with_resolved, Segment::with_row] {
+    for Family {
+        host,
+        gateway,
+        remote,
+    } in FAMILIES
+    {
+        for (neighbour, address) in [(host, host), (gateway, gateway), (gateway, remote)] {
+            for build_segment in [Segment::with_resolved, Segment::with_row] {
                 assert_eq!(
-                    start(neighbor).attempt(address, filtered),
+                    build_segment(neighbour).silent_after_attempts(address, filtered_port),
                     NONE,
                     "{address}"
                 );
@@ -136,49 +174,56 @@ fn filtered_port_is_not_reported() {
 
 #[test]
 fn never_answered_pings_are_reported_only_if_resolution_fails() {
-    for [host, ..] in FAMILIES {
+    for Family { host, .. } in FAMILIES {
         assert_eq!(
-            Segment::with_resolved(host).attempt(host, first_pings),
+            Segment::with_resolved(host).silent_after_attempts(host, first_pings),
             NONE
         );
         // A load balancer's address ignores pings, and its row may be older than the agent.
-        assert_eq!(Segment::with_row(host).attempt(host, first_pings), NONE);
+        assert_eq!(
+            Segment::with_row(host).silent_after_attempts(host, first_pings),
+            NONE
+        );
         let mut segment = Segment::with_row(host);
-        segment.request(ip(host), 1);
-        assert_eq!(segment.attempt(host, first_pings), [host]);
+        segment.request(ip(host));
+        assert_eq!(segment.silent_after_attempts(host, first_pings), [host]);
     }
 }
 
 #[test]
 fn filtered_port_is_reported_if_probe_also_fails() {
-    for [host, gateway, remote] in FAMILIES {
-        for (neighbor, address) in [(host, host), (gateway, remote)] {
-            let mut segment = Segment::with_resolved(neighbor);
-            segment.request(ip(neighbor), 1);
-            assert_eq!(segment.attempt(address, filtered), [neighbor]);
+    for family in FAMILIES {
+        for (neighbour, address) in family.paths() {
+            let mut segment = Segment::with_resolved(neighbour);
+            segment.request(ip(neighbour));
+            assert_eq!(
+                segment.silent_after_attempts(address, filtered_port),
+                [neighbour]
+            );
         }
     }
 }
 
+/// A `neighsteer why` probe sends three requests, and one reply answers them all.
 #[test]
 fn single_reply_satisfies_entire_why_probe() {
-    for [host, gateway, remote] in FAMILIES {
-        for (neighbor, address) in [(host, host), (gateway, remote)] {
+    for family in FAMILIES {
+        for (neighbour, address) in family.paths() {
             for has_reply in [true, false] {
-                let mut segment = Segment::with_resolved(neighbor);
+                let mut segment = Segment::with_resolved(neighbour);
                 let started_at = segment.now.at;
-                segment.request(ip(neighbor), 1);
+                segment.request(ip(neighbour));
                 if has_reply {
-                    segment.answer(neighbor, A, 1);
+                    segment.reply(neighbour, MAC_A);
                 }
                 segment.now.at = started_at.after(1_000);
-                segment.request(ip(neighbor), 2);
-                segment.requests.note_probe(ip(neighbor), started_at);
-                let silent = segment.attempt(address, filtered);
+                segment.request_times(ip(neighbour), 2);
+                segment.requests.note_probe(ip(neighbour), started_at);
+                let silent = segment.silent_after_attempts(address, filtered_port);
                 let expected = if has_reply {
                     Vec::new()
                 } else {
-                    vec![neighbor]
+                    vec![neighbour]
                 };
                 assert_eq!(silent, expected);
             }
@@ -188,22 +233,25 @@ fn single_reply_satisfies_entire_why_probe() {
 
 #[test]
 fn incident_closes_on_ip_traffic_but_not_on_probe_reply() {
-    for ([host, gateway, remote], protocol) in FAMILIES.into_iter().zip(["ARP", "NDP"]) {
-        for (neighbor, address) in [(host, host), (gateway, remote)] {
-            let mut segment = Segment::with_resolved(neighbor);
+    for (family, protocol) in FAMILIES.into_iter().zip(["ARP", "NDP"]) {
+        for (neighbour, address) in family.paths() {
+            let mut segment = Segment::with_resolved(neighbour);
             let first = segment.now.at;
-            assert_eq!(segment.attempt(address, answered_before), [neighbor]);
+            assert_eq!(
+                segment.silent_after_attempts(address, answered_before),
+                [neighbour]
+            );
             for _ in 0..10 {
-                segment.request(ip(neighbor), 1);
-                segment.answer(neighbor, A, 1);
+                segment.request(ip(neighbour));
+                segment.reply(neighbour, MAC_A);
                 let reading = vec![unanswered(address, first, segment.now.at)];
-                assert_eq!(segment.silent_after_reading(reading), [neighbor]);
+                assert_eq!(segment.silent_after_reading(reading), [neighbour]);
             }
             let what = &segment.first_open().what;
             assert!(what.starts_with(protocol), "{what}");
             assert!(what.contains("is answered, packets are not"), "{what}");
-            segment.silent_after_reading(vec![answered(address, A, segment.now.at)]);
-            segment.advance(1);
+            segment.silent_after_reading(vec![answered(address, MAC_A, segment.now.at)]);
+            segment.run_readings(1);
             assert_eq!(segment.open_incidents(), []);
         }
     }
@@ -211,34 +259,44 @@ fn incident_closes_on_ip_traffic_but_not_on_probe_reply() {
 
 #[test]
 fn brief_packet_loss_is_ignored() {
-    let [[host, ..], _] = FAMILIES;
-    let few = |destination: &mut Destination| {
+    let host = IPV4.host;
+    let too_few_attempts = |destination: &mut Destination| {
         let (count, ..) = &mut destination.expected;
         *count = 2;
     };
-    assert_eq!(Segment::with_resolved(host).attempt(host, few), NONE);
+    assert_eq!(
+        Segment::with_resolved(host).silent_after_attempts(host, too_few_attempts),
+        NONE
+    );
 
     let burst = |destination: &mut Destination| {
         let (_, first, last) = &mut destination.expected;
         *first = *last;
     };
-    assert_eq!(Segment::with_resolved(host).attempt(host, burst), NONE);
+    assert_eq!(
+        Segment::with_resolved(host).silent_after_attempts(host, burst),
+        NONE
+    );
 }
 
 #[test]
 fn next_hop_is_reported_only_when_it_stops_forwarding() {
-    for [_, gateway, remote] in FAMILIES {
+    for Family {
+        gateway, remote, ..
+    } in FAMILIES
+    {
         for address in [gateway, remote] {
-            let attempt = |change: fn(&mut Attempts)| {
-                Segment::with_resolved(gateway).attempt(address, |reading| change(&mut reading.all))
+            let reported_with = |change: fn(&mut Attempts)| {
+                Segment::with_resolved(gateway)
+                    .silent_after_attempts(address, |reading| change(&mut reading.all))
             };
-            assert_eq!(attempt(|_| {}), [gateway]);
-            assert_eq!(attempt(|all| all.silent_since = Some(all.last)), NONE);
-            assert_eq!(attempt(|all| all.silent_since = None), NONE);
+            assert_eq!(reported_with(|_| {}), [gateway]);
+            assert_eq!(reported_with(|all| all.silent_since = Some(all.last)), NONE);
+            assert_eq!(reported_with(|all| all.silent_since = None), NONE);
         }
-        let other_mac = |reading: &mut Destination| reading.all.mac = B;
+        let other_mac = |reading: &mut Destination| reading.all.mac = MAC_B;
         assert_eq!(
-            Segment::with_resolved(gateway).attempt(remote, other_mac),
+            Segment::with_resolved(gateway).silent_after_attempts(remote, other_mac),
             NONE
         );
     }
@@ -246,8 +304,11 @@ fn next_hop_is_reported_only_when_it_stops_forwarding() {
 
 #[test]
 fn remote_attempts_are_aggregated_by_next_hop() {
-    for [_, gateway, remote] in FAMILIES {
-        let attempt = |change: fn(&mut Destination)| {
+    for Family {
+        gateway, remote, ..
+    } in FAMILIES
+    {
+        let reported_with = |change: fn(&mut Destination)| {
             let mut segment = Segment::with_resolved(gateway);
             let start = segment.now.at;
             let reading = (0..4).map(|number| {
@@ -260,7 +321,7 @@ fn remote_attempts_are_aggregated_by_next_hop() {
                 change(&mut reading);
                 reading
             });
-            segment.advance(1);
+            segment.run_readings(1);
             segment.silent_after_reading(reading.collect());
             segment
                 .open_incidents()
@@ -268,7 +329,7 @@ fn remote_attempts_are_aggregated_by_next_hop() {
                 .map(|(.., what)| what.to_owned())
                 .collect::<Vec<_>>()
         };
-        let [what] = &*attempt(answered_before) else {
+        let [what] = &*reported_with(answered_before) else {
             panic!("{gateway}")
         };
         assert!(
@@ -278,10 +339,13 @@ fn remote_attempts_are_aggregated_by_next_hop() {
         let sent =
             format!("4 TCP SYNs or echo requests to {remote}0 and 3 other remote addresses in 3 s");
         assert!(what.ends_with(&sent), "{what}");
-        assert_eq!(attempt(filtered), NONE);
-        assert_eq!(attempt(|reading| reading.all.silent_since = None), NONE);
+        assert_eq!(reported_with(filtered_port), NONE);
         assert_eq!(
-            attempt(|reading| reading.all.silent_since = Some(reading.all.last.after(2_000))),
+            reported_with(|reading| reading.all.silent_since = None),
+            NONE
+        );
+        assert_eq!(
+            reported_with(|reading| reading.all.silent_since = Some(reading.all.last.after(2_000))),
             NONE
         );
     }
@@ -289,26 +353,31 @@ fn remote_attempts_are_aggregated_by_next_hop() {
 
 #[test]
 fn stray_request_does_not_make_working_mac_stale() {
-    for [host, gateway, remote] in FAMILIES {
-        for (neighbor, address) in [(host, host), (gateway, remote)] {
+    for family in FAMILIES {
+        for (neighbour, address) in family.paths() {
             // An answer does not prove that the old MAC is alive if it came from the new MAC or
             // predates the request.
-            for (answered_by, is_later, is_old) in
-                [(A, true, false), (B, true, true), (A, false, true)]
-            {
-                let mut segment = Segment::with_resolved(neighbor);
+            for (answered_by, is_later, is_old) in [
+                (MAC_A, true, false),
+                (MAC_B, true, true),
+                (MAC_A, false, true),
+            ] {
+                let mut segment = Segment::with_resolved(neighbour);
                 let before = segment.now.at;
-                segment.send(ip(neighbor), B, Some("eth1"), REQUEST);
-                segment.advance(2);
-                let mut reading =
-                    answered(address, A, if is_later { segment.now.at } else { before });
+                segment.send(ip(neighbour), MAC_B, Some("eth1"), REQUEST);
+                segment.run_readings(2);
+                let mut reading = answered(
+                    address,
+                    MAC_A,
+                    if is_later { segment.now.at } else { before },
+                );
                 reading.answered_by = Some(answered_by);
-                segment.destinations.read(vec![reading]);
-                let gateway = Gateway::of(&segment.group);
+                segment.destinations.update(vec![reading]);
+                let gateway = Gateway::for_group(&segment.group);
                 segment.attempts = segment
                     .destinations
                     .evidence(&gateway, None, segment.now.at);
-                segment.advance(3);
+                segment.run_readings(3);
                 let causes: Vec<_> = segment
                     .open_incidents()
                     .into_iter()
@@ -327,20 +396,23 @@ fn stray_request_does_not_make_working_mac_stale() {
 
 #[test]
 fn silent_request_only_mac_is_reported_with_last_replier() {
-    for [_, gateway, remote] in FAMILIES {
+    for Family {
+        gateway, remote, ..
+    } in FAMILIES
+    {
         let mut segment = Segment::with_resolved(gateway);
-        segment.send(ip(gateway), B, Some("eth1"), REQUEST);
-        segment.learn(gateway, B, SOURCE_AND_BLUE);
-        segment.advance(1);
+        segment.send(ip(gateway), MAC_B, Some("eth1"), REQUEST);
+        segment.add_bindings(gateway, MAC_B, SOURCE_AND_BLUE);
+        segment.run_readings(1);
         // Other routers still use the original MAC and keep receiving traffic from it.
         let to_new_mac = |reading: &mut Destination| {
-            reading.all.mac = B;
+            reading.all.mac = MAC_B;
             reading.all.silent_since = None;
         };
-        assert_eq!(segment.attempt(remote, to_new_mac), [gateway]);
+        assert_eq!(segment.silent_after_attempts(remote, to_new_mac), [gateway]);
         let what = &segment.first_open().what;
         assert!(
-            what.ends_with(&format!("the last reply came from {A}")),
+            what.ends_with(&format!("the last reply came from {MAC_A}")),
             "{what}"
         );
     }
@@ -348,40 +420,58 @@ fn silent_request_only_mac_is_reported_with_last_replier() {
 
 #[test]
 fn switch_pair_is_not_blamed_for_dead_server() {
-    for [_, gateway, remote] in FAMILIES {
+    for Family {
+        gateway, remote, ..
+    } in FAMILIES
+    {
         let mut segment = Segment::with_resolved(gateway);
-        for (mac, frames) in [(B, REQUEST), (A, REPLY), (B, REQUEST)] {
+        for (mac, frames) in [(MAC_B, REQUEST), (MAC_A, REPLY), (MAC_B, REQUEST)] {
             segment.send(ip(gateway), mac, Some("eth1"), frames);
-            segment.advance(1);
+            segment.run_readings(1);
         }
-        segment.learn(gateway, B, SOURCE_AND_BLUE);
+        segment.add_bindings(gateway, MAC_B, SOURCE_AND_BLUE);
         let to_requester = |reading: &mut Destination| {
-            reading.all.mac = B;
+            reading.all.mac = MAC_B;
             reading.all.silent_since = None;
         };
-        assert_eq!(segment.attempt(remote, to_requester), NONE);
+        assert_eq!(segment.silent_after_attempts(remote, to_requester), NONE);
     }
 }
 
 #[test]
 fn single_family_gateway_outage_is_reported_when_probe_fails() {
     let still_sends = |reading: &mut Destination| reading.all.silent_since = None;
-    for [_, gateway, remote] in FAMILIES {
+    for Family {
+        gateway, remote, ..
+    } in FAMILIES
+    {
         let mut segment = Segment::with_resolved(gateway);
-        segment.request(ip(gateway), 1);
-        assert_eq!(segment.attempt(remote, still_sends), [gateway]);
+        segment.request(ip(gateway));
+        assert_eq!(
+            segment.silent_after_attempts(remote, still_sends),
+            [gateway]
+        );
     }
 }
 
 #[test]
 fn failed_probe_disambiguates_next_hops_sharing_a_mac() {
-    for [second, first, remote] in FAMILIES {
+    for Family {
+        // Reuse the host's address as a second next hop.
+        host: second,
+        gateway: first,
+        remote,
+    } in FAMILIES
+    {
         let mut segment = Segment::with_resolved(first);
         let on_link = OnLink::new(segment.group.on_link.networks(), [first, second].map(ip));
         segment.group.on_link = Arc::new(on_link);
-        segment.learn(second, A, SOURCE_AND_BLUE);
-        segment.request(ip(second), 1);
-        assert_eq!(segment.attempt(remote, answered_before), [second]);
+        segment.add_bindings(second, MAC_A, SOURCE_AND_BLUE);
+        segment.request(ip(second));
+        assert_eq!(
+            segment.silent_after_attempts(remote, answered_before),
+            [second]
+        );
     }
 }
 
@@ -389,12 +479,15 @@ fn failed_probe_disambiguates_next_hops_sharing_a_mac() {
 /// still forwards traffic from its own MAC.
 #[test]
 fn forwarding_gateway_is_not_reported_for_dropping_pings() {
-    for [_, gateway, remote] in FAMILIES {
-        for (mac, expected) in [(A, &NONE[..]), (B, &[gateway])] {
+    for Family {
+        gateway, remote, ..
+    } in FAMILIES
+    {
+        for (mac, expected) in [(MAC_A, &NONE[..]), (MAC_B, &[gateway])] {
             let mut segment = Segment::with_resolved(gateway);
             let first = segment.now.at;
-            let last = segment.now.at.after(2 * PERIOD);
-            segment.advance(1);
+            let last = segment.now.at.after(2 * PERIOD_MS);
+            segment.run_readings(1);
             let reading = vec![
                 unanswered(gateway, first, last),
                 answered(remote, mac, last),
@@ -406,14 +499,14 @@ fn forwarding_gateway_is_not_reported_for_dropping_pings() {
 
 #[test]
 fn record_separates_neighbour_replies_from_ip_answers() {
-    for [host, gateway, remote] in FAMILIES {
-        for (neighbor, address) in [(host, host), (gateway, remote)] {
-            let mut segment = Segment::with_resolved(neighbor);
+    for family in FAMILIES {
+        for (neighbour, address) in family.paths() {
+            let mut segment = Segment::with_resolved(neighbour);
             let record = |segment: &Segment| {
                 segment
                     .records
                     .iter()
-                    .find(|(listed, _)| listed.address == ip(neighbor))
+                    .find(|(listed, _)| listed.address == ip(neighbour))
                     .map(|(_, record)| record.clone())
                     .unwrap()
             };
@@ -425,15 +518,15 @@ fn record_separates_neighbour_replies_from_ip_answers() {
             );
 
             let answered_ms = segment.now.wall_ms;
-            let mut reading = answered(address, A, segment.now.at);
-            reading.answered_by = Some(B);
-            segment.destinations.read(vec![reading]);
-            segment.advance(1);
+            let mut reading = answered(address, MAC_A, segment.now.at);
+            reading.answered_by = Some(MAC_B);
+            segment.destinations.update(vec![reading]);
+            segment.run_readings(1);
             let after = record(&segment);
             assert_eq!(after.answered_ms, Some(answered_ms));
             assert_eq!(
                 [after.sent_to, after.replied_from, after.answered_from],
-                [[A].into(), [A].into(), [B].into()]
+                [[MAC_A].into(), [MAC_A].into(), [MAC_B].into()]
             );
         }
     }
@@ -441,31 +534,32 @@ fn record_separates_neighbour_replies_from_ip_answers() {
 
 #[test]
 fn attempts_during_uplink_outage_are_ignored() {
-    let [[host, ..], _] = FAMILIES;
+    let host = IPV4.host;
     let mut segment = Segment::with_resolved(host);
     let mut destinations = Destinations::default();
     let first = segment.now.at;
-    segment.advance(5);
-    destinations.read(vec![unanswered(host, first, segment.now.at)]);
+    segment.run_readings(5);
+    destinations.update(vec![unanswered(host, first, segment.now.at)]);
     destinations.ignore_until(segment.now.at);
+    // The five attempts from the outage never count, so it takes three new ones.
     for (new_attempts, expected) in [(0, &NONE[..]), (0, &NONE), (1, &NONE), (3, &[host])] {
         let mut reading = unanswered(host, first, segment.now.at);
         let (count, ..) = &mut reading.expected;
         *count += new_attempts;
-        destinations.read(vec![reading]);
+        destinations.update(vec![reading]);
         assert_eq!(segment.silent_hosts(&destinations), expected);
     }
 }
 
 #[test]
 fn offload_and_bonds_are_blind_spots() {
-    let spot = |node: &Node, hardware_offload| {
+    let blind_spot = |node: &Node, hardware_offload| {
         let mut topology = node.topology();
         topology.hardware_offload = hardware_offload;
-        BlindSpot::of(&topology, &topology.groups[0])
+        BlindSpot::detect(&topology, &topology.groups[0])
     };
-    let in_software = |node: &Node| spot(node, false);
-    let offloaded = |node: &Node| spot(node, true);
+    let in_software = |node: &Node| blind_spot(node, false);
+    let offloaded = |node: &Node| blind_spot(node, true);
     let plain = Node::new(&[Network::default_network()]);
     assert_eq!(in_software(&plain), None);
     assert_eq!(offloaded(&plain), Some(BlindSpot::Offload));
@@ -476,9 +570,9 @@ fn offload_and_bonds_are_blind_spots() {
 
 #[test]
 fn attempts_during_agent_stall_are_ignored() {
-    let [host, ..] = FAMILIES[0];
+    let host = IPV4.host;
     let mut segment = Segment::with_row(host);
-    segment.stalled = segment.now.at.after(2 * PERIOD);
-    assert_eq!(segment.attempt(host, answered_before), NONE);
-    assert_eq!(segment.attempt(host, answered_before), [host]);
+    segment.stalled = segment.now.at.after(2 * PERIOD_MS);
+    assert_eq!(segment.silent_after_attempts(host, answered_before), NONE);
+    assert_eq!(segment.silent_after_attempts(host, answered_before), [host]);
 }

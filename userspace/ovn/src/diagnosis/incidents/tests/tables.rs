@@ -21,8 +21,8 @@ fn full_fdb_reports_busiest_port_when_listing_is_available() {
         };
         segment
             .forwarding
-            .take(snapshot, &segment.neighbors, segment.now.at);
-        segment.advance(1);
+            .update(snapshot, &segment.neighbours, segment.now.at);
+        segment.run_readings(1);
         let (_, _, what) = segment.open_incidents()[0];
         assert!(what.ends_with(expected_suffix), "{what}");
     }
@@ -36,7 +36,7 @@ fn router_solicitation_meter_is_ignored() {
             meter: meter.to_owned(),
             packets: 500,
         }];
-        history.read(&drops, &BTreeMap::new(), Millis(1));
+        history.record_drops(&drops, &BTreeMap::new(), Millis(1));
         !history.take_findings(AgentMode::Observing, None).is_empty()
     };
     let meters = ["arp-resolve-rate-limiter", "nd-ns-resolve", "nd-ra-opts"];
@@ -50,9 +50,9 @@ fn scan_limit_is_advised_only_for_arp_scans() {
         let port = Arc::clone(&segment.group.followers[0].external_port);
         for address in (20..40).map(|host| ip(&format!("{prefix}{host}"))) {
             segment.request_packet_in(&port, address);
-            segment.request(address, 1);
+            segment.request(address);
         }
-        segment.advance(2);
+        segment.run_readings(2);
         assert_eq!(
             segment.only_incident().advice.contains("--scan-limit"),
             is_advised

@@ -1,7 +1,7 @@
 //! Tests that incidents close at the right time, and that their messages are supported by the
 //! evidence.
 
-use super::{replies::in_each_case, *};
+use super::{replies::for_each_family_and_mode, *};
 
 const GATEWAY: &str = "172.18.0.1";
 
@@ -18,41 +18,43 @@ impl Segment {
             meter: meter.to_owned(),
             packets: 200,
         }];
-        self.meters.read(&drops, &BTreeMap::new(), self.now.at);
-        self.advance(1);
+        self.meters
+            .record_drops(&drops, &BTreeMap::new(), self.now.at);
+        self.run_readings(1);
     }
 }
 
 #[test]
 fn dispute_survives_unicast_probes_until_evidence_expires() {
-    in_each_case(|mut segment, address| {
-        segment.resolve(address, &[A, B]);
-        segment.learn(address, B, ALL_ROUTERS);
+    for_each_family_and_mode(|mut segment, address| {
+        segment.resolve(address, &[MAC_A, MAC_B]);
+        segment.add_bindings(address, MAC_B, ALL_ROUTERS);
+        // About once a minute, OVN probes the row's MAC by unicast, so only that host replies.
         for _ in 0..5 {
-            segment.advance(29);
+            segment.run_readings(29);
             let what = &segment.only_incident().what;
-            assert!(what.contains(&format!("{A}, {B}")), "{what}");
-            segment.resolve(address, &[B]);
+            assert!(what.contains(&format!("{MAC_A}, {MAC_B}")), "{what}");
+            segment.resolve(address, &[MAC_B]);
         }
-        segment.advance(12);
+        segment.run_readings(12);
         assert_eq!(segment.open_incidents(), []);
     });
 }
 
 #[test]
 fn dispute_closes_when_at_most_one_host_answers_broadcast() {
-    for (repliers, open_count) in [(&[B][..], 0), (&[], 0), (&[A, B], 1)] {
-        in_each_case(|mut segment, address| {
-            segment.resolve(address, &[A, B]);
-            segment.learn(address, B, ALL_ROUTERS);
-            segment.advance(30);
-            let (&place, _) = segment.neighbors.neighbours().next().unwrap();
+    for (repliers, open_count) in [(&[MAC_B][..], 0), (&[], 0), (&[MAC_A, MAC_B], 1)] {
+        for_each_family_and_mode(|mut segment, address| {
+            segment.resolve(address, &[MAC_A, MAC_B]);
+            segment.add_bindings(address, MAC_B, ALL_ROUTERS);
+            segment.run_readings(30);
+            let (&key, _) = segment.neighbours.neighbours().next().unwrap();
             let started_at = segment.now.at;
             segment.resolve(address, repliers);
             segment
-                .neighbors
-                .note_broadcast(place, started_at, segment.now.at);
-            segment.advance(20);
+                .neighbours
+                .note_broadcast(key, started_at, segment.now.at);
+            segment.run_readings(20);
             assert_eq!(segment.open_incidents().len(), open_count);
         });
     }
@@ -60,11 +62,11 @@ fn dispute_closes_when_at_most_one_host_answers_broadcast() {
 
 #[test]
 fn flapping_failover_is_reported_until_address_settles() {
-    in_each_case(|mut segment, address| {
-        for (old, new) in [(A, B), (B, A)].into_iter().cycle().take(8) {
+    for_each_family_and_mode(|mut segment, address| {
+        for (old, new) in [(MAC_A, MAC_B), (MAC_B, MAC_A)].into_iter().cycle().take(8) {
             segment.host_sends(address, old, REQUEST);
             segment.host_sends(address, new, ANNOUNCEMENT);
-            for incident in segment.advance(2) {
+            for incident in segment.run_readings(2) {
                 assert!(
                     incident.issue.advice.contains("flapping failover"),
                     "{incident:?}"
@@ -72,7 +74,7 @@ fn flapping_failover_is_reported_until_address_settles() {
             }
         }
         assert!(segment.only_incident().advice.contains("flapping failover"));
-        segment.advance(12);
+        segment.run_readings(12);
         assert_eq!(segment.open_incidents(), []);
     });
 }
@@ -80,12 +82,12 @@ fn flapping_failover_is_reported_until_address_settles() {
 #[test]
 fn node_address_taken_stays_open_until_node_announces() {
     let mut segment = Segment::new();
-    let own = segment.group.node_addresses[0];
-    segment.host_sends(&own.to_string(), B, ANNOUNCEMENT);
-    segment.advance(60);
+    let node_address = segment.group.node_addresses[0];
+    segment.host_sends(&node_address.to_string(), MAC_B, ANNOUNCEMENT);
+    segment.run_readings(60);
     assert_eq!(segment.only_incident().cause, Cause::NodeAddressTaken);
-    segment.send(own, segment.group.bridge_mac, None, ANNOUNCEMENT);
-    segment.advance(6);
+    segment.send_from_node(node_address, segment.group.bridge_mac, ANNOUNCEMENT);
+    segment.run_readings(6);
     assert_eq!(segment.open_incidents(), []);
 }
 
@@ -94,13 +96,13 @@ fn dead_gateway_incident_stays_open_until_gateway_is_seen() {
     let mut segment = Segment::with_gateway("172.18.0.3/16");
     for _ in 0..3 {
         segment.resolve(GATEWAY, &[]);
-        segment.advance(1);
+        segment.run_readings(1);
     }
-    segment.advance(45);
+    segment.run_readings(45);
     assert_eq!(segment.only_incident().cause, Cause::NoAnswer);
-    segment.host_sends(GATEWAY, A, REQUEST);
-    segment.learn(GATEWAY, A, ALL_ROUTERS);
-    segment.advance(6);
+    segment.host_sends(GATEWAY, MAC_A, REQUEST);
+    segment.add_bindings(GATEWAY, MAC_A, ALL_ROUTERS);
+    segment.run_readings(6);
     assert_eq!(segment.open_incidents(), []);
 }
 
@@ -111,12 +113,14 @@ fn off_subnet_gateway_is_advised_to_announce_with_reply() {
         ("172.18.0.3/16", "arping -U"),
     ] {
         let mut segment = Segment::with_gateway(network);
-        segment.learn(GATEWAY, A, ALL_ROUTERS);
-        segment.host_sends(GATEWAY, B, ANNOUNCEMENT);
-        segment.advance(5);
+        segment.add_bindings(GATEWAY, MAC_A, ALL_ROUTERS);
+        segment.host_sends(GATEWAY, MAC_B, ANNOUNCEMENT);
+        segment.run_readings(5);
         let advice = &segment.only_incident().advice;
+        // OVN only learns from requests within the subnet, so only then can the mirror help.
+        let is_in_subnet = network.ends_with("/16");
         assert!(
-            advice.contains(command) && advice.contains("mirror") == network.ends_with("/16"),
+            advice.contains(command) && advice.contains("mirror") == is_in_subnet,
             "{advice}"
         );
     }
@@ -126,15 +130,14 @@ fn off_subnet_gateway_is_advised_to_announce_with_reply() {
 fn meter_advice_only_refers_to_existing_incidents() {
     for meter in ["arp-resolve-rate-limiter", "arp-rate-limiter"] {
         let mut segment = Segment::new();
-        segment.learn("172.18.0.9", A, ALL_ROUTERS);
+        segment.add_bindings("172.18.0.9", MAC_A, ALL_ROUTERS);
         for _ in 0..3 {
-            segment.send(
+            segment.send_from_node(
                 segment.group.node_addresses[0],
                 segment.group.bridge_mac,
-                None,
-                [90, 0, 0],
+                REQUEST.map(|count| count * 90),
             );
-            segment.answer("172.18.0.9", A, 90);
+            segment.reply_times("172.18.0.9", MAC_A, 90);
             segment.simulate_drops(meter);
         }
         let advice = &segment.only_incident().advice;
@@ -145,11 +148,13 @@ fn meter_advice_only_refers_to_existing_incidents() {
             "{advice}"
         );
     }
+
+    // With a scan in progress, the advice does refer to its incident.
     let mut segment = Segment::new();
     for host in 20..60 {
-        segment.request([172, 18, 0, host].into(), 1);
+        segment.request([172, 18, 0, host].into());
     }
-    segment.advance(1);
+    segment.run_readings(1);
     segment.simulate_drops("arp-resolve-rate-limiter");
     let advice = &segment.incidents.open().last().unwrap().issue.advice;
     assert!(advice.contains("the `scan` incident"), "{advice}");
@@ -157,19 +162,26 @@ fn meter_advice_only_refers_to_existing_incidents() {
 
 #[test]
 fn drops_during_mass_move_are_reported_only_for_stale_rows() {
-    for last in [B, A] {
+    // 256 addresses move to `MAC_B`. In the second case, the rows for the last one stay stale.
+    for last_row_mac in [MAC_B, MAC_A] {
         let mut segment = Segment::new();
         segment.group.on_link = Segment::with_gateway("172.18.0.3/16").group.on_link;
-        segment.meters.read(&[], &BTreeMap::new(), segment.now.at);
+        segment
+            .meters
+            .record_drops(&[], &BTreeMap::new(), segment.now.at);
         for host in 0..=255 {
             let address = format!("172.18.7.{host}");
-            segment.send(ip(&address), B, Some("eth1"), ANNOUNCEMENT);
-            segment.learn(&address, if host == 255 { last } else { B }, ALL_ROUTERS);
+            segment.send(ip(&address), MAC_B, Some("eth1"), ANNOUNCEMENT);
+            segment.add_bindings(
+                &address,
+                if host == 255 { last_row_mac } else { MAC_B },
+                ALL_ROUTERS,
+            );
         }
-        segment.advance(1);
+        segment.run_readings(1);
         segment.simulate_drops("arp-rate-limiter");
-        segment.advance(1);
-        if last == B {
+        segment.run_readings(1);
+        if last_row_mac == MAC_B {
             assert_eq!(segment.open_incidents(), []);
         } else {
             let effect = &segment.incidents.open().last().unwrap().issue.effect;

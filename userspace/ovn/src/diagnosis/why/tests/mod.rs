@@ -9,14 +9,17 @@ use super::*;
 use crate::{
     fixtures::Recorded,
     ids::Mac,
-    model::gateway::{Form, Gateway, Received},
+    model::gateway::{FrameKind, Gateway, ReceivedFrame},
 };
 
-const A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
-const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
+/// The MAC that the neighbour replies with.
+const CURRENT_MAC: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
+const STALE_MAC: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 
 /// Builds evidence for a follower with a healthy neighbour on a recorded node, applies `change` and
 /// runs the checks.
+///
+/// `Evidence::before` and `after` hold the MACs of `[router, source]` before and after the probe.
 fn run_checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
     let topology = Recorded::EGRESS_IP.topology();
     let group = &topology.groups[0];
@@ -24,23 +27,23 @@ fn run_checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
     let uplink = &group.uplink.name;
     let mut evidence = Evidence {
         group,
-        gateway: &Gateway::of(group),
+        gateway: &Gateway::for_group(group),
         router: Arc::clone(&group.followers[0].name),
         neighbor,
         agent: Agent::Steering,
-        wire: OnWire::Probed(vec![Received {
+        wire: OnWire::Probed(vec![ReceivedFrame {
             vlan: 0,
-            source: A,
+            source: CURRENT_MAC,
             destination: group.bridge_mac,
-            form: Form::Reply,
+            form: FrameKind::Reply,
             address: neighbor,
-            mac: A,
+            mac: CURRENT_MAC,
         }]),
         static_binding: None,
-        before: [None, Some(A)],
+        before: [None, Some(CURRENT_MAC)],
         shared: None,
         changed_rows: Vec::new(),
-        after: [None, Some(A)],
+        after: [None, Some(CURRENT_MAC)],
         redirected: [].into(),
         port: Some(Arc::clone(uplink)),
         egress: Egress {
@@ -73,10 +76,10 @@ fn run_checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
 fn learnt_mac_wins_unless_static_binding_overrides() {
     for (overrides, expected) in [(false, Outcome::Ok), (true, Outcome::Wrong)] {
         let checks = run_checks(|evidence| {
-            evidence.before = [Some(A); 2];
-            evidence.after = [Some(A); 2];
+            evidence.before = [Some(CURRENT_MAC); 2];
+            evidence.after = [Some(CURRENT_MAC); 2];
             evidence.static_binding = Some(StaticBinding {
-                mac: B,
+                mac: STALE_MAC,
                 overrides,
                 is_ours: false,
             });
@@ -85,6 +88,7 @@ fn learnt_mac_wins_unless_static_binding_overrides() {
     }
 }
 
+/// The "manager" is ovnkube-node, whose own flows flood replies even on a healthy bridge.
 #[test]
 fn flooding_by_manager_flow_is_ok_below_resubmit_limit() {
     for (is_managers_flow, is_over_limit, expected) in [
@@ -98,7 +102,7 @@ fn flooding_by_manager_flow_is_ok_below_resubmit_limit() {
             evidence.reply.router = true;
             evidence.reply.is_switched = false;
             evidence.reply.is_over_limit = is_over_limit;
-            evidence.after = [Some(A); 2];
+            evidence.after = [Some(CURRENT_MAC); 2];
             evidence.is_managers_flow = is_managers_flow;
         });
         assert_eq!(verdict(&checks), expected, "{checks:?}");
@@ -142,7 +146,7 @@ fn route_check_classifies_addresses_on_recorded_nodes() {
         let topology = node.topology();
         let northbound = node.northbound().unwrap();
         let group = &topology.groups[0];
-        let gateway = Gateway::of(group);
+        let gateway = Gateway::for_group(group);
         let route = |address: &str| {
             let router = &group.followers[0];
             check_route(
@@ -153,15 +157,15 @@ fn route_check_classifies_addresses_on_recorded_nodes() {
                 address.parse().unwrap(),
             )
         };
-        let is_local = route("192.0.2.1").is_by_host;
-        let (remote, neighbor, outcome) = if is_local {
+        let is_local_gateway = route("192.0.2.1").is_by_host;
+        let (remote_text, on_link_text, outcome) = if is_local_gateway {
             ("gateway mode local", "gateway mode local", Outcome::Unknown)
         } else {
             ("through 172.18.0.1 on", "is a neighbour", Outcome::Ok)
         };
-        for (address, found, outcome) in [
-            ("192.0.2.1", remote, outcome),
-            ("172.18.0.9", neighbor, outcome),
+        for (address, expected_text, outcome) in [
+            ("192.0.2.1", remote_text, outcome),
+            ("172.18.0.9", on_link_text, outcome),
             ("172.18.0.3", "this node's own address", Outcome::Unknown),
             ("169.254.0.4", "masquerade address", Outcome::Unknown),
             (
@@ -182,7 +186,7 @@ fn route_check_classifies_addresses_on_recorded_nodes() {
         ] {
             let check = route(address).check;
             assert!(
-                check.found.contains(found) && check.outcome == outcome,
+                check.found.contains(expected_text) && check.outcome == outcome,
                 "{check:?}"
             );
         }
@@ -191,10 +195,13 @@ fn route_check_classifies_addresses_on_recorded_nodes() {
 
 #[test]
 fn stale_binding_fails_unless_redirected() {
-    for (redirected, expected) in [((B, A), Outcome::Ok), ((A, B), Outcome::Wrong)] {
+    for (redirected, expected) in [
+        ((STALE_MAC, CURRENT_MAC), Outcome::Ok),
+        ((CURRENT_MAC, STALE_MAC), Outcome::Wrong),
+    ] {
         let checks = run_checks(|evidence| {
-            evidence.before = [Some(B); 2];
-            evidence.after = [Some(B); 2];
+            evidence.before = [Some(STALE_MAC); 2];
+            evidence.after = [Some(STALE_MAC); 2];
             evidence.redirected = [redirected].into();
         });
         assert_eq!(verdict(&checks), expected, "{checks:?}");
@@ -204,10 +211,10 @@ fn stale_binding_fails_unless_redirected() {
 #[test]
 fn binding_to_physical_mac_of_virtual_router_passes() {
     let checks = run_checks(|evidence| {
-        evidence.before = [Some(B); 2];
-        evidence.after = [Some(A); 2];
+        evidence.before = [Some(STALE_MAC); 2];
+        evidence.after = [Some(CURRENT_MAC); 2];
         if let OnWire::Probed(frames) = &mut evidence.wire {
-            frames[0].source = B;
+            frames[0].source = STALE_MAC;
         }
     });
     assert_eq!(verdict(&checks), Outcome::Ok, "{checks:?}");
@@ -271,8 +278,8 @@ fn advice_matches_address_family() {
             if let OnWire::Probed(frames) = &mut evidence.wire {
                 frames[0].address = evidence.neighbor;
             }
-            evidence.before = [Some(B); 2];
-            evidence.after = [Some(A); 2];
+            evidence.before = [Some(STALE_MAC); 2];
+            evidence.after = [Some(CURRENT_MAC); 2];
         });
         assert!(
             mentions(&checks, Outcome::Wrong, expected_word),
@@ -306,7 +313,7 @@ fn local_gateway_advice_uses_per_network_routing_table() {
     ] {
         let route = check_route(
             &northbound,
-            (group, &Gateway::of(group)),
+            (group, &Gateway::for_group(group)),
             router,
             &[],
             "192.0.2.1".parse().unwrap(),
@@ -318,17 +325,19 @@ fn local_gateway_advice_uses_per_network_routing_table() {
     }
 }
 
+/// If only some routers have the new MAC, OVN's rate limiter dropped the copies for the others.
 #[test]
 fn partially_learnt_mac_is_blamed_on_meter() {
     let checks = run_checks(|evidence| {
-        evidence.before = [Some(B); 2];
-        evidence.after = [Some(A); 2];
+        evidence.before = [Some(STALE_MAC); 2];
+        evidence.after = [Some(CURRENT_MAC); 2];
         evidence.agent = Agent::Observing;
         evidence.reply.steering = Steering::None;
         evidence.reply.router = true;
         evidence.current_routers = 2;
     });
-    let advice = checks[1].advice.as_ref().unwrap();
+    let binding_check = &checks[1];
+    let advice = binding_check.advice.as_ref().unwrap();
     assert!(
         ["meter", "--steer", "--heal"]
             .iter()

@@ -7,7 +7,7 @@ use crate::model::routes::tests::{FAMILIES, Family, Zone, ip};
 fn pod_route(zone: &Zone, family: Family) -> Route {
     let group = &zone.group;
     let northbound = zone.northbound();
-    let gateway = Gateway::of(group);
+    let gateway = Gateway::for_group(group);
     let pod = [ip(family.pod)];
     let remote = ip(family.remote);
     check_route(&northbound, (group, &gateway), &group.source, &pod, remote)
@@ -16,7 +16,7 @@ fn pod_route(zone: &Zone, family: Family) -> Route {
 #[test]
 fn skips_bfd_down_hops_and_fails_if_none_remain() {
     for family @ Family { hops, .. } in FAMILIES {
-        for (states, outcome, neighbors, found) in [
+        for (bfd_states, outcome, next_hops, expected_text) in [
             (
                 ["up", "up"],
                 Outcome::Ok,
@@ -42,14 +42,14 @@ fn skips_bfd_down_hops_and_fails_if_none_remain() {
             ),
         ] {
             let mut by_policy = Zone::new();
-            by_policy.reroute(&hops, &states);
-            for zone in [Zone::with_external_gateways(family, states), by_policy] {
+            by_policy.reroute(&hops, &bfd_states);
+            for zone in [Zone::with_external_gateways(family, bfd_states), by_policy] {
                 let route = pod_route(&zone, family);
                 assert_eq!(route.check.outcome, outcome, "{route:?}");
-                assert!(route.check.found.contains(&found), "{route:?}");
+                assert!(route.check.found.contains(&expected_text), "{route:?}");
                 assert_eq!(
                     route.neighbors,
-                    neighbors.iter().copied().map(ip).collect::<Vec<_>>()
+                    next_hops.iter().copied().map(ip).collect::<Vec<_>>()
                 );
             }
         }
@@ -79,8 +79,8 @@ fn off_link_next_hop_is_skipped_and_reported() {
         for zone in [by_route, by_policy] {
             let route = pod_route(&zone, family);
             assert_eq!(route.neighbors, [ip(family.default_gateway)]);
-            let found = format!("northd ignores the next hop {hop} of the");
-            assert!(route.check.found.contains(&found), "{route:?}");
+            let expected_text = format!("northd ignores the next hop {hop} of the");
+            assert!(route.check.found.contains(&expected_text), "{route:?}");
         }
     }
 }
@@ -88,6 +88,7 @@ fn off_link_next_hop_is_skipped_and_reported() {
 #[test]
 fn dead_next_hop_note_explains_bfd_state() {
     for family in FAMILIES {
+        // An empty status means that the route has no BFD session.
         for (status, cause) in [("", "without BFD"), ("up", "does not say `down`")] {
             let zone = Zone::with_external_gateways(family, [status; 2]);
             let hops = pod_route(&zone, family).neighbors;
@@ -131,7 +132,7 @@ fn service_address_is_attributed_to_owning_network() {
         for address in addresses {
             let route = check_route(
                 &northbound,
-                (group, &Gateway::of(group)),
+                (group, &Gateway::for_group(group)),
                 router,
                 &[],
                 ip(address),

@@ -19,7 +19,7 @@ const MAX_AHEAD_MS: i64 = 2 * 3_600_000;
 /// The source and follower age thresholds for one neighbour, in ms. `None` means that the row never
 /// expires.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ages {
+pub(super) struct AgeThresholds {
     pub(super) source: Option<u64>,
     pub(super) follower: Option<u64>,
     /// How old a correct row must be before it is refreshed, in ms.
@@ -47,20 +47,22 @@ pub(super) fn decide(
     source_binding: &SourceBinding,
     row: Option<&StoredRow>,
     datapath: Uuid,
-    ages: Ages,
+    ages: AgeThresholds,
     now: Now,
 ) -> Need {
     let source_timestamp = plausible_timestamp(source_binding.timestamp, now);
     let source_expiry = match ages.source {
         Some(age) if source_timestamp > 0 => Some(source_timestamp.saturating_add_unsigned(age)),
+        // Without a valid timestamp, use the earliest expiry so that it never triggers a refresh.
         Some(_) => Some(0),
         None => None,
     };
 
-    // OVN is about to remove the source's row, and has perhaps removed the follower's already.
-    let expired = is_expired(source_binding, ages.source, now);
+    // An expired source row is not copied: OVN is about to remove it, and may already have removed
+    // the follower's.
+    let is_source_expired = is_expired(source_binding, ages.source, now);
     let Some(row) = row else {
-        return if expired {
+        return if is_source_expired {
             Need::Nothing(Skip::SourceExpiring, None)
         } else {
             Need::Insert
@@ -70,7 +72,7 @@ pub(super) fn decide(
     if is_other_datapath(row.datapath, datapath) {
         return Need::Nothing(Skip::OtherDatapath, None);
     }
-    if expired {
+    if is_source_expired {
         return Need::Nothing(Skip::SourceExpiring, None);
     }
     if row.mac != Some(source_binding.mac) {
@@ -86,6 +88,7 @@ pub(super) fn decide(
         return Need::Nothing(Skip::Fresh, None);
     }
     let due = row.timestamp.saturating_add_unsigned(ages.cooldown.max(1));
+    // The source's timestamp may be ahead of this node's clock.
     if now.wall_ms.max(source_timestamp) < due {
         return Need::Nothing(Skip::Cooldown, Some(due));
     }
@@ -101,7 +104,7 @@ pub(super) fn is_expired(source_binding: &SourceBinding, age: Option<u64>, now: 
 /// Returns the timestamp to write to a follower's row. Copying a row does not prove that the
 /// neighbour is alive, so the copy expires together with the source's row. Only `--mirror all`
 /// writes the current time, following OKEP-6691.
-pub(super) fn timestamp(
+pub(super) fn timestamp_for_copy(
     source_binding: &SourceBinding,
     ip: IpAddr,
     follower: &Member,
@@ -111,11 +114,13 @@ pub(super) fn timestamp(
     let source_timestamp = plausible_timestamp(source_binding.timestamp, now);
     let latest = now.wall_ms.max(source_timestamp);
     let source_age = members.source.as_ref().and_then(|source| source.age_ms(ip));
+    // `Askers` is the mode in which followers get rows for the neighbours that they request.
+    let expires_with_source = source_timestamp > 0 && members.recipients == Recipients::Askers;
     match (source_age, follower.age_ms(ip)) {
-        (Some(source_age), Some(age))
-            if source_timestamp > 0 && members.recipients == Recipients::Askers =>
-        {
-            latest.min(source_timestamp.saturating_add_unsigned(source_age.saturating_sub(age)))
+        (Some(source_age), Some(age)) if expires_with_source => {
+            // Compensate for a follower whose age threshold is shorter than the source's.
+            let shortfall_ms = source_age.saturating_sub(age);
+            latest.min(source_timestamp.saturating_add_unsigned(shortfall_ms))
         }
         _ => latest,
     }

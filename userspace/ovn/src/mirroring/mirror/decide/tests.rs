@@ -12,12 +12,16 @@ const ROW: Uuid = Uuid(uuid::Uuid::from_u128(7));
 const DATAPATH: Uuid = Uuid(uuid::Uuid::from_u128(8));
 
 /// Calls `decide` with a source row and a follower row of the given ages, in ms.
-fn need(source_age: i64, row: Option<(Option<Mac>, i64)>, ages: Ages) -> Need {
+fn decide_with_ages(
+    source_age_ms: i64,
+    row: Option<(Option<Mac>, i64)>,
+    ages: AgeThresholds,
+) -> Need {
     let source_binding = SourceBinding {
         row: ROW,
         mac: CORRECT_MAC,
-        timestamp: NOW - source_age,
-        text: "192.0.2.1".into(),
+        timestamp: NOW - source_age_ms,
+        ip_text: "192.0.2.1".into(),
     };
     let row = row.map(|(mac, age)| StoredRow {
         uuid: ROW,
@@ -35,75 +39,109 @@ fn now() -> Now {
     }
 }
 
-const SAME_AGES: Ages = Ages {
+const BOTH_EXPIRE: AgeThresholds = AgeThresholds {
     source: Some(MAX_AGE_MS),
     follower: Some(MAX_AGE_MS),
     cooldown: MAX_AGE_MS / 2,
 };
-const NEITHER_AGES: Ages = Ages {
+const NEITHER_EXPIRES: AgeThresholds = AgeThresholds {
     source: None,
     follower: None,
     cooldown: MAX_AGE_MS / 2,
 };
-const ONLY_FOLLOWER_AGES: Ages = Ages {
+const FOLLOWER_EXPIRES: AgeThresholds = AgeThresholds {
     source: None,
-    ..SAME_AGES
+    ..BOTH_EXPIRE
 };
-const ONLY_SOURCE_AGES: Ages = Ages {
+const SOURCE_EXPIRES: AgeThresholds = AgeThresholds {
     follower: None,
-    ..SAME_AGES
+    ..BOTH_EXPIRE
 };
 
 #[test]
 fn decision_depends_on_both_rows_and_their_ages() {
-    let right = |age| Some((Some(CORRECT_MAC), age));
-    let wrong = |age| Some((Some(WRONG_MAC), age));
+    // Each of these builds a follower's row with the given age in ms.
+    let correct_row = |age| Some((Some(CORRECT_MAC), age));
+    let wrong_row = |age| Some((Some(WRONG_MAC), age));
+    let invalid_row = |age| Some((None, age));
     let skipped = |skip| Need::Nothing(skip, None);
-    let due = |age| Need::Nothing(Skip::Cooldown, Some(NOW - age + 150_000));
-    for (source_age, row, ages, expected) in [
+    let cooldown_ms = 150_000;
+    let in_cooldown = |age| Need::Nothing(Skip::Cooldown, Some(NOW - age + cooldown_ms));
+    for (source_age_ms, row, ages, expected) in [
         // A missing row is inserted unless the source's row has expired.
-        (0, None, SAME_AGES, Need::Insert),
-        (299_999, None, SAME_AGES, Need::Insert),
-        (300_000, None, SAME_AGES, skipped(Skip::SourceExpiring)),
-        (300_000, None, NEITHER_AGES, Need::Insert),
-        // A source row without a timestamp is not treated as expired.
-        (NOW, None, SAME_AGES, Need::Insert),
-        (NOW, right(200_000), SAME_AGES, skipped(Skip::Fresh)),
+        (0, None, BOTH_EXPIRE, Need::Insert),
+        (299_999, None, BOTH_EXPIRE, Need::Insert),
+        (300_000, None, BOTH_EXPIRE, skipped(Skip::SourceExpiring)),
+        (300_000, None, NEITHER_EXPIRES, Need::Insert),
+        // A source row without a timestamp is not treated as expired. An age of `NOW` yields the
+        // unset timestamp, 0.
+        (NOW, None, BOTH_EXPIRE, Need::Insert),
+        (NOW, correct_row(200_000), BOTH_EXPIRE, skipped(Skip::Fresh)),
         // A wrong or invalid MAC is corrected unless the source's row has expired.
-        (0, wrong(0), SAME_AGES, Need::Correct(ROW)),
-        (300_000, wrong(0), SAME_AGES, skipped(Skip::SourceExpiring)),
-        (0, Some((None, 0)), NEITHER_AGES, Need::Correct(ROW)),
-        // A correct row is refreshed if it would expire first and its cooldown has passed.
-        (0, right(0), SAME_AGES, skipped(Skip::Fresh)),
-        (50_000, right(49_000), SAME_AGES, skipped(Skip::Fresh)),
-        (0, right(1), SAME_AGES, due(1)),
-        (0, right(149_999), SAME_AGES, due(149_999)),
-        (0, right(150_000), SAME_AGES, Need::Refresh(ROW)),
-        (200_000, right(250_000), SAME_AGES, Need::Refresh(ROW)),
+        (0, wrong_row(0), BOTH_EXPIRE, Need::Correct(ROW)),
         (
             300_000,
-            right(350_000),
-            SAME_AGES,
+            wrong_row(0),
+            BOTH_EXPIRE,
+            skipped(Skip::SourceExpiring),
+        ),
+        (0, invalid_row(0), NEITHER_EXPIRES, Need::Correct(ROW)),
+        // A correct row is refreshed if it would expire first and its cooldown has passed.
+        (0, correct_row(0), BOTH_EXPIRE, skipped(Skip::Fresh)),
+        (
+            50_000,
+            correct_row(49_000),
+            BOTH_EXPIRE,
+            skipped(Skip::Fresh),
+        ),
+        (0, correct_row(1), BOTH_EXPIRE, in_cooldown(1)),
+        (0, correct_row(149_999), BOTH_EXPIRE, in_cooldown(149_999)),
+        (0, correct_row(150_000), BOTH_EXPIRE, Need::Refresh(ROW)),
+        (
+            200_000,
+            correct_row(250_000),
+            BOTH_EXPIRE,
+            Need::Refresh(ROW),
+        ),
+        (
+            300_000,
+            correct_row(350_000),
+            BOTH_EXPIRE,
             skipped(Skip::SourceExpiring),
         ),
         // Only rows that expire need refreshing, and they need it for as long as the source's row
         // exists.
-        (0, right(999_000), NEITHER_AGES, skipped(Skip::Fresh)),
-        (0, right(999_000), ONLY_SOURCE_AGES, skipped(Skip::Fresh)),
-        (900_000, right(1_000), ONLY_FOLLOWER_AGES, due(1_000)),
+        (
+            0,
+            correct_row(999_000),
+            NEITHER_EXPIRES,
+            skipped(Skip::Fresh),
+        ),
+        (
+            0,
+            correct_row(999_000),
+            SOURCE_EXPIRES,
+            skipped(Skip::Fresh),
+        ),
         (
             900_000,
-            right(150_000),
-            ONLY_FOLLOWER_AGES,
+            correct_row(1_000),
+            FOLLOWER_EXPIRES,
+            in_cooldown(1_000),
+        ),
+        (
+            900_000,
+            correct_row(150_000),
+            FOLLOWER_EXPIRES,
             Need::Refresh(ROW),
         ),
         // A timestamp in the future is not overwritten.
-        (0, right(-5_000), SAME_AGES, skipped(Skip::Fresh)),
+        (0, correct_row(-5_000), BOTH_EXPIRE, skipped(Skip::Fresh)),
     ] {
         assert_eq!(
-            need(source_age, row, ages),
+            decide_with_ages(source_age_ms, row, ages),
             expected,
-            "source {source_age}, row {row:?}, {ages:?}"
+            "source {source_age_ms}, row {row:?}, {ages:?}"
         );
     }
 }
@@ -114,7 +152,7 @@ fn row_from_other_datapath_is_skipped() {
         row: ROW,
         mac: CORRECT_MAC,
         timestamp: NOW,
-        text: "192.0.2.1".into(),
+        ip_text: "192.0.2.1".into(),
     };
     let row = StoredRow {
         uuid: ROW,
@@ -123,7 +161,7 @@ fn row_from_other_datapath_is_skipped() {
         datapath: Uuid(uuid::Uuid::from_u128(9)),
     };
     assert_eq!(
-        decide(&source_binding, Some(&row), DATAPATH, SAME_AGES, now()),
+        decide(&source_binding, Some(&row), DATAPATH, BOTH_EXPIRE, now()),
         Need::Nothing(Skip::OtherDatapath, None)
     );
 }

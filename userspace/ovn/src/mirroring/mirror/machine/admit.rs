@@ -8,7 +8,7 @@ use crate::{
     base::time::Now,
     ids::Mac,
     mirroring::mirror::{
-        neighbour_macs::{Moving, NextHopMoved},
+        neighbour_macs::{FlappingNeighbour, NextHopMoved},
         queue::Cause,
         reasons::Skip,
         row_key::Slot,
@@ -17,9 +17,9 @@ use crate::{
 
 /// How long a neighbour keeps counting towards the limit after its source row is deleted, when
 /// ageing is disabled.
-const LIFE_WITHOUT_AGING_MS: u64 = 300_000;
-/// Maximum number of neighbours returned by [`Mirror::moving`].
-const MAX_LISTED_MOVERS: usize = 10;
+const LIFETIME_WITHOUT_AGING_MS: u64 = 300_000;
+/// Maximum number of neighbours returned by [`Mirror::flapping_neighbours`].
+const MAX_LISTED_FLAPPING: usize = 10;
 /// Maximum number of moves buffered for [`Mirror::take_next_hop_moves`].
 const MAX_NEXT_HOP_MOVES: usize = 64;
 
@@ -35,22 +35,23 @@ impl Mirror {
     /// returns `true`, because existing rows are corrected regardless.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, now: Now) -> bool {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
-        let refusal = self.group.members.refuse(ip, mac);
-        let skip = match refusal {
+        let exclusion = self.group.members.exclusion_reason(ip, mac);
+        let skip = match exclusion {
             Some(_) => {
                 self.schedule_admission_expiry(ip, now);
-                refusal
+                exclusion
             }
             None if self.admission.admit(ip, mac, is_next_hop) => None,
+            // Over the limit. That only counts as a skip if the row would have been copied.
             None if self.group.members.is_for_all(ip) => Some(Skip::NoPlace),
             None => None,
         };
         if let Some(skip) = skip {
-            let rows = self.group.followers.len();
-            let rows = u64::try_from(rows).unwrap_or(u64::MAX);
-            self.counters.skips.count(skip, rows);
+            // One row is skipped on each follower.
+            let skipped_rows = u64::try_from(self.group.followers.len()).unwrap_or(u64::MAX);
+            self.counters.skips.add(skip, skipped_rows);
         }
-        refusal.is_none()
+        exclusion.is_none()
     }
 
     /// Frees a neighbour's share of the limit after one age threshold. Called when its source row
@@ -63,8 +64,8 @@ impl Mirror {
     /// Re-runs admission for all of the source's rows, starting with the neighbours that already
     /// have the most follower rows.
     pub(super) fn admit_all(&mut self, now: Now) {
-        let admitted: Vec<IpAddr> = self.admission.ips().collect();
-        for ip in admitted {
+        let tracked_ips: Vec<IpAddr> = self.admission.ips().collect();
+        for ip in tracked_ips {
             if self.table.source_binding(ip).is_none() {
                 self.schedule_admission_expiry(ip, now);
             }
@@ -85,6 +86,7 @@ impl Mirror {
             .admission
             .expire_and_admit(|ip| on_link.is_next_hop(ip), now.at);
         for ip in admitted {
+            // Starting at the first slot covers every follower.
             self.queue.push(ip, Cause::Repair, Slot::FIRST);
         }
     }
@@ -94,11 +96,9 @@ impl Mirror {
     pub(super) fn record_move(&mut self, ip: IpAddr, old_mac: Mac, new_mac: Mac, now: Now) {
         let macs = [old_mac, new_mac];
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
-        let is_held_back = self
-            .macs
-            .flaps
-            .record_move(ip, macs, self.settings.moving, now.at);
-        if !is_held_back
+        let flap_backoff = self.settings.moving;
+        let starts_backoff = self.macs.flaps.record_move(ip, macs, flap_backoff, now.at);
+        if !starts_backoff
             && is_next_hop
             && self.macs.flaps.backoff_until(ip, now.at).is_none()
             && self.next_hop_moves.len() < MAX_NEXT_HOP_MOVES
@@ -109,15 +109,15 @@ impl Mirror {
 
     /// The first ten neighbours whose MAC keeps changing.
     #[must_use]
-    pub fn moving(&self, now: Now) -> Vec<Moving> {
+    pub fn flapping_neighbours(&self, now: Now) -> Vec<FlappingNeighbour> {
         self.macs
             .flaps
-            .moving(now.at)
-            .take(MAX_LISTED_MOVERS)
+            .flapping_neighbours(now.at)
+            .take(MAX_LISTED_FLAPPING)
             .collect()
     }
 
-    /// The source's age threshold for a neighbour in ms, or `LIFE_WITHOUT_AGING_MS` if there is
+    /// The source's age threshold for a neighbour in ms, or `LIFETIME_WITHOUT_AGING_MS` if there is
     /// none.
     fn row_lifetime_ms(&self, ip: IpAddr) -> u64 {
         self.group
@@ -125,6 +125,6 @@ impl Mirror {
             .source
             .as_ref()
             .and_then(|source| source.age_ms(ip))
-            .unwrap_or(LIFE_WITHOUT_AGING_MS)
+            .unwrap_or(LIFETIME_WITHOUT_AGING_MS)
     }
 }

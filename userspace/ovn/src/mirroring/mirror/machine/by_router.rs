@@ -36,20 +36,23 @@ impl Mirror {
     pub fn bindings(&self, ip: IpAddr) -> Bindings {
         let source = self.table.source_binding(ip).map(|binding| binding.mac);
         // Compare MACs first: nearly every row matches the source, which saves the follower lookup.
-        let others = self
+        let differing_rows = self
             .table
             .rows_for(ip)
             .filter(|(_, mac)| *mac != source)
             .filter(|(slot, _)| self.group.followers.contains_key(slot));
         Bindings {
             source,
-            macs: others.filter_map(|(_, mac)| mac).chain(source).collect(),
+            macs: differing_rows
+                .filter_map(|(_, mac)| mac)
+                .chain(source)
+                .collect(),
             is_static: false,
         }
     }
 
     /// The neighbours for which any router has a row.
-    pub fn known(&self) -> impl Iterator<Item = IpAddr> {
+    pub fn known_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.table.ips()
     }
 
@@ -62,7 +65,7 @@ impl Mirror {
 
     /// The timestamp of the source's row for a neighbour, ms since the epoch.
     #[must_use]
-    pub fn source_learnt(&self, ip: IpAddr) -> Option<i64> {
+    pub fn source_row_timestamp(&self, ip: IpAddr) -> Option<i64> {
         self.table
             .source_binding(ip)
             .map(|source_binding| source_binding.timestamp)
@@ -70,7 +73,7 @@ impl Mirror {
 
     /// Returns the reason that follower rows for `ip` are not being corrected, if any.
     #[must_use]
-    pub fn refuses(&self, ip: IpAddr, now: Now) -> Option<Skip> {
+    pub fn skip_reason(&self, ip: IpAddr, now: Now) -> Option<Skip> {
         match self.view(ip, now) {
             Err(skip) => Some(skip),
             Ok(_) if self.macs.is_disputed(ip) => Some(Skip::HeldBack),
@@ -80,7 +83,7 @@ impl Mirror {
 
     /// Returns the pending requests as `(neighbour, external port, wait time in ms)`.
     #[must_use]
-    pub fn unanswered(&self, now: Now) -> Vec<(IpAddr, Arc<str>, u64)> {
+    pub fn pending_requests(&self, now: Now) -> Vec<(IpAddr, Arc<str>, u64)> {
         self.requests
             .waiting(now.at)
             .filter_map(|(key, wait_ms)| {
@@ -95,15 +98,16 @@ impl Mirror {
     pub fn ignored_requests(&self) -> BTreeMap<Arc<str>, u64> {
         self.requests
             .untracked_counts()
-            .filter_map(|(slot, excess)| Some((Arc::clone(self.port_name(slot)?), excess)))
+            .filter_map(|(slot, count)| Some((Arc::clone(self.port_name(slot)?), count)))
             .collect()
     }
 
     /// Returns how many neighbours `Settings::neighbours` excludes, followed by the limit itself.
     /// The count is only non-zero in `all` mode.
     #[must_use]
-    pub fn left_out(&self) -> (usize, usize) {
+    pub fn excluded_count_and_limit(&self) -> (usize, usize) {
         let waiting = match self.group.members.recipients {
+            // Followers request their own rows in this mode, so the limit excludes nobody.
             Recipients::Askers => 0,
             _ => self.admission.waiting_count(),
         };

@@ -17,14 +17,20 @@ impl Mirror {
         self.choose_recipients();
     }
 
+    /// Recomputes the neighbour limit and the recipients after the mode or the group has changed.
     pub(super) fn choose_recipients(&mut self) {
         self.admission.max = self.settings.neighbour_limit(self.group.followers.len());
-        let before = self.group.members.recipients;
+        let previous = self.group.members.recipients;
         let mode = self.mode.as_ref();
-        let recipients = mode.map_or(before, |mode| mode.setting.recipients(mode.has_packet_ins));
+        let recipients = mode.map_or(previous, |mode| {
+            mode.setting.recipients(mode.has_packet_ins)
+        });
         self.group.members.recipients = recipients;
-        self.queue.requests_go_first = recipients != Recipients::All;
-        if before == Recipients::Askers && recipients != before && self.ever_synced {
+        self.queue.resolves_on_demand = recipients != Recipients::All;
+
+        // When leaving on-demand mode, followers lack rows for neighbours that they never
+        // requested.
+        if previous == Recipients::Askers && recipients != previous && self.ever_synced {
             self.queue_all_neighbours(Cause::Backfill, Slot::FIRST);
         }
     }

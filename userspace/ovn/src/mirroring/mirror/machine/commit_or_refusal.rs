@@ -18,40 +18,43 @@ use crate::{
 
 /// How long to wait for the OVSDB monitor to report a committed row before writing it again.
 /// Transactions use a separate connection, so their replies can arrive first.
-const UNSEEN_MS: u64 = 2_000;
+const MONITOR_TIMEOUT_MS: u64 = 2_000;
 
 impl Mirror {
     /// Records a commit and re-evaluates the rows that the OVSDB monitor has already reported.
     /// `missed` lists the indices of updates that matched no row. Those rows are treated as
     /// deleted.
-    pub fn committed(&mut self, id: BatchId, missed: &[usize], now: Now) {
+    pub fn on_commit(&mut self, id: BatchId, missed: &[usize], now: Now) {
         for row in self.writer.missed_rows(id, missed) {
             self.counters.errors.rows_missed += 1;
             self.remove(row, now);
         }
 
-        let until = now.at.after(UNSEEN_MS);
+        let monitor_deadline = now.at.after(MONITOR_TIMEOUT_MS);
         let is_redundant = |key, write: &RowWrite| self.table.is_redundant(key, write);
-        let committed = self
-            .writer
-            .on_commit(id, missed, now.at, |_| until, is_redundant);
+        let committed =
+            self.writer
+                .on_commit(id, missed, now.at, |_| monitor_deadline, is_redundant);
         let Some(committed) = committed else {
             return;
         };
 
         self.counters.transaction.record(committed.took_ms);
+        // A row is settled if the monitor has reported our write, or the write matched nothing.
         let mut ips: BTreeSet<IpAddr> = committed.settled.iter().map(|key| key.ip).collect();
         for (key, operation) in &committed.written {
-            self.counters.writes.count(operation.reason, 1);
+            self.counters.writes.add(operation.reason, 1);
             if let Some(pending) = self.pending_copies.get_mut(&key.ip) {
                 pending.is_any_written = true;
             }
             ips.insert(key.ip);
         }
 
+        // Rows that the monitor has already reported may have changed again while in flight.
         for ip in &ips {
             let view = self.view(*ip, now).ok();
             for key in committed.settled.range(keys_for(*ip)) {
+                // The source's own row is only writable while a frame overrides its MAC.
                 if let Some(view) = &view
                     && (self.group.source != Some(key.slot) || self.writable_router(*key).is_some())
                 {
@@ -67,15 +70,16 @@ impl Mirror {
     /// Schedules a retry for the rows in a failed transaction, with backoff for the offending rows.
     /// If it conflicted with a row that the mirror has not seen yet, the OVSDB monitor will deliver
     /// that row.
-    pub fn failed(&mut self, id: BatchId, failure: &Failure, now: Now) {
+    pub fn on_failure(&mut self, id: BatchId, failure: &Failure, now: Now) {
         let retry = self.settings.retry;
         let errors = &mut self.counters.errors;
         let Some(refused) = self.writer.on_failure(id, failure, retry, errors, now.at) else {
             return;
         };
+        // Rows that merely shared the transaction with an offending one need no backoff.
         self.requeue(refused.others);
         for (key, until) in refused.at_fault {
-            self.wakes.schedule(key.ip, until);
+            self.recheck_timers.schedule(key.ip, until);
             self.record_latency(key.ip, now);
         }
     }
@@ -83,14 +87,14 @@ impl Mirror {
     /// Puts rows whose write was not committed back at the front of the queue.
     pub(super) fn requeue(&mut self, rows: Vec<(Key, Reason)>) {
         for (key, reason) in rows.into_iter().rev() {
-            self.queue.push_first(key.ip, reason.into(), key.slot);
+            self.queue.push_front(key.ip, reason.into(), key.slot);
         }
     }
 
     /// Returns whether any copies for `ip` are being held back until OVN creates the requested
     /// rows.
     pub(super) fn has_delayed_copies(&self, ip: IpAddr, now: Now) -> bool {
-        if !self.is_for_all(ip) || self.requests.copies_delayed_until(ip, now.at).is_none() {
+        if !self.is_copied_to_all(ip) || self.requests.copies_delayed_until(ip, now.at).is_none() {
             return false;
         }
         let Ok(view) = self.view(ip, now) else {

@@ -8,7 +8,7 @@ use crate::{
     base::time::{Millis, Now},
     mirroring::mirror::{
         binding_row::SourceBinding,
-        decide::{Ages, Need, decide},
+        decide::{AgeThresholds, Need, decide},
         queue::Cause,
         reasons::{Reason, Skip},
         row_key::Key,
@@ -19,11 +19,12 @@ use crate::{
 /// A snapshot that follower rows are compared against: the source's binding for one neighbour, its
 /// age threshold and the current time.
 #[derive(Clone, Debug)]
-pub(super) struct View {
+pub(super) struct NeighbourView {
     pub(super) source_binding: SourceBinding,
     /// Whether the source has a row. If not, the MAC is from an ARP or NDP frame: rows are
     /// corrected, but not inserted.
     pub(super) has_source_row: bool,
+    /// The source's age threshold in ms, or `None` if its rows never expire.
     pub(super) source_age: Option<u64>,
     /// Inserts are delayed until this time because OVN is creating rows for the neighbour.
     inserts_delayed_until: Option<Millis>,
@@ -39,31 +40,33 @@ pub(super) enum Decision {
 }
 
 impl Mirror {
-    /// Builds the [`View`] for a neighbour, or returns the reason it is not mirrored.
-    pub(super) fn view(&self, ip: IpAddr, now: Now) -> Result<View, Skip> {
-        let binding = self.binding(ip);
+    /// Builds the [`NeighbourView`] for a neighbour, or returns the reason it is not mirrored.
+    pub(super) fn view(&self, ip: IpAddr, now: Now) -> Result<NeighbourView, Skip> {
+        let binding = self.effective_binding(ip);
         let has_source_row = binding.is_some();
+        // Without a source row, only the MAC from a frame is known. The rest are placeholders.
         let binding_from_claim = || {
             Some(SourceBinding {
                 mac: self.macs.follower_mac(ip)?,
                 row: Uuid::default(),
                 timestamp: 0,
-                text: Arc::default(),
+                ip_text: Arc::default(),
             })
         };
         let mut source_binding = binding
             .or_else(binding_from_claim)
             .ok_or(Skip::SourceGone)?;
-        if let Some(decided) = self.macs.decided_at(ip) {
-            source_binding.timestamp = source_binding.timestamp.max(now.wall_ms_of(decided));
+        // A frame that set the MAC also shows that the neighbour was alive at that time.
+        if let Some(decided_at) = self.macs.decided_at(ip) {
+            source_binding.timestamp = source_binding.timestamp.max(now.wall_ms_of(decided_at));
         }
 
         let members = &self.group.members;
-        if let Some(skip) = members.refuse(ip, source_binding.mac) {
+        if let Some(skip) = members.exclusion_reason(ip, source_binding.mac) {
             return Err(skip);
         }
         let source = members.source.as_ref().ok_or(Skip::SourceGone)?;
-        Ok(View {
+        Ok(NeighbourView {
             source_binding,
             has_source_row,
             source_age: source.age_ms(ip),
@@ -73,7 +76,7 @@ impl Mirror {
     }
 
     /// The binding that a router's row should have.
-    pub(super) fn binding_for(&self, key: Key, view: &View) -> SourceBinding {
+    pub(super) fn binding_for(&self, key: Key, view: &NeighbourView) -> SourceBinding {
         let mut binding = view.source_binding.clone();
         if self.group.source == Some(key.slot)
             && let Some(mac) = self.macs.source_mac(key.ip)
@@ -84,7 +87,7 @@ impl Mirror {
     }
 
     /// Decides whether to write one row now, given the writes in flight and all backoffs.
-    pub(super) fn decide_row(&self, key: Key, view: &View) -> Decision {
+    pub(super) fn decide_row(&self, key: Key, view: &NeighbourView) -> Decision {
         let Some(follower) = self.writable_router(key) else {
             return Decision::Skip(Skip::FollowerGone, None);
         };
@@ -93,23 +96,24 @@ impl Mirror {
             return Decision::Skip(Skip::InFlight, None);
         }
 
-        let age = follower.age_ms(key.ip);
-        let ages = Ages {
+        let follower_threshold = follower.age_ms(key.ip);
+        let ages = AgeThresholds {
             source: view.source_age,
-            follower: age,
-            cooldown: self.settings.cooldown(age),
+            follower: follower_threshold,
+            cooldown: self.settings.cooldown(follower_threshold),
         };
         let binding = self.binding_for(key, view);
         let row = self.table.follower_row(key, binding.mac);
         let need = decide(&binding, row, follower.datapath, ages, view.now);
 
-        let is_wanted = match need {
+        // Wrong MACs are always corrected. Other writes are only for followers that receive copies.
+        let is_in_scope = match need {
             Need::Correct(_) => true,
             _ if !view.has_source_row || self.group.source == Some(key.slot) => false,
             Need::Insert if self.next_follower_needing_copy(key) == Some(key.slot) => true,
-            _ => self.is_for_all(key.ip),
+            _ => self.is_copied_to_all(key.ip),
         };
-        if !is_wanted {
+        if !is_in_scope {
             return Decision::Skip(Skip::NotAsked, None);
         }
         if let Need::Nothing(skip, due) = need {
@@ -120,7 +124,9 @@ impl Mirror {
             return Decision::Skip(skip, retry_at);
         }
 
-        let delay = match need {
+        // The write is needed, but has to wait for the longest of three possible delays: one for
+        // the whole neighbour, a hold on this row, and a backoff after the server rejected it.
+        let neighbour_delayed_until = match need {
             Need::Correct(_) => self.macs.delayed_until(key.ip, binding.mac, at),
             Need::Insert => view.inserts_delayed_until,
             _ => None,
@@ -128,10 +134,12 @@ impl Mirror {
         let held_until = match (self.requests.learning_deadline(key, at), need) {
             // A packet is waiting for this row, so skip the delay that normally follows a deletion.
             (Some(until), Need::Insert) => Some(until).filter(|until| at < *until),
-            _ => self.holds.until(key, need, self.settings.correction_ms, at),
+            _ => self
+                .repair_holds
+                .held_until(key, need, self.settings.correction_ms, at),
         };
         let refused_until = self.writer.refused.until(&key, at);
-        match [held_until, delay, refused_until]
+        match [held_until, neighbour_delayed_until, refused_until]
             .into_iter()
             .flatten()
             .max()
@@ -142,25 +150,25 @@ impl Mirror {
     }
 
     /// Evaluates one row, and queues its neighbour if the row has to be written.
-    pub(super) fn evaluate(&mut self, key: Key, view: &View) {
-        let is_moving = self.pending_copies.contains_key(&key.ip);
+    pub(super) fn evaluate(&mut self, key: Key, view: &NeighbourView) {
+        let is_propagating = self.pending_copies.contains_key(&key.ip);
         let cause = match self.due_write_or_defer(key, view) {
             None => return,
-            Some(Need::Correct(_)) if is_moving => Cause::MacChange,
+            Some(Need::Correct(_)) if is_propagating => Cause::MacChange,
             Some(Need::Insert | Need::Correct(_)) => Cause::Repair,
-            Some(_) => Cause::Settle,
+            Some(_) => Cause::Recheck,
         };
         self.queue.push(key.ip, cause, key.slot);
     }
 
     /// Returns the write that is due for a row. Otherwise records the skip reason and schedules a
     /// re-evaluation if needed.
-    pub(super) fn due_write_or_defer(&mut self, key: Key, view: &View) -> Option<Need> {
+    pub(super) fn due_write_or_defer(&mut self, key: Key, view: &NeighbourView) -> Option<Need> {
         match self.decide_row(key, view) {
-            Decision::Skip(skip, wake) => {
-                self.counters.skips.count(skip, 1);
-                if let Some(at) = wake {
-                    self.wakes.schedule(key.ip, at);
+            Decision::Skip(skip, recheck_at) => {
+                self.counters.skips.add(skip, 1);
+                if let Some(at) = recheck_at {
+                    self.recheck_timers.schedule(key.ip, at);
                 }
                 None
             }
@@ -168,10 +176,12 @@ impl Mirror {
         }
     }
 
+    /// Returns the reason under which a write is counted.
     pub(super) fn write_reason(&self, key: Key, cause: Cause, need: Need, now: Now) -> Reason {
         match (need, cause) {
             (Need::Refresh(_) | Need::Nothing(..), _) => Reason::Refresh,
             (Need::Insert, _) if self.requests.learning_deadline(key, now.at).is_some() => {
+                // The follower requested this row, but OVN did not create it in time.
                 Reason::Asked
             }
             (_, Cause::Compare) => Reason::Drift,
@@ -179,7 +189,7 @@ impl Mirror {
             (Need::Insert, Cause::NewBinding) => Reason::NewBinding,
             (Need::Correct(_), Cause::NewBinding) => Reason::MacChange,
             (Need::Insert, Cause::Backfill) => Reason::Backfill,
-            (Need::Insert, _) if self.holds.is_deleted(key) => Reason::PutBack,
+            (Need::Insert, _) if self.repair_holds.is_deleted(key) => Reason::PutBack,
             (Need::Insert, _) => Reason::Fill,
             (Need::Correct(_), _) => Reason::Correction,
         }

@@ -15,8 +15,8 @@ impl Mirror {
     /// and OVN creates the row, so the mirror holds off inserting it. For a new request, returns
     /// the source's MAC for the neighbour, if any.
     ///
-    /// Probes to known neighbours only increment a counter. They are unicast (`is_probe`), or
-    /// broadcast up to OVN 26.03.2.
+    /// Probes to known neighbours only increment a counter. `is_probe` marks unicast ones. Up to
+    /// 26.03.2, OVN broadcasts its probes, so those are recognised by the age of the row.
     pub fn request(&mut self, port: &str, ip: IpAddr, is_probe: bool, now: Now) -> Option<Mac> {
         let slot = self
             .table
@@ -24,11 +24,14 @@ impl Mirror {
             .filter(|slot| self.group.followers.contains_key(slot))?;
         let key = Key { ip, slot };
         let timestamp = self.table.timestamp(key);
-        if is_probe || timestamp.is_some_and(|at| now.wall_ms.saturating_sub(at) > PROBE_AFTER_MS) {
+        let has_established_row =
+            timestamp.is_some_and(|at| now.wall_ms.saturating_sub(at) > PROBE_AFTER_MS);
+        if is_probe || has_established_row {
             self.counters.probes += 1;
             return None;
         }
 
+        // `questions` counts requests, and `answer` measures the time until their row appears.
         self.counters.questions += 1;
         if timestamp.is_some() {
             // The row arrived before the packet-in.
@@ -41,19 +44,21 @@ impl Mirror {
         let until = self.requests.record_request(key, now.at)?;
         // An unanswered request stops delaying writes once its deadline has passed.
         if now.at < until {
-            self.wakes.schedule(ip, until);
+            self.recheck_timers.schedule(ip, until);
         }
         if is_new { known_mac } else { None }
     }
 
     /// Records a follower's broadcast request for a neighbour that the source has already learnt.
-    /// Without steering the follower would already have a row, so no router would see these
-    /// replies. The exception is a follower whose row was deleted.
+    ///
+    /// Without steering, the follower would already have a row and would not send this request. The
+    /// replies therefore must not update rows the way ordinary replies do. This does not apply if
+    /// the follower's row was deleted, since it would then send the request in any case.
     pub(crate) fn expect_replies(&mut self, port: &str, ip: IpAddr, now: Now) {
         if let Some(key) = self.table.slot_of(port).map(|slot| Key { ip, slot })
             && self.table.source_binding(ip).is_some()
-            && !self.table.has(key)
-            && !self.holds.is_deleted(key)
+            && !self.table.contains(key)
+            && !self.repair_holds.is_deleted(key)
         {
             self.macs.expect_replies(ip, now.at);
         }
@@ -68,7 +73,11 @@ impl Mirror {
     /// Returns the external ports of followers whose row for `ip` disagrees with `mac`, provided
     /// that the source lacks a row. In that case the source ignores announcements, so these
     /// followers need the frame itself.
-    pub fn contradicted(&self, ip: IpAddr, mac: Mac) -> impl Iterator<Item = &Arc<str>> {
+    pub fn followers_with_other_mac(
+        &self,
+        ip: IpAddr,
+        mac: Mac,
+    ) -> impl Iterator<Item = &Arc<str>> {
         let source_lacks_row = self.table.source_binding(ip).is_none();
         source_lacks_row
             .then(|| self.table.rows_for(ip))
@@ -97,7 +106,7 @@ impl Mirror {
 
     /// Returns whether every follower should have a row for `ip`. If not, OVN is responsible for
     /// creating and refreshing the rows.
-    pub(super) fn is_for_all(&self, ip: IpAddr) -> bool {
+    pub(super) fn is_copied_to_all(&self, ip: IpAddr) -> bool {
         self.group.members.is_for_all(ip) && self.admission.is_admitted(ip)
     }
 }

@@ -15,7 +15,7 @@ impl Mirror {
 
     /// Returns `true` if the neighbour is not admitted because it is over the limit, never
     /// mirrored, or unknown.
-    pub(in crate::mirroring::mirror) fn is_left_out(&self, ip: IpAddr) -> bool {
+    pub(in crate::mirroring::mirror) fn is_not_admitted(&self, ip: IpAddr) -> bool {
         !self.admission.is_admitted(ip)
     }
 

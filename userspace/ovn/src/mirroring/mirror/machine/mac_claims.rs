@@ -1,5 +1,8 @@
 //! Feeds ARP/NDP frames, probe results and timeouts into `NeighbourMacs`, and queues row updates
 //! when a neighbour's MAC changes as a result.
+//!
+//! A *claim* is a frame that every router would learn from without steering, so it takes effect at
+//! once. A *stray* frame would not have reached the followers, so the old MAC is probed first.
 
 use std::net::IpAddr;
 
@@ -22,16 +25,18 @@ impl Mirror {
     /// any.
     pub(crate) fn on_mac_event(&mut self, ip: IpAddr, mut event: MacEvent, now: Now) {
         let sender_mac = event.sender();
-        let is_refused = |mac| self.group.members.refuse(ip, mac).is_some();
-        if !self.ever_synced || sender_mac.is_some_and(is_refused) {
+        let is_excluded = |mac| self.group.members.exclusion_reason(ip, mac).is_some();
+        if !self.ever_synced || sender_mac.is_some_and(is_excluded) {
             return;
         }
 
-        let before = self.binding(ip);
-        let old = self
+        let old_binding = self.effective_binding(ip);
+        // The MAC in use comes from an earlier frame, the source's row or a follower's row, in that
+        // order.
+        let old_mac = self
             .macs
             .follower_mac(ip)
-            .or(before.as_ref().map(|binding| binding.mac))
+            .or(old_binding.as_ref().map(|binding| binding.mac))
             .or_else(|| {
                 self.table
                     .non_source_macs(ip)
@@ -39,30 +44,32 @@ impl Mirror {
                     .find(|mac| Some(*mac) != sender_mac)
             });
         if let MacEvent::Stray(mac, _) | MacEvent::Reply(mac) = event
-            && (old.is_some_and(is_refused) || self.table.rows_for(ip).next().is_none())
+            && (old_mac.is_some_and(is_excluded) || self.table.rows_for(ip).next().is_none())
         {
             // None of the routers has an old MAC worth probing.
             event = MacEvent::Claim(mac);
         }
-        if !self.macs.apply(ip, event, old, now.at) {
+        if !self.macs.apply(ip, event, old_mac, now.at) {
             return;
         }
 
-        if before.is_some() {
-            self.on_source_change(ip, before, now);
-        } else if let Some((old, new)) = old.zip(self.macs.follower_mac(ip))
-            && old != new
+        if old_binding.is_some() {
+            self.on_source_change(ip, old_binding, now);
+        } else if let Some(old_mac) = old_mac
+            && let Some(new_mac) = self.macs.follower_mac(ip)
+            && old_mac != new_mac
         {
-            self.record_move(ip, old, new, now);
+            self.record_move(ip, old_mac, new_mac, now);
         }
+        // If a frame has determined the MAC, lift any holds and correct every router's row.
         if self.macs.decided_at(ip).is_some() {
-            self.holds.release(ip);
+            self.repair_holds.release(ip);
             self.queue.push(ip, Cause::MacChange, Slot::FIRST);
         }
     }
 
     /// Returns the addresses and old MACs that need probing. Pass the results to
-    /// [`Self::probe_result`].
+    /// [`Self::on_probe_result`].
     #[doc(hidden)]
     pub fn take_probes(&mut self, now: Now) -> Vec<(IpAddr, Mac)> {
         let mut probes = Vec::new();
@@ -84,7 +91,7 @@ impl Mirror {
 
     /// Applies a probe result if the mirror is still waiting for it.
     #[doc(hidden)]
-    pub fn probe_result(&mut self, ip: IpAddr, mac: Mac, is_reachable: bool, now: Now) {
+    pub fn on_probe_result(&mut self, ip: IpAddr, mac: Mac, is_reachable: bool, now: Now) {
         if self.awaits_probe(ip, mac) {
             let event = if is_reachable {
                 MacEvent::Reply(mac)
@@ -99,6 +106,7 @@ impl Mirror {
     /// agent, so they must not update rows the way ordinary replies do.
     #[doc(hidden)]
     pub fn note_own_request(&mut self, ip: IpAddr, is_unicast: bool, now: Now) {
+        // The source and the followers deliberately use different MACs, and no probe is running.
         let is_split = self.macs.is_disputed(ip) && self.macs.probed_mac(ip).is_none();
         if !is_unicast || is_split {
             self.macs.expect_replies(ip, now.at);
@@ -132,14 +140,14 @@ impl Mirror {
     /// This covers claimed IPv4 addresses and addresses that only followers have rows for.
     /// `observed_macs` returns the MACs seen for an address and when each was last seen.
     #[doc(hidden)]
-    pub fn claim_counted<I: Iterator<Item = (Mac, Millis)>>(
+    pub fn recover_missed_claims<I: Iterator<Item = (Mac, Millis)>>(
         &mut self,
         observed_macs: impl Fn(IpAddr) -> I,
         now: Now,
     ) {
-        // After a claim from a localnet port, the program does not report the previous owner taking
-        // the address back. An NA still triggers a packet-in, but a gratuitous ARP request does
-        // not.
+        // After a claim from a localnet port, eBPF does not report the previous owner taking the
+        // address back. Only IPv4 needs recovery: an NA still triggers a packet-in, but a
+        // gratuitous ARP request does not.
         let claimed = self
             .macs
             .claimed()
@@ -160,7 +168,7 @@ impl Mirror {
 
     /// The source's binding for `ip`. If an ARP or NDP frame has claimed another MAC, that replaces
     /// the row's MAC.
-    pub(super) fn binding(&self, ip: IpAddr) -> Option<SourceBinding> {
+    pub(super) fn effective_binding(&self, ip: IpAddr) -> Option<SourceBinding> {
         let mut binding = self.table.source_binding(ip)?;
         binding.mac = self.macs.follower_mac(ip).unwrap_or(binding.mac);
         Some(binding)
@@ -185,7 +193,7 @@ impl Mirror {
         let all_rows_have = |ip, mac| {
             self.table
                 .rows_for(ip)
-                .all(|(slot, row_mac)| row_mac == Some(mac) || !self.group.has(slot))
+                .all(|(slot, row_mac)| row_mac == Some(mac) || !self.group.contains(slot))
         };
         self.macs.purge(all_rows_have, now);
     }

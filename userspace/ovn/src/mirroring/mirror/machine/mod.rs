@@ -37,16 +37,16 @@ use super::{
     mirror_status::{ClockState, Status},
     mode::Mode,
     neighbour_macs::{NeighbourMacs, NextHopMoved},
-    queue::{Cause, Lane, Queue, QueueDepth, Turns},
+    queue::{Cause, Lane, LaneScheduler, Queue, QueueDepth},
     reasons::Reason,
     regrouping::Group,
-    repair_holds::Holds,
+    repair_holds::RepairHolds,
     row_key::Key,
 };
 use crate::{
     base::time::{Millis, Now},
     ids::Mac,
-    mirroring::writer::{Wakes, Writer},
+    mirroring::writer::{TimerQueue, Writer},
 };
 
 /// Progress in copying a new or changed source row to the followers.
@@ -61,10 +61,11 @@ struct PendingCopies {
 /// ```text
 ///                set_group, upsert, remove
 ///                          │
-///             ┌────────────▼───────────┐  synced   ┌────────┐
+///             ┌────────────▼───────────┐ on_synced ┌────────┐
 ///   start ──▶ │ gathering a snapshot   │ ────────▶ │ synced │ ─▶ take_batch ─▶ in flight
-///             │ (nothing is planned)   │ ◀──────── │        │ ◀─ committed, failed
-///             └────────────────────────┘disconnected└────────┘
+///             │ (nothing is planned)   │ ◀──────── │        │ ◀─ on_commit, on_failure
+///             └────────────────────────┘           └────────┘
+///                                      on_disconnect
 /// ```
 ///
 /// The mirror never blocks or reads the clock. After each event, and again at
@@ -98,9 +99,9 @@ pub struct Mirror {
     queue: Queue,
     /// Rows that the server rejected, awaiting a retry in a separate transaction.
     rejected_rows: BTreeMap<Key, Cause>,
-    holds: Holds,
+    repair_holds: RepairHolds,
     /// Timers for re-evaluating neighbours whose writes were delayed.
-    wakes: Wakes<IpAddr>,
+    recheck_timers: TimerQueue<IpAddr>,
     /// Pending timestamp updates for source rows whose neighbour is still used by a follower.
     source_refreshes: BTreeMap<IpAddr, i64>,
     /// New or changed source rows that may not have reached every follower yet.
@@ -110,13 +111,13 @@ pub struct Mirror {
     synced: bool,
     /// Whether the first snapshot has arrived. Stays set after a disconnect.
     ever_synced: bool,
-    /// When the next full comparison is due.
+    /// When the next full comparison of the followers with the source is due.
     compare_at: Millis,
     /// When `purge_while_blocked` next drops expired state.
     purge_at: Millis,
-    /// Whether the last non-urgent turn went to `rejected_rows`.
+    /// Whether the last non-urgent transaction was taken from `rejected_rows`.
     last_turn_was_retry: bool,
-    turns: Turns,
+    scheduler: LaneScheduler,
     counters: Counters,
 }
 
@@ -132,7 +133,7 @@ impl Mirror {
 
     /// Creates a mirror for another bridge, with the same settings and rows but without a group.
     #[must_use]
-    pub fn beside(&self) -> Self {
+    pub fn for_other_bridge(&self) -> Self {
         Self {
             table: self.table.clone(),
             ..Self::new(self.settings)
@@ -146,13 +147,13 @@ impl Mirror {
         if !self.synced {
             return None;
         }
-        let next_batch = if self.has_queued_work() && self.has_room() {
+        let next_batch = if self.has_queued_work() && self.can_start_batch() {
             Some(self.writer.pause_until)
         } else {
             None
         };
         let timers = [
-            self.wakes.next_deadline(),
+            self.recheck_timers.next_deadline(),
             self.writer.next_deadline(),
             self.macs.timers.next_deadline(),
             next_batch,
@@ -174,7 +175,7 @@ impl Mirror {
             || self.writer.is_bisecting()
     }
 
-    fn has_room(&self) -> bool {
+    fn can_start_batch(&self) -> bool {
         self.writer.in_flight().count() < self.settings.in_flight
     }
 
@@ -183,13 +184,14 @@ impl Mirror {
     #[must_use]
     pub fn status(&self, now: Now) -> Status {
         let source = self.group.members.source.as_ref();
-        // A delayed copy may become unnecessary before its timer fires.
+        // A delayed copy may become unnecessary before its timer fires. An idle mirror therefore
+        // only counts the neighbours whose copies are still held back.
         let is_idle = self.is_idle();
         let pending_copies = self
             .pending_copies
             .iter()
             .filter(|(ip, _)| !is_idle || self.has_delayed_copies(**ip, now));
-        let (left_out, _limit) = self.left_out();
+        let (excluded_neighbours, _limit) = self.excluded_count_and_limit();
 
         Status {
             synced: self.synced,
@@ -197,12 +199,13 @@ impl Mirror {
             followers: self.group.followers.len(),
             bindings: self.table.source_binding_count(),
             most_neighbours: self.admission.max,
-            left_out,
-            moving: self.moving(now),
+            left_out: excluded_neighbours,
+            moving: self.flapping_neighbours(now),
             rows: self.table.len(),
             recipients: self.group.members.recipients,
             mode: self.mode_status(),
             unanswered: self.requests.len(),
+            // Routers that requested more new addresses than the mirror tracks.
             ask_too_much: self.ignored_requests(),
             queued: QueueDepth {
                 urgent: self.queue.len(Lane::Urgent),

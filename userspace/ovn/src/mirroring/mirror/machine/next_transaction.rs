@@ -1,14 +1,17 @@
 //! Builds the mirror's next transaction from queued neighbours, retried rows and source refreshes.
+//!
+//! The queue has several *lanes*, one per priority. Each transaction is drafted from a single lane,
+//! or from rows that are being retried.
 
 use std::net::IpAddr;
 
-use super::{Mirror, evaluate::View};
+use super::{Mirror, evaluate::NeighbourView};
 use crate::{
     base::time::Now,
     mirroring::{
         mirror::{
             binding_write::{Batch, RowOperation, RowWrite},
-            decide::{Need, timestamp},
+            decide::{Need, timestamp_for_copy},
             queue::{Cause, Lane},
             row_key::{Key, Slot},
         },
@@ -44,7 +47,7 @@ impl Mirror {
             return None;
         }
         self.process_timers(now);
-        if !self.has_room() || now.at < self.writer.pause_until {
+        if !self.can_start_batch() || now.at < self.writer.pause_until {
             return None;
         }
 
@@ -55,24 +58,26 @@ impl Mirror {
             }
         }
         draft.rows.extend(self.take_source_refreshes(now));
+        // The mirror's transactions have no preconditions.
+        let guards = Vec::new();
         self.writer
-            .start_batch(draft.urgency, Vec::new(), draft.rows, now.at)
+            .start_batch(draft.urgency, guards, draft.rows, now.at)
     }
 
     /// Requeues addresses whose timer has fired and committed rows that the OVSDB monitor did not
     /// report in time. Every `compare_ms`, requeues all addresses.
     fn process_timers(&mut self, now: Now) {
-        while let Some(ip) = self.wakes.pop(now.at) {
+        while let Some(ip) = self.recheck_timers.pop(now.at) {
             let cause = if self.requests.is_awaited(ip, now.at) {
                 Cause::Requested
             } else if self.macs.flaps.backoff_until(ip, now.at).is_some() {
                 Cause::MacChange
             } else if self.pending_copies.contains_key(&ip) {
                 Cause::NewBinding
-            } else if self.holds.has(ip) {
+            } else if self.repair_holds.has(ip) {
                 Cause::Repair
             } else {
-                Cause::Settle
+                Cause::Recheck
             };
             self.queue.push(ip, cause, Slot::FIRST);
         }
@@ -85,7 +90,8 @@ impl Mirror {
             self.compare_at = now.at.after(self.settings.compare_ms);
             self.purge(now);
             self.admit_waiting(now);
-            self.table.remove_unused_ports(|slot| self.group.has(slot));
+            self.table
+                .remove_unused_ports(|slot| self.group.contains(slot));
             self.queue_all_neighbours(Cause::Compare, Slot::FIRST);
         }
     }
@@ -100,14 +106,14 @@ impl Mirror {
         }
         self.purge(now);
         let has_rows = |ip: IpAddr| self.table.rows_for(ip).next().is_some();
-        self.wakes.retain(has_rows);
+        self.recheck_timers.retain(has_rows);
         self.queue.retain(has_rows);
         self.pending_copies.retain(|ip, _| has_rows(*ip));
     }
 
     fn purge(&mut self, now: Now) {
         self.purge_at = now.at.after(self.settings.compare_ms);
-        self.holds.purge(now.at);
+        self.repair_holds.purge(now.at);
         self.writer.refused.purge(now.at);
         self.purge_macs(now.at);
         self.requests.purge(now.at);
@@ -115,6 +121,7 @@ impl Mirror {
 
     /// Adds the next scheduled rows to `draft`. Returns `false` if there was nothing to evaluate.
     fn draft_next(&mut self, now: Now, draft: &mut Draft) -> bool {
+        // If the server did not name the bad row in a failed transaction, retry it in halves.
         if let Some(half) = self.writer.pop_half() {
             for (key, reason) in half {
                 self.retry_row(key, reason.into(), now, draft);
@@ -127,7 +134,10 @@ impl Mirror {
         let other_lanes = [Lane::Backfill, Lane::Repair, Lane::Refresh];
         let has_other_work =
             other_lanes.iter().any(|lane| self.queue.len(*lane) > 0) || has_rejected_rows;
-        if self.turns.take_urgent_turn(has_urgent_work, has_other_work) {
+        if self
+            .scheduler
+            .take_urgent_turn(has_urgent_work, has_other_work)
+        {
             self.draft_lane(Lane::Urgent, now, draft);
             return true;
         }
@@ -139,7 +149,7 @@ impl Mirror {
         // rejected rows.
         self.last_turn_was_retry = has_rejected_rows && !self.last_turn_was_retry;
         if !self.last_turn_was_retry {
-            let mut lanes = self.turns.next_order().into_iter();
+            let mut lanes = self.scheduler.next_order().into_iter();
             if let Some(lane) = lanes.find(|lane| self.queue.len(*lane) > 0) {
                 self.draft_lane(lane, now, draft);
                 return true;
@@ -159,11 +169,13 @@ impl Mirror {
     /// is long, its newest neighbours get half of the transaction.
     fn draft_lane(&mut self, lane: Lane, now: Now, draft: &mut Draft) {
         let max = self.settings.rows.max(1);
-        let followers = self.group.followers.len();
+        let queued_rows = self
+            .queue
+            .len(lane)
+            .saturating_mul(self.group.followers.len());
         // Split the transaction between the newest and oldest neighbours, so that a new binding is
         // not stuck behind an entire flood.
-        if lane == Lane::Urgent && self.queue.len(lane).saturating_mul(followers) >= FLOOD_THRESHOLD
-        {
+        if lane == Lane::Urgent && queued_rows >= FLOOD_THRESHOLD {
             while draft.has_room(max / 2)
                 && let Some(ip) = self.queue.last(lane)
             {
@@ -180,10 +192,10 @@ impl Mirror {
     /// Adds a neighbour's rows until `draft` holds `max` rows. The neighbour stays queued if some
     /// do not fit.
     fn draft_neighbour(&mut self, ip: IpAddr, max: usize, now: Now, draft: &mut Draft) {
-        let Some(waiting) = self.queue.get(ip) else {
+        let Some(entry) = self.queue.get(ip) else {
             return;
         };
-        let mut from = waiting.from;
+        let mut from = entry.from;
         match self.view(ip, now) {
             Ok(view) => {
                 while let Some(slot) = self.next_router(ip, from) {
@@ -197,15 +209,16 @@ impl Mirror {
                         && let Some(need) = self.due_write_or_defer(key, &view)
                     {
                         if self.writer.refused.has(&key) {
-                            self.rejected_rows.insert(key, waiting.cause);
+                            // Retry it separately, so that it cannot fail this transaction too.
+                            self.rejected_rows.insert(key, entry.cause);
                         } else {
-                            self.draft_row(key, waiting.cause, need, &view, draft);
+                            self.draft_row(key, entry.cause, need, &view, draft);
                         }
                     }
                     from = slot.next();
                 }
             }
-            Err(skip) => self.counters.skips.count(skip, 1),
+            Err(skip) => self.counters.skips.add(skip, 1),
         }
         self.queue.remove(ip);
         self.record_latency(ip, now);
@@ -214,16 +227,22 @@ impl Mirror {
     /// The first router, at slot `from` or later, whose row for `ip` may need a write. It can be
     /// the source.
     fn next_router(&self, ip: IpAddr, from: Slot) -> Option<Slot> {
-        if !self.is_for_all(ip) {
-            let user = self.next_follower_needing_copy(Key { ip, slot: from });
-            return user.into_iter().chain(self.table.next_slot(ip, from)).min();
+        if !self.is_copied_to_all(ip) {
+            // Visit only the routers that need a copy or already have a row.
+            let needing_copy = self.next_follower_needing_copy(Key { ip, slot: from });
+            return needing_copy
+                .into_iter()
+                .chain(self.table.next_slot(ip, from))
+                .min();
         }
+
+        // Visit every follower, and also the source while its row is writable.
         let follower = self.group.followers.range(from..).next();
-        let is_next =
+        let is_candidate =
             |&slot: &Slot| slot >= from && self.writable_router(Key { ip, slot }).is_some();
         self.group
             .source
-            .filter(is_next)
+            .filter(is_candidate)
             .into_iter()
             .chain(follower.map(|(slot, _)| *slot))
             .min()
@@ -242,18 +261,26 @@ impl Mirror {
         }
     }
 
-    fn draft_row(&mut self, key: Key, cause: Cause, need: Need, view: &View, draft: &mut Draft) {
+    fn draft_row(
+        &mut self,
+        key: Key,
+        cause: Cause,
+        need: Need,
+        view: &NeighbourView,
+        draft: &mut Draft,
+    ) {
         let Some(follower) = self.writable_router(key) else {
             return;
         };
         let binding = self.binding_for(key, view);
-        let timestamp = timestamp(&binding, key.ip, follower, &self.group.members, view.now);
+        let timestamp =
+            timestamp_for_copy(&binding, key.ip, follower, &self.group.members, view.now);
         let Some(write) = RowWrite::for_need(need, follower, &binding, timestamp) else {
             return;
         };
         let reason = self.write_reason(key, cause, need, view.now);
         let operation = RowOperation::new(&follower.port, key.ip, write, reason);
-        self.holds.record_write(key, reason, view.now.at);
+        self.repair_holds.record_write(key, reason, view.now.at);
         self.writer.mark_busy(key);
         if cause.is_urgent() {
             draft.urgency = Urgency::Urgent;

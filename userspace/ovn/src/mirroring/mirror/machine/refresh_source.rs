@@ -1,6 +1,6 @@
 //! Keeps the source's row for a neighbour alive while a follower uses that neighbour.
 
-use super::{Mirror, evaluate::View};
+use super::{Mirror, evaluate::NeighbourView};
 use crate::{
     base::time::Now,
     mirroring::mirror::{
@@ -24,7 +24,7 @@ impl Mirror {
     /// the follower's row would stay stale.
     ///
     /// Rows written by the mirror are excluded, or source and follower would keep each other alive.
-    pub(super) fn schedule_source_refresh(&mut self, row: &BindingRow, view: &View) {
+    pub(super) fn schedule_source_refresh(&mut self, row: &BindingRow, view: &NeighbourView) {
         let source_binding = &view.source_binding;
         let now = view.now;
         let newer_by_ms =
@@ -52,6 +52,7 @@ impl Mirror {
             let Some((ip, timestamp)) = self.source_refreshes.pop_first() else {
                 break;
             };
+            // Without a source, keep going so that the refreshes are discarded.
             let Some((slot, source)) = source else {
                 continue;
             };

@@ -1,5 +1,7 @@
 //! Updates the mirror when rows change, group members change, or the southbound connection is lost
 //! or restored.
+//!
+//! A *hold* (see `RepairHolds`) delays rewriting a row that someone else has deleted or changed.
 
 use std::net::IpAddr;
 
@@ -27,6 +29,7 @@ impl Mirror {
     /// Replaces the group's members. All of their rows must already be loaded, or the mirror will
     /// insert duplicates.
     pub fn set_group(&mut self, mut members: GroupMembers, now: Now) {
+        // With a mode set, the mirror chooses the recipients itself, so keep its current choice.
         if self.mode.is_some() {
             members.recipients = self.group.members.recipients;
         }
@@ -34,8 +37,8 @@ impl Mirror {
             return;
         };
 
-        for slot in &change.gone {
-            self.holds.forget(*slot);
+        for slot in &change.removed {
+            self.repair_holds.forget(*slot);
             self.writer.refused.forget(|key| key.slot == *slot);
             self.requests.forget(*slot);
         }
@@ -44,7 +47,8 @@ impl Mirror {
         }
         let source = self.group.members.source.as_ref();
         self.table.source = self.group.source.zip(source.map(|source| source.datapath));
-        self.table.remove_unused_ports(|slot| self.group.has(slot));
+        self.table
+            .remove_unused_ports(|slot| self.group.contains(slot));
         self.choose_recipients();
         if !self.ever_synced {
             return;
@@ -54,16 +58,16 @@ impl Mirror {
             self.admit_all(now);
             self.queue_all_neighbours(Cause::Repair, Slot::FIRST);
         }
-        if let Some(first) = change.added.iter().min() {
-            self.queue_all_neighbours(Cause::Backfill, *first);
+        if let Some(first_slot) = change.added.iter().min() {
+            self.queue_all_neighbours(Cause::Backfill, *first_slot);
         }
-        if let Some(first) = change.age_changed.iter().min() {
-            self.queue_all_neighbours(Cause::Settle, *first);
+        if let Some(first_slot) = change.age_changed.iter().min() {
+            self.queue_all_neighbours(Cause::Recheck, *first_slot);
         }
         for ip in change.changed_node_ips {
             // Existing holds are obsolete now that the address has been added to or removed from
             // the node addresses.
-            self.holds.release(ip);
+            self.repair_holds.release(ip);
             if let Some(source_binding) = self.table.source_binding(ip) {
                 self.admit(ip, source_binding.mac, now);
             }
@@ -84,14 +88,14 @@ impl Mirror {
         let mut ips: Vec<IpAddr> = self
             .admission
             .ips()
-            .filter(|ip| self.has_followers(*ip))
+            .filter(|ip| self.concerns_followers(*ip))
             .collect();
         ips.sort_by_key(|ip| !self.group.members.on_link.is_next_hop(*ip));
         ips
     }
 
-    fn has_followers(&self, ip: IpAddr) -> bool {
-        self.is_for_all(ip) || self.table.non_source_macs(ip).next().is_some()
+    fn concerns_followers(&self, ip: IpAddr) -> bool {
+        self.is_copied_to_all(ip) || self.table.non_source_macs(ip).next().is_some()
     }
 
     /// Stores a new or changed `MAC_Binding` row. If its port belongs to the group, also queues any
@@ -99,10 +103,11 @@ impl Mirror {
     pub fn upsert(&mut self, row: &BindingRow, now: Now) {
         let slot = self.table.intern_port(&row.port);
         let is_source = self.group.source == Some(slot);
-        let before = self.binding(row.ip);
+        let before = self.effective_binding(row.ip);
         let old_row = self.table.source_binding(row.ip);
         self.table.put(slot, row);
         let key = Key { ip: row.ip, slot };
+        // Find out whether this update echoes one of our own writes.
         let origin = self
             .writer
             .on_row_update(key, |write| self.table.is_redundant(key, write));
@@ -112,19 +117,23 @@ impl Mirror {
                 self.counters.bad_rows.bad_mac += 1;
             }
 
+            // A timestamp that OVN has just written reveals any clock skew.
             let has_new_timestamp = old_row
                 .as_ref()
                 .is_none_or(|old_row| old_row.timestamp != row.timestamp);
             if self.synced
                 && has_new_timestamp
                 && row.timestamp > 0
-                && origin == writer::Origin::Others
+                && origin == writer::Origin::OtherClient
             {
                 self.clock = ClockState::from_age(now.wall_ms.saturating_sub(row.timestamp));
             }
-            if old_row.map(|old_row| old_row.mac) != row.mac && origin != writer::Origin::Ours {
+
+            // Record a MAC that OVN wrote, and overwrite it if a frame has decided on another.
+            if old_row.map(|old_row| old_row.mac) != row.mac && origin != writer::Origin::OurWrite {
+                let old_mac = None;
                 self.macs
-                    .apply(row.ip, MacEvent::SourceRow(row.mac), None, now.at);
+                    .apply(row.ip, MacEvent::SourceRow(row.mac), old_mac, now.at);
             }
             let wanted_mac = self.macs.source_mac(row.ip);
             if wanted_mac.is_some_and(|mac| row.mac != Some(mac)) {
@@ -134,12 +143,14 @@ impl Mirror {
             return;
         }
 
-        self.holds.record_present(key);
+        // This is another router's row. Now that it exists, end any backoff or request for it.
+        self.repair_holds.record_present(key);
         self.writer.refused.release(&key);
-        if let Some(ms) = self.requests.record_answer(key, now.at) {
-            self.counters.answer.record(ms);
+        if let Some(wait_ms) = self.requests.record_row_created(key, now.at) {
+            self.counters.answer.record(wait_ms);
         }
-        if origin == writer::Origin::Early {
+        if origin == writer::Origin::WriteInFlight {
+            // Our write is still in flight, so the row is evaluated once it completes.
             return;
         }
 
@@ -147,7 +158,7 @@ impl Mirror {
             && self.group.followers.contains_key(&slot)
             && let Ok(view) = self.view(row.ip, now)
         {
-            if self.synced && origin == writer::Origin::Others {
+            if self.synced && origin == writer::Origin::OtherClient {
                 self.schedule_source_refresh(row, &view);
             }
             self.evaluate(key, &view);
@@ -160,11 +171,12 @@ impl Mirror {
         let Some((slot, ip)) = self.table.find(uuid) else {
             return;
         };
-        let before = self.binding(ip);
+        let before = self.effective_binding(ip);
         self.table.remove(uuid);
         if self.group.source == Some(slot) {
+            let old_mac = None;
             self.macs
-                .apply(ip, MacEvent::SourceRowDeleted, None, now.at);
+                .apply(ip, MacEvent::SourceRowDeleted, old_mac, now.at);
             // Follower rows are kept, since they have their own traffic and timestamps.
             self.on_source_change(ip, before, now);
         } else {
@@ -173,35 +185,35 @@ impl Mirror {
     }
 
     /// Marks the snapshot as complete, which lets the mirror start or resume writing.
-    pub fn synced(&mut self, now: Now) {
+    pub fn on_synced(&mut self, now: Now) {
         if self.synced {
             return;
         }
-        let first = !self.ever_synced;
+        let is_first_sync = !self.ever_synced;
         self.synced = true;
         self.ever_synced = true;
         self.compare_at = now.at.after(self.settings.compare_ms);
         self.writer.on_connect(now.at);
         self.admit_all(now);
         for ip in self.mirrored_ips() {
-            let mac = self.binding(ip).map(|binding| binding.mac);
+            let mac = self.effective_binding(ip).map(|binding| binding.mac);
             let cause = if self.mode.is_some()
                 && self.table.non_source_macs(ip).any(|other| other != mac)
             {
-                // A failover during the outage must not wait for other rows.
+                // The neighbour moved while we were disconnected, so correct its rows first.
                 Cause::MacChange
-            } else if first {
+            } else if is_first_sync {
                 Cause::Backfill
             } else {
-                Cause::Settle
+                Cause::Recheck
             };
             self.queue.push(ip, cause, Slot::FIRST);
         }
     }
 
-    /// Handles the loss of the southbound connection. Writing stops until `synced` is called.
+    /// Handles the loss of the southbound connection. Writing stops until `on_synced` is called.
     /// Stored rows are kept and in-flight writes are requeued.
-    pub fn disconnected(&mut self) {
+    pub fn on_disconnect(&mut self) {
         self.synced = false;
         let rows = self.writer.on_disconnect(&mut self.counters.errors);
         self.requeue(rows);
@@ -213,13 +225,13 @@ impl Mirror {
         if !self.ever_synced {
             return;
         }
-        let Some(source_binding) = self.binding(ip) else {
+        let Some(source_binding) = self.effective_binding(ip) else {
             if self.macs.follower_mac(ip).is_none() {
-                self.wakes.cancel(ip);
+                self.recheck_timers.cancel(ip);
                 self.pending_copies.remove(&ip);
             }
             // Nothing is reinserted without a source row, so the holds are no longer needed.
-            self.holds.release(ip);
+            self.repair_holds.release(ip);
             self.schedule_admission_expiry(ip, now);
             return;
         };
@@ -230,42 +242,45 @@ impl Mirror {
         if before.is_none() {
             self.requests.record_source_row(ip, now.at);
         }
-        let is_new = before
+        let is_new_mac = before
             .as_ref()
             .is_none_or(|before| before.mac != source_binding.mac);
-        if is_new && self.requests.is_awaited(ip, now.at) && self.resolved.len() < MAX_RESOLVED {
+        if is_new_mac && self.requests.is_awaited(ip, now.at) && self.resolved.len() < MAX_RESOLVED
+        {
             self.resolved.insert(ip, source_binding.mac);
         }
 
         let is_other_mac = |mac| mac != Some(source_binding.mac);
         let cause = match before {
             Some(before) if before == source_binding => return,
+            // The row was only refreshed.
             Some(before) if before.mac == source_binding.mac => {
-                self.holds.release(ip);
-                self.wakes
+                self.repair_holds.release(ip);
+                self.recheck_timers
                     .schedule(ip, now.at.after(self.settings.coalesce_ms));
                 return;
             }
+            // The MAC has changed.
             Some(before) => {
                 self.record_move(ip, before.mac, source_binding.mac, now);
                 if let Some(until) = self.macs.delayed_until(ip, source_binding.mac, now.at) {
-                    self.holds.release(ip);
-                    self.wakes.schedule(ip, until);
+                    self.repair_holds.release(ip);
+                    self.recheck_timers.schedule(ip, until);
                     return;
                 }
                 Cause::MacChange
             }
             // The neighbour moved while the source had no row for it. Followers that still have one
             // will not resolve it again on their own.
-            None if self.queue.requests_go_first
+            None if self.queue.resolves_on_demand
                 && self.table.non_source_macs(ip).any(is_other_mac) =>
             {
                 Cause::MacChange
             }
             None => Cause::NewBinding,
         };
-        self.holds.release(ip);
-        if !self.has_followers(ip) {
+        self.repair_holds.release(ip);
+        if !self.concerns_followers(ip) {
             return;
         }
         self.pending_copies.entry(ip).or_insert(PendingCopies {
@@ -281,13 +296,13 @@ impl Mirror {
         let Some(follower) = self.group.followers.get(&key.slot) else {
             return;
         };
-        let is_known = self.table.source_binding(key.ip).is_some();
-        if !self.ever_synced || !is_known || !self.is_for_all(key.ip) {
+        let has_source_row = self.table.source_binding(key.ip).is_some();
+        if !self.ever_synced || !has_source_row || !self.is_copied_to_all(key.ip) {
             return;
         }
         let age = follower.age_ms(key.ip);
         let cooldown = self.settings.cooldown(age);
-        let until = self.holds.record_deletion(key, cooldown, now.at);
-        self.wakes.schedule(key.ip, until);
+        let until = self.repair_holds.record_deletion(key, cooldown, now.at);
+        self.recheck_timers.schedule(key.ip, until);
     }
 }

@@ -1,5 +1,7 @@
 //! Copies a binding to a follower that keeps reaching the neighbour through the shared lookup,
 //! subject to a per-follower row limit.
+//!
+//! The shared lookup is a set of flows that lets a follower without a row use the source's binding.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -7,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Mirror, evaluate::View};
+use super::{Mirror, evaluate::NeighbourView};
 use crate::{
     base::time::Now,
     ids::Mac,
@@ -27,31 +29,37 @@ impl Mirror {
         self.used_pairs = used.map(|used| self.admit_pairs(used, now));
     }
 
+    /// Queues a copy for each pair that lacks one and fits within its follower's row limit.
     fn admit_pairs(&mut self, used: &[(Arc<str>, IpAddr)], now: Now) -> BTreeSet<Key> {
+        let row_limit = self.admission.max;
         let mut admitted = BTreeSet::new();
-        let mut counts = None;
+        // Counting scans the whole table, so only do it when needed.
+        let mut row_counts = None;
+
+        // Unmark the followers that have dropped below the limit.
         if !self.full_followers.is_empty() {
-            let counts = counts.insert(self.rows_without_next_hops());
+            let counts = row_counts.insert(self.row_counts_excluding_next_hops());
             self.full_followers.retain(|port| {
                 let rows = self.table.slot_of(port).and_then(|slot| counts.get(&slot));
-                rows.is_some_and(|rows| *rows >= self.admission.max)
+                rows.is_some_and(|rows| *rows >= row_limit)
             });
         }
+
         for (port, ip) in used {
             let key = self.table.slot_of(port).map(|slot| Key { ip: *ip, slot });
             let Some(key) = key.filter(|key| self.lacks_copy(*key, now)) else {
                 continue;
             };
-            let rows = counts
-                .get_or_insert_with(|| self.rows_without_next_hops())
+            let rows = row_counts
+                .get_or_insert_with(|| self.row_counts_excluding_next_hops())
                 .entry(key.slot)
                 .or_default();
-            if *rows < self.admission.max {
+            if *rows < row_limit {
                 *rows += 1;
                 admitted.insert(key);
                 self.queue.push(key.ip, Cause::Backfill, key.slot);
             } else {
-                self.counters.skips.count(Skip::NoPlace, 1);
+                self.counters.skips.add(Skip::NoPlace, 1);
                 self.full_followers.insert(Arc::clone(port));
             }
         }
@@ -69,22 +77,22 @@ impl Mirror {
     /// Returns whether the row is missing, can be copied from the source, and is not already
     /// mirrored to all followers.
     fn lacks_copy(&self, key: Key, now: Now) -> bool {
-        let is_valid = |view: View| {
+        let has_live_source_row = |view: NeighbourView| {
             view.has_source_row && !is_expired(&view.source_binding, view.source_age, now)
         };
-        !self.table.has(key)
-            && !self.is_for_all(key.ip)
-            && self.view(key.ip, now).is_ok_and(is_valid)
+        !self.table.contains(key)
+            && !self.is_copied_to_all(key.ip)
+            && self.view(key.ip, now).is_ok_and(has_live_source_row)
     }
 
-    fn rows_without_next_hops(&self) -> HashMap<Slot, usize> {
+    fn row_counts_excluding_next_hops(&self) -> HashMap<Slot, usize> {
         let on_link = &self.group.members.on_link;
         let ips = self.table.ips().filter(|ip| !on_link.is_next_hop(*ip));
-        let mut counts = HashMap::new();
+        let mut row_counts = HashMap::new();
         for (slot, _) in ips.flat_map(|ip| self.table.rows_for(ip)) {
-            *counts.entry(slot).or_default() += 1;
+            *row_counts.entry(slot).or_default() += 1;
         }
-        counts
+        row_counts
     }
 
     /// The first follower, at `from.slot` or later, that needs a copy for `from.ip`.
@@ -109,24 +117,25 @@ impl Mirror {
     #[must_use]
     pub fn shared_mac(&self, ip: IpAddr) -> Option<Mac> {
         let mac = self.table.source_binding(ip)?.mac;
-        let mac = self.macs.kept.get(&ip).copied().unwrap_or(mac);
-        let is_shared = self.has_shared_lookup() && self.group.members.refuse(ip, mac).is_none();
+        let mac = self.macs.pinned_macs.get(&ip).copied().unwrap_or(mac);
+        let is_shared =
+            self.has_shared_lookup() && self.group.members.exclusion_reason(ip, mac).is_none();
         if is_shared { Some(mac) } else { None }
     }
 
     /// Returns the MACs that the lookup must use as overrides, because the source's row may hold a
-    /// rejected MAC.
+    /// MAC that the mirror has not accepted for the followers. See `neighbour_macs`.
     #[doc(hidden)]
     pub fn kept_macs(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
-        let has_row = |ip| {
+        let source_has_row = |ip| {
             self.group
                 .source
-                .is_some_and(|slot| self.table.has(Key { ip, slot }))
+                .is_some_and(|slot| self.table.contains(Key { ip, slot }))
         };
         self.macs
-            .kept
+            .pinned_macs
             .iter()
             .map(|(ip, mac)| (*ip, *mac))
-            .filter(move |(ip, _)| has_row(*ip))
+            .filter(move |(ip, _)| source_has_row(*ip))
     }
 }

@@ -9,20 +9,23 @@ use crate::{base::time::Millis, ids::Mac, mirroring::writer::Retry};
 
 /// A neighbour is considered steady again once its MAC has been unchanged for this long.
 const STEADY_MS: u64 = 60_000;
-/// MAC changes allowed per minute before a neighbour is listed as moving. This leaves room for a
+/// MAC changes allowed per minute before a neighbour is listed as flapping. This leaves room for a
 /// failover and a failback.
-const FREE_MOVES: u32 = 3;
+const TOLERATED_MOVES: u32 = 3;
 /// Number of rapid MAC changes that are mirrored immediately. After that, during a backoff, any MAC
-/// except `Mover::preferred_mac` must first be stable for [`SETTLED_MS`].
+/// except `MoveHistory::preferred_mac` must first be stable for [`SETTLED_MS`].
 const BURST: u64 = 10;
 /// Flapping is considered over once the MAC has been stable for this long. Followers then receive
 /// the latest MAC.
 const SETTLED_MS: u64 = 500;
-/// Maximum number of entries in `Mover::time_by_mac`. An attacker could use any number of MACs.
+/// Maximum number of entries in `MoveHistory::time_by_mac`. An attacker could use any number of
+/// MACs.
 const MAX_MACS: usize = 4;
 
+/// One neighbour's recent MAC changes, which are also called moves.
 #[derive(Clone, Debug)]
-struct Mover {
+struct MoveHistory {
+    /// The previous MAC and the current one.
     macs: [Mac; 2],
     /// The number of MAC changes since the neighbour was last steady.
     moves: u32,
@@ -32,12 +35,12 @@ struct Mover {
     last_move_at: Millis,
     /// A leaky bucket: each MAC change adds [`SETTLED_MS`]. Writes are delayed only if it is over
     /// `BURST` changes ahead.
-    rate_used_until: Millis,
-    /// The number of back-offs since the neighbour was last steady. During one, rapid MAC changes
+    bucket_empty_at: Millis,
+    /// The number of backoffs since the neighbour was last steady. During one, rapid MAC changes
     /// are mirrored late.
     backoffs: u32,
-    /// The end of the latest back-off for this neighbour's MAC changes.
-    until: Millis,
+    /// The end of the latest backoff for this neighbour's MAC changes.
+    backoff_until: Millis,
     /// The MAC that the source has held longest. It is mirrored immediately even during a backoff.
     ///
     /// Otherwise a forged frame could leave followers with the wrong MAC for a minute, even if the
@@ -49,70 +52,73 @@ struct Mover {
 
 /// A neighbour whose MAC keeps changing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Moving {
+pub struct FlappingNeighbour {
     /// The neighbour.
     pub ip: IpAddr,
     /// The previous MAC and the current one.
     pub macs: [Mac; 2],
     /// How often the MAC has changed. The count restarts after a minute without a change, once any
-    /// back-off has ended.
+    /// backoff has ended.
     pub moves: u32,
 }
 
 /// The neighbours whose MAC has changed. `purge` removes those that are steady again.
 #[derive(Clone, Debug, Default)]
-pub(in crate::mirroring::mirror) struct Moves {
-    movers: BTreeMap<IpAddr, Mover>,
+pub(in crate::mirroring::mirror) struct FlapTracker {
+    histories: BTreeMap<IpAddr, MoveHistory>,
 }
 
-impl Moves {
+impl FlapTracker {
     /// Records a MAC change, given as `[old, new]`. Returns `true` if this starts a new backoff,
-    /// with a duration taken from `wait`. A backoff only delays changes in excess of `BURST`.
+    /// with a duration taken from `backoff`. A backoff only delays changes in excess of `BURST`.
     pub(in crate::mirroring::mirror) fn record_move(
         &mut self,
         ip: IpAddr,
         macs: [Mac; 2],
-        wait: Retry,
+        backoff: Retry,
         now: Millis,
     ) -> bool {
         let [old_mac, new_mac] = macs;
-        let new = || Mover {
+        let empty_history = || MoveHistory {
             macs,
             moves: 0,
             minute_start: now,
             moves_this_minute: 0,
             last_move_at: now,
-            rate_used_until: now,
+            bucket_empty_at: now,
             backoffs: 0,
-            until: now,
+            backoff_until: now,
             preferred_mac: new_mac,
             time_by_mac: Vec::new(),
         };
-        let mover = self.movers.entry(ip).or_insert_with(new);
-        if mover.is_steady(now) {
-            *mover = new();
-        } else if now.since(mover.minute_start) >= STEADY_MS {
-            mover.minute_start = now;
-            mover.moves_this_minute = 0;
-            for (_, ms) in &mut mover.time_by_mac {
+        let history = self.histories.entry(ip).or_insert_with(empty_history);
+        if history.is_steady(now) {
+            *history = empty_history();
+        } else if now.since(history.minute_start) >= STEADY_MS {
+            history.minute_start = now;
+            history.moves_this_minute = 0;
+            for (_, ms) in &mut history.time_by_mac {
                 *ms /= 2;
             }
         }
 
-        mover.add_time(old_mac, now.since(mover.last_move_at));
-        mover.macs = macs;
-        mover.last_move_at = now;
-        let used = mover.rate_used_until.since(now).min(BURST * SETTLED_MS);
-        mover.rate_used_until = now.after(used + SETTLED_MS);
-        mover.moves = mover.moves.saturating_add(1);
-        mover.moves_this_minute = mover.moves_this_minute.saturating_add(1);
-        if now < mover.until || (mover.backoffs == 0 && mover.moves_this_minute <= FREE_MOVES) {
+        history.add_time(old_mac, now.since(history.last_move_at));
+        history.macs = macs;
+        history.last_move_at = now;
+        let bucket_level_ms = history.bucket_empty_at.since(now).min(BURST * SETTLED_MS);
+        history.bucket_empty_at = now.after(bucket_level_ms + SETTLED_MS);
+        history.moves = history.moves.saturating_add(1);
+        history.moves_this_minute = history.moves_this_minute.saturating_add(1);
+
+        let is_tolerated = history.backoffs == 0 && history.moves_this_minute <= TOLERATED_MOVES;
+        if now < history.backoff_until || is_tolerated {
             return false;
         }
 
-        mover.backoffs = mover.backoffs.saturating_add(1);
-        mover.until = now.after(wait.pause(mover.backoffs, 0));
-        mover.preferred_mac = mover.longest_held_mac().unwrap_or(new_mac);
+        history.backoffs = history.backoffs.saturating_add(1);
+        let no_jitter = 0;
+        history.backoff_until = now.after(backoff.pause(history.backoffs, no_jitter));
+        history.preferred_mac = history.longest_held_mac().unwrap_or(new_mac);
         true
     }
 
@@ -122,7 +128,7 @@ impl Moves {
         ip: IpAddr,
         now: Millis,
     ) -> Option<Millis> {
-        let until = self.movers.get(&ip)?.until;
+        let until = self.histories.get(&ip)?.backoff_until;
         if now < until { Some(until) } else { None }
     }
 
@@ -133,37 +139,42 @@ impl Moves {
         mac: Mac,
         now: Millis,
     ) -> Option<Millis> {
-        let mover = self.movers.get(&ip)?;
-        let until = mover.until.min(mover.last_move_at.after(SETTLED_MS));
-        let is_too_fast = mover.rate_used_until.since(mover.last_move_at) > BURST * SETTLED_MS;
-        if is_too_fast && now < until && mac != mover.preferred_mac {
+        let history = self.histories.get(&ip)?;
+        let until = history
+            .backoff_until
+            .min(history.last_move_at.after(SETTLED_MS));
+        let is_too_fast = history.bucket_empty_at.since(history.last_move_at) > BURST * SETTLED_MS;
+        if is_too_fast && now < until && mac != history.preferred_mac {
             Some(until)
         } else {
             None
         }
     }
 
-    /// Returns the neighbours that exceeded `FREE_MOVES` changes in a minute and are not yet steady
-    /// again.
-    pub(in crate::mirroring::mirror) fn moving(&self, now: Millis) -> impl Iterator<Item = Moving> {
-        self.movers
+    /// Returns the neighbours that exceeded `TOLERATED_MOVES` changes in a minute and are not yet
+    /// steady again.
+    pub(in crate::mirroring::mirror) fn flapping_neighbours(
+        &self,
+        now: Millis,
+    ) -> impl Iterator<Item = FlappingNeighbour> {
+        self.histories
             .iter()
-            .filter(move |(_, mover)| mover.backoffs > 0 && !mover.is_steady(now))
-            .map(|(ip, mover)| Moving {
+            .filter(move |(_, history)| history.backoffs > 0 && !history.is_steady(now))
+            .map(|(ip, history)| FlappingNeighbour {
                 ip: *ip,
-                macs: mover.macs,
-                moves: mover.moves,
+                macs: history.macs,
+                moves: history.moves,
             })
     }
 
-    /// Forgets the neighbours whose MAC has not changed for `STEADY_MS`, and whose back-off has
+    /// Forgets the neighbours whose MAC has not changed for `STEADY_MS`, and whose backoff has
     /// ended.
     pub(in crate::mirroring::mirror) fn purge(&mut self, now: Millis) {
-        self.movers.retain(|_, mover| !mover.is_steady(now));
+        self.histories.retain(|_, history| !history.is_steady(now));
     }
 }
 
-impl Mover {
+impl MoveHistory {
     /// Adds `ms` to the total time that the source has held `mac`.
     fn add_time(&mut self, mac: Mac, ms: u64) {
         if let Some((_, sum)) = self.time_by_mac.iter_mut().find(|(known, _)| *known == mac) {
@@ -187,7 +198,7 @@ impl Mover {
     }
 
     const fn is_steady(&self, now: Millis) -> bool {
-        now.since(self.last_move_at) >= STEADY_MS && now.0 >= self.until.0
+        now.since(self.last_move_at) >= STEADY_MS && now.0 >= self.backoff_until.0
     }
 }
 
@@ -208,14 +219,15 @@ mod tests {
     const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
     const MACS: [Mac; 2] = [Mac([2, 0, 0, 0, 0, 1]), Mac([2, 0, 0, 0, 0, 2])];
 
-    /// Changes the MAC every `every_ms` for ten minutes. Returns the start of each back-off, in
+    /// Changes the MAC every `every_ms` for ten minutes. Returns the start of each backoff, in
     /// seconds.
-    fn backoffs(every_ms: u64) -> Vec<u64> {
-        let mut moves = Moves::default();
+    fn backoff_starts(every_ms: u64) -> Vec<u64> {
+        let mut tracker = FlapTracker::default();
+        let backoff = Settings::default().moving;
         let mut now = Millis(0);
         let mut starts = Vec::new();
         while now.0 < 600_000 {
-            if moves.record_move(IP, MACS, Settings::default().moving, now) {
+            if tracker.record_move(IP, MACS, backoff, now) {
                 starts.push(now.0 / 1_000);
             }
             now = now.after(every_ms);
@@ -225,28 +237,29 @@ mod tests {
 
     #[test]
     fn backoff_grows_while_mac_keeps_flapping() {
-        let starts = backoffs(100);
+        let starts = backoff_starts(100);
         assert_eq!(starts[..5], [0, 10, 30, 70, 130]);
         assert_eq!(starts.len(), 12);
     }
 
     #[test]
     fn occasional_moves_do_not_trigger_backoff() {
-        assert_eq!(backoffs(20_000), Vec::<u64>::new());
-        assert_eq!(backoffs(61_000), Vec::<u64>::new());
+        assert_eq!(backoff_starts(20_000), Vec::<u64>::new());
+        assert_eq!(backoff_starts(61_000), Vec::<u64>::new());
     }
 
     #[test]
     fn state_resets_after_one_steady_minute() {
-        let mut moves = Moves::default();
+        let mut tracker = FlapTracker::default();
+        let backoff = Settings::default().moving;
         for at in 0..10 {
-            moves.record_move(IP, MACS, Settings::default().moving, Millis(at));
+            tracker.record_move(IP, MACS, backoff, Millis(at));
         }
-        assert_eq!(moves.moving(Millis(10)).count(), 1);
+        assert_eq!(tracker.flapping_neighbours(Millis(10)).count(), 1);
         let later = Millis(60_010);
-        assert_eq!(moves.moving(later).count(), 0);
-        assert!(!moves.record_move(IP, MACS, Settings::default().moving, later));
-        moves.purge(later.after(60_000));
-        assert!(moves.movers.is_empty());
+        assert_eq!(tracker.flapping_neighbours(later).count(), 0);
+        assert!(!tracker.record_move(IP, MACS, backoff, later));
+        tracker.purge(later.after(60_000));
+        assert!(tracker.histories.is_empty());
     }
 }

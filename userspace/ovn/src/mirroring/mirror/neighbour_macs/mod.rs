@@ -3,30 +3,33 @@
 //! The source's row is not reliable enough for this. OVN's meter can drop announcements, and the
 //! source ignores them unless it already has a row. The source also learns from frames that
 //! followers would never see without steering.
+//!
+//! Such frames are called *stray*, and only take effect if the old MAC no longer answers a probe.
+//! The `states` module describes the state machine.
 
 mod flaps;
 mod states;
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-pub use flaps::{Moving, NextHopMoved};
+pub use flaps::{FlappingNeighbour, NextHopMoved};
 pub(crate) use states::{MacEvent, Stray};
 
 use self::{
-    flaps::Moves,
-    states::{LATE_WRITE_MS, REPLY_MS, State},
+    flaps::FlapTracker,
+    states::{LATE_WRITE_MS, REPLY_WINDOW_MS, State},
 };
-use crate::{base::time::Millis, ids::Mac, mirroring::writer::Wakes};
+use crate::{base::time::Millis, ids::Mac, mirroring::writer::TimerQueue};
 
 /// How long a busy ovn-controller may take to write a rejected MAC to the source's row.
-const KEPT_MS: u64 = 30_000;
+const KEPT_LIFETIME_MS: u64 = 30_000;
 /// Probe interval while the followers and the source use different MACs.
-const SPLIT_MS: u64 = 150_000;
+const SPLIT_PROBE_INTERVAL_MS: u64 = 150_000;
 /// How often a probe is requested again while its result is outstanding.
-const REQUEST_MS: u64 = 1_000;
+const PROBE_RETRY_MS: u64 = 1_000;
 /// Maximum number of addresses pinned to their old MAC. Beyond this, stray frames take effect
 /// immediately.
-const MAX_KEPT: usize = 4_096;
+const MAX_PINNED: usize = 4_096;
 
 /// MAC state for all neighbours on one bridge.
 #[derive(Clone, Debug, Default)]
@@ -34,11 +37,12 @@ pub(super) struct NeighbourMacs {
     /// Each neighbour's state and when it was entered. `Following` is not stored.
     states: BTreeMap<IpAddr, (State, Millis)>,
     /// The MAC that followers use for addresses where the source's row may hold a rejected MAC.
-    pub(super) kept: BTreeMap<IpAddr, Mac>,
-    pub(super) timers: Wakes<IpAddr>,
+    pub(super) pinned_macs: BTreeMap<IpAddr, Mac>,
+    /// When each neighbour is next due to be probed.
+    pub(super) timers: TimerQueue<IpAddr>,
     /// When a follower last resolved a known neighbour on demand.
     requested_at: BTreeMap<IpAddr, Millis>,
-    pub(super) flaps: Moves,
+    pub(super) flaps: FlapTracker,
 }
 
 impl NeighbourMacs {
@@ -62,39 +66,41 @@ impl NeighbourMacs {
             .get(&ip)
             .copied()
             .unwrap_or((State::Following, now));
+
+        // A reply is stray if it answers a request that a follower only sent because of steering.
+        // If no more MACs can be pinned, stray frames are accepted without a probe.
         let is_requested = self
             .requested_at
             .get(&ip)
-            .is_some_and(|at| now.since(*at) < REPLY_MS);
-        let has_room = self.kept.len() < MAX_KEPT || self.kept.contains_key(&ip);
+            .is_some_and(|at| now.since(*at) < REPLY_WINDOW_MS);
+        let can_pin = self.pinned_macs.len() < MAX_PINNED || self.pinned_macs.contains_key(&ip);
         let event = match event {
-            MacEvent::Reply(mac) if is_requested && has_room => MacEvent::Stray(mac, Stray::Reply),
-            MacEvent::Stray(mac, _) if !has_room => MacEvent::Claim(mac),
+            MacEvent::Reply(mac) if is_requested && can_pin => MacEvent::Stray(mac, Stray::Reply),
+            MacEvent::Stray(mac, _) if !can_pin => MacEvent::Claim(mac),
             event => event,
         };
 
-        let Some(next) = state
-            .follower_mac()
-            .or(row_mac)
-            .and_then(|mac| state.next(event, mac, now.since(since)))
+        let current_mac = state.follower_mac().or(row_mac);
+        let Some(next) = current_mac.and_then(|mac| state.next(event, mac, now.since(since)))
         else {
             return false;
         };
 
+        // Update the probe timer, the pinned MAC and the stored state.
         match (state, next) {
             (State::Probing { .. }, State::Probing { .. }) => {}
             (_, State::Probing { .. }) => self.timers.schedule(ip, now),
             (_, State::Split { .. }) => {
                 self.timers.cancel(ip);
-                self.timers.schedule(ip, now.after(SPLIT_MS));
+                self.timers.schedule(ip, now.after(SPLIT_PROBE_INTERVAL_MS));
             }
             _ => self.timers.cancel(ip),
         }
         match next {
             State::Probing { old, .. } | State::Kept { old, .. } | State::Split { old, .. } => {
-                self.kept.insert(ip, old)
+                self.pinned_macs.insert(ip, old)
             }
-            _ => self.kept.remove(&ip),
+            _ => self.pinned_macs.remove(&ip),
         };
         match next {
             State::Following => self.states.remove(&ip),
@@ -107,7 +113,7 @@ impl NeighbourMacs {
     pub(super) fn request_probe(&mut self, ip: IpAddr, now: Millis) -> Option<Mac> {
         let mac = self.probed_mac(ip)?;
         self.timers.cancel(ip);
-        self.timers.schedule(ip, now.after(REQUEST_MS));
+        self.timers.schedule(ip, now.after(PROBE_RETRY_MS));
         Some(mac)
     }
 
@@ -134,6 +140,7 @@ impl NeighbourMacs {
     /// Returns when the followers' MAC was set by a frame.
     pub(super) fn decided_at(&self, ip: IpAddr) -> Option<Millis> {
         let (state, since) = self.states.get(&ip)?;
+        // `source_mac` is `None` while a probe is pending, in which case nothing is decided yet.
         state.source_mac().map(|_| *since)
     }
 
@@ -158,12 +165,12 @@ impl NeighbourMacs {
     /// Returns when rows may change to `mac`, if a probe or flapping is delaying that.
     pub(super) fn delayed_until(&self, ip: IpAddr, mac: Mac, now: Millis) -> Option<Millis> {
         match self.state(ip) {
-            State::Probing { .. } => Some(now.after(REQUEST_MS)),
+            State::Probing { .. } => Some(now.after(PROBE_RETRY_MS)),
             _ => self.flaps.delayed_until(ip, mac, now),
         }
     }
 
-    /// The neighbours whose MAC comes from a frame.
+    /// Returns the neighbours in any state other than `Following`, and when they entered it.
     pub(super) fn claimed(&self) -> impl Iterator<Item = (IpAddr, Millis)> {
         self.states.iter().map(|(ip, (_, since))| (*ip, *since))
     }
@@ -175,13 +182,15 @@ impl NeighbourMacs {
             let (mac, lifetime_ms) = match *state {
                 State::Following | State::Probing { .. } => return true,
                 State::Claimed { mac, .. } => (mac, LATE_WRITE_MS),
-                State::Moved { new, .. } => (new, REPLY_MS),
-                State::Kept { old, .. } | State::Split { old, .. } => (old, KEPT_MS),
+                State::Moved { new, .. } => (new, REPLY_WINDOW_MS),
+                State::Kept { old, .. } | State::Split { old, .. } => (old, KEPT_LIFETIME_MS),
             };
             now.since(*since) < lifetime_ms || !all_rows_have(*ip, mac)
         });
-        self.kept.retain(|ip, _| self.states.contains_key(ip));
-        self.requested_at.retain(|_, at| now.since(*at) < REPLY_MS);
+        self.pinned_macs
+            .retain(|ip, _| self.states.contains_key(ip));
+        self.requested_at
+            .retain(|_, at| now.since(*at) < REPLY_WINDOW_MS);
         self.flaps.purge(now);
     }
 }

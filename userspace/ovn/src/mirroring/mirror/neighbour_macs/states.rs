@@ -1,6 +1,9 @@
 //! The per-neighbour state machine that decides which MAC the source and the followers use when
 //! frames disagree with the stored rows.
 //!
+//! The goal is that every router ends up with the MAC it would have without steering. A *stray*
+//! frame is one that the followers would not have learnt from in that case.
+//!
 //! | state | follower MAC | source MAC |
 //! | --- | --- | --- |
 //! | following | the MAC of the source's row | what OVN writes |
@@ -30,13 +33,15 @@ use crate::ids::Mac;
 const SAME_FRAME_MS: u64 = 80;
 /// Window in which a reply is attributed to a preceding request. Linux delays proxy replies by up
 /// to 800 ms.
-pub(super) const REPLY_MS: u64 = 2_000;
+pub(super) const REPLY_WINDOW_MS: u64 = 2_000;
 /// How long OVN may take to write an earlier frame's MAC to the source's row.
 pub(super) const LATE_WRITE_MS: u64 = 1_000;
 /// Window in which duplicate answers to our probes may follow the first one.
 const DUPLICATE_MS: u64 = 500;
 
 /// A frame that would not affect any follower's row without steering.
+///
+/// Variants are ordered from the weakest to the strongest evidence of a new MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stray {
     /// A reply to a request that a follower sends only because of steering.
@@ -60,6 +65,7 @@ pub(crate) enum MacEvent {
     Claim(Mac),
     /// A unicast reply.
     Reply(Mac),
+    /// A frame that followers would not learn from without steering.
     Stray(Mac, Stray),
     /// A multicast NS that reaches all routers without steering. Whether they learn from it depends
     /// on the OVN version.
@@ -69,6 +75,7 @@ pub(crate) enum MacEvent {
     SourceRowDeleted,
     /// The probed MAC has not answered.
     Unreachable,
+    /// The neighbour's probe timer has fired.
     Timeout,
 }
 
@@ -86,30 +93,21 @@ impl MacEvent {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
+    /// The followers use the MAC in the source's row.
     Following,
-    /// `solicitor` is the sender of a later multicast NS, which OVN may write at once.
-    Claimed {
-        mac: Mac,
-        solicitor: Option<Mac>,
-    },
-    Probing {
-        old: Mac,
-        new: Mac,
-        frame: Stray,
-    },
-    Moved {
-        old: Mac,
-        new: Mac,
-    },
-    Kept {
-        old: Mac,
-        new: Mac,
-        frame: Stray,
-    },
-    Split {
-        old: Mac,
-        new: Mac,
-    },
+    /// A frame has set `mac` for all routers.
+    ///
+    /// `solicitor` is the sender of a later multicast NS, whose MAC OVN may immediately write to
+    /// the source's row.
+    Claimed { mac: Mac, solicitor: Option<Mac> },
+    /// A stray `frame` advertised `new`, and `old` is being probed.
+    Probing { old: Mac, new: Mac, frame: Stray },
+    /// `old` did not answer the probe, so all routers use `new`.
+    Moved { old: Mac, new: Mac },
+    /// All routers keep `old`, and `new` is rejected.
+    Kept { old: Mac, new: Mac, frame: Stray },
+    /// The followers keep `old` while the source uses `new`, as they would without steering.
+    Split { old: Mac, new: Mac },
 }
 
 impl State {
@@ -145,18 +143,20 @@ impl State {
 
         let claimed = |mac| Claimed { mac, solicitor: None };
         let probing = |new, frame| Probing { old: current, new, frame };
-        let answered = |new, frame| match frame {
+        let old_mac_answered = |new, frame| match frame {
             ForSource => Split { old: current, new },
             _ => Kept { old: current, new, frame },
         };
         Some(match (self, event) {
             (Probing { old, new, frame }, event) => match event {
                 Claim(mac) | StrayFrame(mac, ForSource) if mac == old => claimed(old),
-                Reply(mac) | StrayFrame(mac, _) if mac == old => answered(new, frame),
+                Reply(mac) | StrayFrame(mac, _) if mac == old => old_mac_answered(new, frame),
                 // In a graceful handover, the former owner still answers our probe.
                 Claim(mac) | Reply(mac) => Kept { old: mac, new: old, frame: Stray::Reply },
-                StrayFrame(mac, kind) if mac == new && kind <= frame => return None,
+                // Ignore a repeat unless it is stronger evidence than the first frame.
+                StrayFrame(mac, next_frame) if mac == new && next_frame <= frame => return None,
                 StrayFrame(new, frame) => Probing { old, new, frame },
+                // The source learnt from the NS, so it would also do so without steering.
                 SourceRow(mac) if mac == Some(new) && frame == NsForOtherHost => {
                     Probing { old, new, frame: ForSource }
                 }
@@ -164,16 +164,16 @@ impl State {
                 Solicitation(_) | SourceRow(_) | SourceRowDeleted | Timeout => return None,
             },
 
-            (Moved { old, new }, StrayFrame(mac, Stray::Reply)) if mac == old && age < REPLY_MS => {
-                Kept { old, new, frame: Stray::Reply }
-            }
+            // The old MAC answers after its probe has failed.
+            (Moved { old, new }, StrayFrame(mac, Stray::Reply))
+                if mac == old && age < REPLY_WINDOW_MS => Kept { old, new, frame: Stray::Reply },
 
             // One request may get several replies, and eBPF and a packet-in report the same frame.
             (Kept { new, frame: Stray::Reply, .. }, Reply(mac))
             | (Kept { new, .. }, StrayFrame(mac, Stray::Reply))
-                if mac == new && age < REPLY_MS => return None,
-            (Kept { new, frame, .. }, StrayFrame(mac, kind))
-                if mac == new && kind <= frame && age < SAME_FRAME_MS => return None,
+                if mac == new && age < REPLY_WINDOW_MS => return None,
+            (Kept { new, frame, .. }, StrayFrame(mac, next_frame))
+                if mac == new && next_frame <= frame && age < SAME_FRAME_MS => return None,
             (Kept { old, new, frame }, SourceRow(Some(mac))) if mac == new => match frame {
                 NsForOtherHost => Split { old, new },
                 _ if age < LATE_WRITE_MS => return None,
@@ -183,6 +183,7 @@ impl State {
                 _ => probing(new, frame),
             },
 
+            // A split ends when a frame would give all routers the same MAC again.
             (Split { old, .. }, Reply(mac)) if mac == old && age < DUPLICATE_MS => return None,
             (Split { .. }, Claim(mac) | Reply(mac)) => claimed(mac),
             (Split { old, .. }, StrayFrame(mac, ForSource)) if mac == old => claimed(old),
@@ -192,6 +193,7 @@ impl State {
             (Split { new, .. }, Timeout) => probing(new, ForSource),
             (Split { .. }, SourceRowDeleted) => Following,
 
+            // The general rules, for events that no state-specific rule above has matched.
             (_, Claim(mac) | Reply(mac)) if mac != current => claimed(mac),
             (_, StrayFrame(mac, frame)) if mac != current => probing(mac, frame),
             (Following, _) => return None,

@@ -9,30 +9,35 @@ use proptest::prelude::*;
 use self::world::{Step, World};
 use super::{MirrorTo, RowOperation};
 
+const ROUTER_COUNT: usize = 4;
+const ADDRESS_COUNT: usize = 5;
+
+/// Generates one event. The number before each arrow is its relative weight.
 fn step() -> impl Strategy<Value = Step> {
-    let address = 0..5_usize;
-    let router = 0..4_usize;
+    let address = 0..ADDRESS_COUNT;
+    let router = 0..ROUTER_COUNT;
     prop_oneof![
         6 => (address.clone(), 0..3_u8).prop_map(|(address, mac)| Step::Learn { address, mac }),
-        4 => address.clone().prop_map(|address| Step::Touch { address }),
-        2 => address.clone().prop_map(|address| Step::Unlearn { address }),
+        4 => address.clone().prop_map(|address| Step::RefreshSourceRow { address }),
+        2 => address.clone().prop_map(|address| Step::DeleteSourceRow { address }),
         3 => (router.clone(), address.clone(), 0..3_u8, 0..400_000_u32).prop_map(
             |(router, address, mac, age_ms)| Step::ForeignWrite { router, address, mac, age_ms }
         ),
         3 => (router.clone(), address.clone())
-            .prop_map(|(router, address)| Step::Delete { router, address }),
-        2 => router.clone().prop_map(|router| Step::Router { router }),
-        1 => router.prop_map(|router| Step::Designate { router }),
-        1 => address.prop_map(|address| Step::NodeIp { address }),
+            .prop_map(|(router, address)| Step::DeleteFollowerRow { router, address }),
+        2 => router.clone().prop_map(|router| Step::ToggleRouter { router }),
+        1 => router.prop_map(|router| Step::SetSource { router }),
+        1 => address.prop_map(|address| Step::ToggleNodeIp { address }),
         1 => (prop_oneof![Just(MirrorTo::Auto), Just(MirrorTo::All), Just(MirrorTo::Asked)], any::<bool>())
             .prop_map(|(setting, has_packet_ins)| Step::SetMode { setting, has_packet_ins }),
-        4 => (0..4_usize, 0..5_usize).prop_map(|(router, address)| Step::Use { router, address }),
+        4 => (0..ROUTER_COUNT, 0..ADDRESS_COUNT)
+            .prop_map(|(router, address)| Step::ToggleUse { router, address }),
         4 => prop_oneof![0..300_u32, 0..200_000_u32].prop_map(|ms| Step::Advance { ms }),
         8 => (0..8_usize).prop_map(|messages| Step::Read { messages }),
-        2 => Just(Step::Overtake),
+        2 => Just(Step::DeliverOutcomeEarly),
         8 => Just(Step::Send),
-        1 => (0..6_usize).prop_map(|lose| Step::Reconnect { lose }),
-        1 => (0..2_usize).prop_map(|kind| Step::Refuse { kind }),
+        1 => (0..6_usize).prop_map(|lost_messages| Step::Reconnect { lost_messages }),
+        1 => (0..2_usize).prop_map(|kind| Step::FailNextTransaction { kind }),
     ]
 }
 
@@ -40,7 +45,8 @@ fn step() -> impl Strategy<Value = Step> {
 fn step_or_request() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => step(),
-        2 => (0..4_usize, 0..5_usize).prop_map(|(router, address)| Step::Request { router, address }),
+        2 => (0..ROUTER_COUNT, 0..ADDRESS_COUNT)
+            .prop_map(|(router, address)| Step::Request { router, address }),
     ]
 }
 
@@ -56,7 +62,7 @@ fn run_in(mut world: World, steps: &[Step]) -> World {
 }
 
 /// Formats and sorts writes. Omits their reasons, which cannot be recomputed from the rows.
-fn writes(operations: Vec<RowOperation>) -> Vec<String> {
+fn sorted_writes(operations: Vec<RowOperation>) -> Vec<String> {
     let mut writes: Vec<String> = operations
         .into_iter()
         .map(|operation| format!("{} {} {:?}", operation.port, operation.ip, operation.write))
@@ -80,8 +86,8 @@ proptest! {
     ) {
         let mut world = run(&steps, reports_faulty_rows);
         for _ in 0..40 {
-            world.exchange();
-            if world.recomputed().is_empty() && world.mirror.is_idle() {
+            world.run_until_quiet();
+            if world.recomputed_writes().is_empty() && world.mirror.is_idle() {
                 break;
             }
             // A write is delayed, so advance to the next deadline.
@@ -90,10 +96,10 @@ proptest! {
             let wait = deadline.map_or(1, |at| at.since(world.now.at).max(1));
             world.advance(wait);
         }
-        prop_assert_eq!(writes(world.recomputed()), Vec::<String>::new());
+        prop_assert_eq!(sorted_writes(world.recomputed_writes()), Vec::<String>::new());
         let written = world.server.written;
         for _ in 0..3 {
-            world.exchange();
+            world.run_until_quiet();
         }
         prop_assert!(world.mirror.is_idle());
         prop_assert_eq!(world.server.written, written);
@@ -107,10 +113,12 @@ proptest! {
         steps in prop::collection::vec(step(), 1..80),
         limit in 1..3_usize,
     ) {
-        let mut world = run_in(World::with_max_neighbours(Some(limit), true), &steps);
+        let reports_faulty_rows = true;
+        let world = World::with_max_neighbours(Some(limit), reports_faulty_rows);
+        let mut world = run_in(world, &steps);
         for _ in 0..40 {
-            world.exchange();
-            if world.admitted().is_empty() && world.mirror.is_idle() {
+            world.run_until_quiet();
+            if world.admitted_writes().is_empty() && world.mirror.is_idle() {
                 break;
             }
             let deadline = world.mirror.next_deadline();
@@ -118,7 +126,7 @@ proptest! {
             let wait = deadline.map_or(1, |at| at.since(world.now.at).max(1));
             world.advance(wait);
         }
-        prop_assert_eq!(writes(world.admitted()), Vec::<String>::new());
+        prop_assert_eq!(sorted_writes(world.admitted_writes()), Vec::<String>::new());
         prop_assert!(world.mirror.is_idle());
     }
 
@@ -130,7 +138,8 @@ proptest! {
         reports_faulty_rows: bool,
     ) {
         let mut world = run(&steps, reports_faulty_rows);
-        while world.read() {}
+        while world.deliver_message() {}
+        // Outlast the short delays, such as the 5 s between corrections.
         world.advance(6_000);
         world.report_uses();
         let held = world.mirror.held_back(world.now);
@@ -143,9 +152,9 @@ proptest! {
         // use.
         let source = world.members().source.map(|source| source.port);
         planned.retain(|operation| Some(&operation.port) != source.as_ref());
-        let mut recomputed = world.recomputed();
+        let mut recomputed = world.recomputed_writes();
         recomputed.retain(|operation| !held.contains(&(operation.port.clone(), operation.ip)));
-        prop_assert_eq!(writes(planned), writes(recomputed));
+        prop_assert_eq!(sorted_writes(planned), sorted_writes(recomputed));
         prop_assert!(world.mirror.take_batch(world.now).is_none());
     }
 
@@ -153,23 +162,25 @@ proptest! {
     /// before the source's.
     #[test]
     fn follower_rows_never_expire_before_source(
-        touches in prop::collection::vec(1..290_000_u64, 1..30),
+        refresh_intervals in prop::collection::vec(1..290_000_u64, 1..30),
     ) {
-        let mut world = World::new(true);
+        let reports_faulty_rows = true;
+        let mut world = World::new(reports_faulty_rows);
         world.step(Step::Learn { address: 0, mac: 1 });
-        world.exchange();
-        for touch in touches {
-            let end = world.now.at.after(touch);
+        world.run_until_quiet();
+        for interval_ms in refresh_intervals {
+            let end = world.now.at.after(interval_ms);
             while world.now.at < end {
                 let deadline = world.mirror.next_deadline().unwrap_or(end);
                 let wait = deadline.min(end).since(world.now.at).max(1);
                 world.advance(wait);
-                world.sweep();
-                world.exchange();
+                world.delete_expired_rows();
+                world.run_until_quiet();
+                // The source and both followers still have their row.
                 prop_assert_eq!(world.server.rows.len(), 3);
             }
-            world.touch(0);
-            world.exchange();
+            world.refresh_source_row(0);
+            world.run_until_quiet();
         }
     }
 }

@@ -19,7 +19,8 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) enum Notification {
     Row(BindingRow),
-    Gone(Uuid),
+    Deleted(Uuid),
+    /// A transaction's result. On success, holds the indices of the updates that matched no row.
     Outcome(BatchId, Result<Vec<usize>, Failure>),
 }
 
@@ -30,12 +31,12 @@ pub(super) struct Server {
     pub(super) datapaths: BTreeSet<Uuid>,
     pub(super) outbox: VecDeque<Notification>,
     /// If set, the next transaction fails with this error regardless of its contents.
-    pub(super) refuse: Option<FailureKind>,
+    pub(super) next_failure: Option<FailureKind>,
     /// Whether errors identify the offending rows.
     pub(super) reports_faulty_rows: bool,
     /// Rows written by transactions.
     pub(super) written: usize,
-    pub(super) next: u128,
+    pub(super) last_row_number: u128,
 }
 
 impl Server {
@@ -56,8 +57,8 @@ impl Server {
         timestamp: i64,
     ) {
         let uuid = self.find(port, address).unwrap_or_else(|| {
-            self.next += 1;
-            Uuid(uuid::Uuid::from_u128(self.next))
+            self.last_row_number += 1;
+            Uuid(uuid::Uuid::from_u128(self.last_row_number))
         });
         let row = BindingRow {
             uuid,
@@ -74,7 +75,7 @@ impl Server {
 
     pub(super) fn delete(&mut self, uuid: Uuid) {
         if self.rows.remove(&uuid).is_some() {
-            self.outbox.push_back(Notification::Gone(uuid));
+            self.outbox.push_back(Notification::Deleted(uuid));
         }
     }
 
@@ -107,7 +108,7 @@ impl Server {
                 "{operation:?} is in the batch twice"
             );
         }
-        let outcome = match self.refusal(batch) {
+        let outcome = match self.find_failure(batch) {
             Some(failure) => Err(failure),
             None => Ok(self.apply(batch)),
         };
@@ -115,8 +116,8 @@ impl Server {
             .push_back(Notification::Outcome(batch.id, outcome));
     }
 
-    fn refusal(&mut self, batch: &Batch) -> Option<Failure> {
-        if let Some(kind) = self.refuse.take() {
+    fn find_failure(&mut self, batch: &Batch) -> Option<Failure> {
+        if let Some(kind) = self.next_failure.take() {
             return Some(Failure {
                 kind,
                 at_fault: Vec::new(),
@@ -144,6 +145,7 @@ impl Server {
         })
     }
 
+    /// Applies the writes. Returns the indices of the updates that matched no row.
     fn apply(&mut self, batch: &Batch) -> Vec<usize> {
         let mut missed = Vec::new();
         for (position, operation) in batch.operations.iter().enumerate() {

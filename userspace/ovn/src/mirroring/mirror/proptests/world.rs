@@ -21,21 +21,23 @@ use crate::{
     ovsdb::Uuid,
 };
 
+/// Every router's age threshold.
 pub(super) const AGE_MS: i64 = 300_000;
 const START_WALL_MS: i64 = 1_700_000_000_000;
 /// The addresses that steps index into. The first is the next hop, and `fd00::1` appears in two
 /// formats.
 const ADDRESSES: [&str; 5] = ["192.0.2.1", "192.0.2.2", "fd00::1", "FD00:0::1", "fe80::1"];
 
-/// One event of a generated history.
+/// One event of a generated history. `address` indexes `ADDRESSES`, and `router` is a number below
+/// 4.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
-    /// The source learns a neighbour, or a neighbour's new MAC.
+    /// The source learns a neighbour, or a neighbour's new MAC. A `mac` of 0 is invalid.
     Learn { address: usize, mac: u8 },
     /// The source's row is refreshed.
-    Touch { address: usize },
+    RefreshSourceRow { address: usize },
     /// The source's row is deleted.
-    Unlearn { address: usize },
+    DeleteSourceRow { address: usize },
     /// Another client writes a follower's row. A `mac` of 0 means that the MAC is missing.
     ForeignWrite {
         router: usize,
@@ -44,20 +46,20 @@ pub(super) enum Step {
         age_ms: u32,
     },
     /// Another client deletes a follower's row.
-    Delete { router: usize, address: usize },
+    DeleteFollowerRow { router: usize, address: usize },
     /// A router is added, or removed unless it is the source.
-    Router { router: usize },
+    ToggleRouter { router: usize },
     /// Another router becomes the source.
-    Designate { router: usize },
+    SetSource { router: usize },
     /// An address is added to or removed from the node addresses.
-    NodeIp { address: usize },
+    ToggleNodeIp { address: usize },
     /// `--mirror` changes. A history begins with the default.
     SetMode {
         setting: MirrorTo,
         has_packet_ins: bool,
     },
     /// A router starts or stops using a neighbour.
-    Use { router: usize, address: usize },
+    ToggleUse { router: usize, address: usize },
     /// A follower sends a request for a neighbour.
     Request { router: usize, address: usize },
     /// Time passes.
@@ -65,13 +67,13 @@ pub(super) enum Step {
     /// The driver reads some of what the server sends.
     Read { messages: usize },
     /// A transaction's outcome is delivered ahead of its row changes.
-    Overtake,
+    DeliverOutcomeEarly,
     /// The driver sends one transaction.
     Send,
     /// The connection drops and a new snapshot is loaded.
-    Reconnect { lose: usize },
-    /// The next transaction is refused.
-    Refuse { kind: usize },
+    Reconnect { lost_messages: usize },
+    /// The next transaction fails: `kind` 0 is an unavailable server, 1 a constraint violation.
+    FailNextTransaction { kind: usize },
 }
 
 pub(super) struct World {
@@ -81,8 +83,10 @@ pub(super) struct World {
     pub(super) now: Now,
     router_exists: [bool; 4],
     source: usize,
+    /// Indices into `ADDRESSES`.
     node_ips: BTreeSet<usize>,
     mode: Mode,
+    /// The `(external port, neighbour)` pairs that currently carry traffic.
     uses: BTreeSet<(Arc<str>, IpAddr)>,
     /// The driver's cache of the rows it has passed to the mirror.
     cache: BTreeMap<Uuid, BindingRow>,
@@ -104,7 +108,7 @@ fn mac(number: u8) -> Option<Mac> {
     }
 }
 
-fn with_next_hops(addresses: &[&str]) -> Arc<OnLink> {
+fn on_link_with_next_hops(addresses: &[&str]) -> Arc<OnLink> {
     let networks = ["0.0.0.0/0", "::/0"].map(|address| address.parse().unwrap());
     Arc::new(OnLink::new(
         networks,
@@ -153,7 +157,7 @@ impl World {
             world.server.datapaths.insert(datapath(router));
         }
         world.regroup();
-        world.mirror.synced(world.now);
+        world.mirror.on_synced(world.now);
         world
     }
 
@@ -168,7 +172,7 @@ impl World {
         GroupMembers {
             source: self.router_exists[self.source].then(|| member(self.source)),
             followers: routers.map(member).collect(),
-            on_link: with_next_hops(&ADDRESSES[..1]),
+            on_link: on_link_with_next_hops(&ADDRESSES[..1]),
             node_ips: Arc::new(
                 node_ips
                     .map(|address| ADDRESSES[*address].parse().unwrap())
@@ -204,7 +208,7 @@ impl World {
 
     pub(super) fn step(&mut self, step: Step) {
         let source = port(self.source);
-        let wall = self.now.wall_ms;
+        let wall_ms = self.now.wall_ms;
         match step {
             Step::Learn {
                 address,
@@ -217,12 +221,12 @@ impl World {
                         datapath(self.source),
                         ADDRESSES[address],
                         mac,
-                        wall,
+                        wall_ms,
                     );
                 }
             }
-            Step::Touch { address } => self.touch(address),
-            Step::Unlearn { address } => {
+            Step::RefreshSourceRow { address } => self.refresh_source_row(address),
+            Step::DeleteSourceRow { address } => {
                 if let Some(uuid) = self.server.find(&source, ADDRESSES[address]) {
                     self.server.delete(uuid);
                 }
@@ -234,7 +238,7 @@ impl World {
                 age_ms,
             } => {
                 if self.router_exists[router] && router != self.source {
-                    let timestamp = wall - i64::from(age_ms);
+                    let timestamp = wall_ms - i64::from(age_ms);
                     self.server.put(
                         &port(router),
                         datapath(router),
@@ -244,27 +248,27 @@ impl World {
                     );
                 }
             }
-            Step::Delete { router, address } => {
+            Step::DeleteFollowerRow { router, address } => {
                 if router != self.source
                     && let Some(uuid) = self.server.find(&port(router), ADDRESSES[address])
                 {
                     self.server.delete(uuid);
                 }
             }
-            Step::Router { router } => self.toggle(router),
-            Step::Designate { router } => {
+            Step::ToggleRouter { router } => self.toggle_router(router),
+            Step::SetSource { router } => {
                 if self.router_exists[router] {
                     self.source = router;
                     self.regroup();
                 }
             }
-            Step::NodeIp { address } => {
+            Step::ToggleNodeIp { address } => {
                 if !self.node_ips.remove(&address) {
                     self.node_ips.insert(address);
                 }
                 self.regroup();
             }
-            Step::Use { router, address } => {
+            Step::ToggleUse { router, address } => {
                 let pair = (port(router).into(), ADDRESSES[address].parse().unwrap());
                 if !self.uses.remove(&pair) {
                     self.uses.insert(pair);
@@ -281,35 +285,36 @@ impl World {
             }
             Step::Request { router, address } => {
                 let ip = ADDRESSES[address].parse().unwrap();
-                self.mirror.request(&port(router), ip, false, self.now);
+                let is_probe = false;
+                self.mirror.request(&port(router), ip, is_probe, self.now);
             }
             Step::Advance { ms } => self.advance(ms.into()),
             Step::Read { messages } => {
                 for _ in 0..messages {
-                    self.read();
+                    self.deliver_message();
                 }
             }
-            Step::Overtake => {
-                let outcome =
+            Step::DeliverOutcomeEarly => {
+                let is_outcome =
                     |notification: &Notification| matches!(notification, Notification::Outcome(..));
-                let position = self.server.outbox.iter().position(outcome);
+                let position = self.server.outbox.iter().position(is_outcome);
                 if let Some(notification) = position.and_then(|at| self.server.outbox.remove(at)) {
                     self.server.outbox.push_front(notification);
                 }
             }
             Step::Send => {
-                self.send();
+                self.send_batch();
             }
-            Step::Reconnect { lose } => self.reconnect(lose),
-            Step::Refuse { kind } => {
+            Step::Reconnect { lost_messages } => self.reconnect(lost_messages),
+            Step::FailNextTransaction { kind } => {
                 let kinds = [FailureKind::Unavailable, FailureKind::Constraint];
-                self.server.refuse = Some(kinds[kind % 2]);
+                self.server.next_failure = Some(kinds[kind % 2]);
             }
         }
     }
 
     /// Refreshes the source's row, as ovn-controller does when it sees traffic.
-    pub(super) fn touch(&mut self, address: usize) {
+    pub(super) fn refresh_source_row(&mut self, address: usize) {
         let source = port(self.source);
         let Some(uuid) = self.server.find(&source, ADDRESSES[address]) else {
             return;
@@ -324,7 +329,7 @@ impl World {
         );
     }
 
-    fn toggle(&mut self, router: usize) {
+    fn toggle_router(&mut self, router: usize) {
         if router == self.source {
             return;
         }
@@ -332,7 +337,7 @@ impl World {
         if self.router_exists[router] {
             self.server.datapaths.insert(datapath(router));
             // The driver only adds a router to the group after seeing all of its rows.
-            while self.read() {}
+            while self.deliver_message() {}
         } else {
             self.server.delete_router(&port(router), datapath(router));
         }
@@ -340,7 +345,7 @@ impl World {
     }
 
     /// Delivers one message to the mirror. Returns `false` if there was none.
-    pub(super) fn read(&mut self) -> bool {
+    pub(super) fn deliver_message(&mut self) -> bool {
         let Some(notification) = self.server.outbox.pop_front() else {
             return false;
         };
@@ -349,20 +354,20 @@ impl World {
                 self.cache.insert(row.uuid, row.clone());
                 self.mirror.upsert(&row, self.now);
             }
-            Notification::Gone(uuid) => {
+            Notification::Deleted(uuid) => {
                 self.cache.remove(&uuid);
                 self.mirror.remove(uuid, self.now);
             }
-            Notification::Outcome(id, Ok(missed)) => self.mirror.committed(id, &missed, self.now),
+            Notification::Outcome(id, Ok(missed)) => self.mirror.on_commit(id, &missed, self.now),
             Notification::Outcome(id, Err(failure)) => {
-                self.mirror.failed(id, &failure, self.now);
+                self.mirror.on_failure(id, &failure, self.now);
             }
         }
         true
     }
 
     /// Sends the next transaction. Returns whether there was one.
-    pub(super) fn send(&mut self) -> bool {
+    pub(super) fn send_batch(&mut self) -> bool {
         let Some(batch) = self.mirror.take_batch(self.now) else {
             return false;
         };
@@ -370,14 +375,14 @@ impl World {
         true
     }
 
-    /// Reconnects, dropping the last `lose` messages, and then loads a new snapshot.
-    fn reconnect(&mut self, lose: usize) {
-        let keep = self.server.outbox.len().saturating_sub(lose);
-        for _ in 0..keep {
-            self.read();
+    /// Reconnects, dropping the last `lost_messages` messages, and then loads a new snapshot.
+    fn reconnect(&mut self, lost_messages: usize) {
+        let delivered_messages = self.server.outbox.len().saturating_sub(lost_messages);
+        for _ in 0..delivered_messages {
+            self.deliver_message();
         }
         self.server.outbox.clear();
-        self.mirror.disconnected();
+        self.mirror.on_disconnect();
         let gone: Vec<Uuid> = self
             .cache
             .keys()
@@ -394,19 +399,19 @@ impl World {
                 self.mirror.upsert(row, self.now);
             }
         }
-        self.mirror.synced(self.now);
+        self.mirror.on_synced(self.now);
     }
 
     /// Reads notifications and sends transactions until none is left.
-    pub(super) fn exchange(&mut self) {
-        self.server.refuse = None;
+    pub(super) fn run_until_quiet(&mut self) {
+        self.server.next_failure = None;
         self.report_uses();
-        while self.read() || self.send() {}
+        while self.deliver_message() || self.send_batch() {}
     }
 
     /// Returns the writes that a full recomputation would produce. Pairs in use are treated like
     /// next hops.
-    pub(super) fn recomputed(&self) -> Vec<RowOperation> {
+    pub(super) fn recomputed_writes(&self) -> Vec<RowOperation> {
         let recompute_for = |members| {
             recompute(
                 self.server.rows.values(),
@@ -417,7 +422,7 @@ impl World {
         };
         let mut operations = recompute_for(self.members());
         let all_as_next_hops = GroupMembers {
-            on_link: with_next_hops(&ADDRESSES),
+            on_link: on_link_with_next_hops(&ADDRESSES),
             ..self.members()
         };
         for operation in recompute_for(all_as_next_hops) {
@@ -433,6 +438,7 @@ impl World {
         operations
     }
 
+    /// Whether the router is below its row limit. The next hop does not count towards it.
     fn has_room(&self, port: &str) -> bool {
         let rows = self
             .server
@@ -444,14 +450,14 @@ impl World {
     }
 
     /// Returns the recomputed writes for admitted neighbours.
-    pub(super) fn admitted(&self) -> Vec<RowOperation> {
-        let mut operations = self.recomputed();
-        operations.retain(|operation| !self.mirror.is_left_out(operation.ip));
+    pub(super) fn admitted_writes(&self) -> Vec<RowOperation> {
+        let mut operations = self.recomputed_writes();
+        operations.retain(|operation| !self.mirror.is_not_admitted(operation.ip));
         operations
     }
 
     /// Deletes expired rows, as OVN would.
-    pub(super) fn sweep(&mut self) {
+    pub(super) fn delete_expired_rows(&mut self) {
         let is_expired = |row: &&BindingRow| row.timestamp + AGE_MS <= self.now.wall_ms;
         let rows: Vec<Uuid> = self
             .server

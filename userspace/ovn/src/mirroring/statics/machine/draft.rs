@@ -12,8 +12,8 @@ use crate::{
     base::time::Millis,
     mirroring::{
         statics::{
-            Batch, RowOperation, RowWrite, Target, Wanted,
-            keep_or_delete::{Known, Rule, decide, rule, wanted_for},
+            Batch, RowOperation, RowWrite, Target, WantedBinding,
+            keep_or_delete::{Rule, StoredRow, choose_rule, wanted_on_bridge, writes_for_rule},
             known_ports::{Key, Port, PortId},
         },
         writer::{Guard, Urgency},
@@ -23,27 +23,28 @@ use crate::{
 /// A transaction under construction.
 #[derive(Default)]
 struct Draft {
-    limit: usize,
+    max_rows: usize,
     now: Millis,
     operations: Vec<(Key, RowOperation)>,
     /// The number of rows. A replaced row counts once, but takes two operations.
     rows: usize,
     /// The rows that the draft already covers.
     keys: BTreeSet<Key>,
+    /// For each port that gets a new row, the precondition that the port still exists.
     guards: BTreeMap<PortId, Guard>,
 }
 
 impl Draft {
-    fn new(now: Millis, limit: usize) -> Self {
+    fn new(now: Millis, max_rows: usize) -> Self {
         Self {
-            limit: limit.max(1),
+            max_rows: max_rows.max(1),
             now,
             ..Self::default()
         }
     }
 
     fn is_full(&self) -> bool {
-        self.rows >= self.limit
+        self.rows >= self.max_rows
     }
 }
 
@@ -64,6 +65,7 @@ impl StaticBindings {
             return urgent;
         }
 
+        // A rejected transaction is retried in halves to isolate the offending row.
         while let Some(half) = self.writer.pop_half() {
             let mut draft = Draft::new(now, usize::MAX);
             for (key, _) in half {
@@ -114,9 +116,9 @@ impl StaticBindings {
         for key in self.writer.expire(&mut self.counters.errors, now) {
             self.requeue(key);
         }
-        while let Some(key) = self.wakes.pop(now) {
-            match self.held_until(key, now) {
-                Some(until) => self.wakes.schedule(key, until),
+        while let Some(key) = self.retry_timers.pop(now) {
+            match self.backoff_until(key, now) {
+                Some(until) => self.retry_timers.schedule(key, until),
                 None => self.requeue(key),
             }
         }
@@ -142,7 +144,7 @@ impl StaticBindings {
     }
 
     /// The end of a row's backoff, if it was refused or another client keeps changing it.
-    fn held_until(&self, key: Key, now: Millis) -> Option<Millis> {
+    fn backoff_until(&self, key: Key, now: Millis) -> Option<Millis> {
         self.writer
             .refused
             .until(&key, now)
@@ -158,24 +160,20 @@ impl StaticBindings {
         let mut rows = self.table.rows_for(ip);
         for (&id, port) in &self.ports.by_id {
             // Ports and rows are both sorted by port ID, so one pass pairs them.
-            let end = rows.partition_point(|(other, _)| *other <= id);
-            let (port_rows, after) = rows.split_at(end);
-            rows = after;
+            let end = rows.partition_point(|(row_port, _)| *row_port <= id);
+            let (port_rows, later_rows) = rows.split_at(end);
+            rows = later_rows;
             let Some(target) = &port.target else {
                 continue;
             };
             let wanted_binding = *wanted_by_bridge
                 .entry(target.bridge.as_deref())
-                .or_insert_with(|| self.wanted_at(target, ip));
-            let rule = rule(
-                target.treatment,
-                self.mode,
-                wanted_binding,
-                self.wanted.is_some(),
-            );
+                .or_insert_with(|| self.wanted_on_port(target, ip));
+            let nodes_known = self.wanted.is_some();
+            let rule = choose_rule(target.treatment, self.mode, wanted_binding, nodes_known);
             let port_rows = port_rows
                 .iter()
-                .filter(|(other, _)| *other == id)
+                .filter(|(row_port, _)| *row_port == id)
                 .map(|(_, row)| row);
             self.draft_row(Key { port: id, ip }, port, rule, port_rows, draft);
             if draft.is_full() {
@@ -206,7 +204,7 @@ impl StaticBindings {
     pub(super) fn needs_write(&self, key: Key) -> bool {
         self.rule_for(key).is_some_and(|(_, rule)| {
             let rows = self.table.rows_at(key.port, key.ip);
-            !decide(rule, rows).is_empty()
+            !writes_for_rule(rule, rows).is_empty()
         })
     }
 
@@ -216,41 +214,41 @@ impl StaticBindings {
         if !self.may_bind(key.ip) {
             return None;
         }
-        let wanted_binding = self.wanted_at(target, key.ip);
-        let rule = rule(
-            target.treatment,
-            self.mode,
-            wanted_binding,
-            self.wanted.is_some(),
-        );
+        let wanted_binding = self.wanted_on_port(target, key.ip);
+        let nodes_known = self.wanted.is_some();
+        let rule = choose_rule(target.treatment, self.mode, wanted_binding, nodes_known);
         Some((port, rule))
     }
 
     /// Returns the desired state for `ip` on the port's bridge, or `None` if its rows should be
     /// deleted.
-    pub(super) fn wanted_at(&self, target: &Target, ip: IpAddr) -> Option<Wanted> {
-        let known = self.wanted.as_ref().zip(target.bridge.as_ref());
-        wanted_for(known.and_then(|(wanted, bridge)| wanted.get(bridge)), ip)
+    pub(super) fn wanted_on_port(&self, target: &Target, ip: IpAddr) -> Option<WantedBinding> {
+        let bridge = target.bridge.as_ref();
+        let bindings = bridge.and_then(|bridge| self.wanted.as_ref()?.get(bridge));
+        wanted_on_bridge(bindings, ip)
     }
 
+    /// Adds the writes that `rule` requires at `key`, unless that row has a pending write, is in
+    /// backoff or is already in the draft.
     fn draft_row<'a>(
         &self,
         key: Key,
         port: &Port,
         rule: Rule,
-        rows: impl Iterator<Item = &'a Known> + Clone,
+        rows: impl Iterator<Item = &'a StoredRow> + Clone,
         draft: &mut Draft,
     ) {
-        let writes = decide(rule, rows);
+        let writes = writes_for_rule(rule, rows);
         if writes.is_empty()
             || self.writer.is_busy(key, draft.now)
-            || self.held_until(key, draft.now).is_some()
+            || self.backoff_until(key, draft.now).is_some()
             || !draft.keys.insert(key)
         {
             return;
         }
 
         for (write, reason) in writes {
+            // An insert needs a guard, which fails the transaction if the port no longer exists.
             if let RowWrite::Insert { .. } = write {
                 let port_row = port.target.as_ref().and_then(|target| target.port_row);
                 let is_in_backoff = port.backoff_until.is_some_and(|until| draft.now < until);
@@ -266,7 +264,7 @@ impl StaticBindings {
                 });
             }
             let operation = RowOperation::new(&port.name, key.ip, write, reason);
-            if !write.makes_room(reason) {
+            if !write.is_delete_for_replacement(reason) {
                 draft.rows += 1;
             }
             draft.operations.push((key, operation));

@@ -6,7 +6,7 @@ use super::StaticBindings;
 use crate::{
     ids::Mac,
     mirroring::statics::{
-        Owner, Treatment, Wanted, known_ports::Port, static_row::removal_command,
+        Owner, Treatment, WantedBinding, known_ports::Port, static_row::removal_command,
         static_settings::Mode,
     },
     ovsdb::Uuid,
@@ -19,7 +19,7 @@ use crate::{
      ({wanted}); if no program needs it, run `{}`",
     removal_command(*row)
 )]
-pub struct InTheWay {
+pub struct ConflictingRow {
     /// The follower's external port.
     pub port: Arc<str>,
     /// The node's address.
@@ -38,13 +38,13 @@ impl StaticBindings {
     }
 
     /// Returns the foreign rows that prevent a follower from using a node's MAC.
-    pub fn in_the_way(&self) -> impl Iterator<Item = InTheWay> {
-        let has_foreign_rows =
+    pub fn conflicting_rows(&self) -> impl Iterator<Item = ConflictingRow> {
+        let is_follower_with_foreign_rows =
             |port: &Port| port.foreign_rows > 0 && port.treatment() == Some(Treatment::Follower);
         // Foreign rows are rare and the table may hold 250,000 rows, so skip the scan when
         // possible.
-        let needs_scan =
-            self.mode == Mode::Write && self.ports.by_id.values().any(has_foreign_rows);
+        let needs_scan = self.mode == Mode::Write
+            && self.ports.by_id.values().any(is_follower_with_foreign_rows);
         let ips = needs_scan.then(|| self.table.ips()).into_iter().flatten();
         ips.flat_map(move |ip| {
             let foreign = self
@@ -52,16 +52,18 @@ impl StaticBindings {
                 .rows_for(ip)
                 .iter()
                 .filter(|(_, row)| row.owner == Owner::Foreign);
-            foreign.filter_map(move |(port, row)| {
+            foreign.filter_map(move |(port_id, row)| {
                 let port = self
                     .ports
                     .by_id
-                    .get(port)
-                    .filter(|port| has_foreign_rows(port))?;
-                let Wanted::Binding(wanted) = self.wanted_at(port.target.as_ref()?, ip)? else {
+                    .get(port_id)
+                    .filter(|port| is_follower_with_foreign_rows(port))?;
+                let WantedBinding::Binding(wanted) =
+                    self.wanted_on_port(port.target.as_ref()?, ip)?
+                else {
                     return None;
                 };
-                (row.mac != Some(wanted)).then(|| InTheWay {
+                (row.mac != Some(wanted)).then(|| ConflictingRow {
                     port: Arc::clone(&port.name),
                     ip,
                     wanted,

@@ -7,14 +7,14 @@ use std::{
     sync::Arc,
 };
 
-use super::{StaticBindings, Window};
+use super::{BatchingWindow, StaticBindings};
 use crate::{
     base::time::Millis,
     ids::Mac,
     mirroring::{
         statics::{
             Owner, StaticRow, Target, Treatment, WantedBindings,
-            keep_or_delete::{Known, is_applied},
+            keep_or_delete::{StoredRow, is_applied},
             known_ports::{Key, Port, PortId},
             static_settings::Mode,
             wanted::BridgeBindings,
@@ -33,17 +33,18 @@ impl StaticBindings {
     /// duplicates will be inserted.
     pub fn set_targets(&mut self, targets: &[Target], now: Millis) {
         self.targets_known = true;
-        let mut previous: BTreeSet<PortId> = self
+        // Starts with all current targets. Those that are still listed are removed below.
+        let mut dropped_targets: BTreeSet<PortId> = self
             .ports
             .by_id
             .iter()
             .filter(|(_, port)| port.target.is_some())
             .map(|(id, _)| *id)
             .collect();
-        let mut changed = false;
+        let mut has_non_urgent_change = false;
         for target in targets {
             let id = self.ports.intern(&target.port);
-            previous.remove(&id);
+            dropped_targets.remove(&id);
             let Some(port) = self.ports.by_id.get_mut(&id) else {
                 continue;
             };
@@ -56,15 +57,15 @@ impl StaticBindings {
             // The port has changed, so its existing backoffs no longer apply.
             self.contested_rows.forget(|key| key.port == id);
             self.writer.refused.forget(|key| key.port == id);
-            changed |= !self.is_urgent(id);
+            has_non_urgent_change |= !self.is_urgent(id);
             self.update_urgency(id);
         }
 
-        if changed && self.synced {
+        if has_non_urgent_change && self.synced {
             self.changed_ips.append(&mut self.all_ips());
             self.extend_window(now);
         }
-        for id in previous {
+        for id in dropped_targets {
             if let Some(port) = self.ports.by_id.get_mut(&id) {
                 port.target = None;
             }
@@ -126,22 +127,23 @@ impl StaticBindings {
     pub fn upsert(&mut self, row: &StaticRow, now: Millis) {
         let port = self.ports.intern(&row.port);
         let Some(ip) = row.ip else {
+            // The address is unparseable, so the row is only counted.
             self.remove(row.uuid, now);
-            // The port may just have lost its last row.
+            // `remove` forgets an unmanaged port along with its last row, so intern it again.
             let port = self.ports.intern(&row.port);
-            self.unreadable.insert(row.uuid, port);
+            self.unparseable_rows.insert(row.uuid, port);
             self.increment_counts(port, None);
             return;
         };
 
-        let before = self.port_and_owner(row.uuid);
+        let previous_port_and_owner = self.port_and_owner(row.uuid);
         let moved_from = self.table.put(port, ip, row.into());
         let key = Key { port, ip };
         self.increment_counts(port, self.counted_owner(ip, row.owner));
-        if let Some((port, owner)) = before {
+        if let Some((port, owner)) = previous_port_and_owner {
             self.decrement_counts(port, owner);
         }
-        if let Some(previous) = self.unreadable.remove(&row.uuid) {
+        if let Some(previous) = self.unparseable_rows.remove(&row.uuid) {
             self.decrement_counts(previous, None);
         }
 
@@ -162,7 +164,7 @@ impl StaticBindings {
             return;
         }
         let owner = Owner::Earlier;
-        self.table.put(port, ip, Known { uuid, mac, owner });
+        self.table.put(port, ip, StoredRow { uuid, mac, owner });
         self.increment_counts(port, Some(owner));
         self.decrement_counts(port, Some(Owner::Foreign));
         if self.synced {
@@ -173,18 +175,18 @@ impl StaticBindings {
     /// Forgets a deleted `Static_MAC_Binding` row, and schedules an insert if the row is still
     /// needed.
     pub fn remove(&mut self, uuid: Uuid, now: Millis) {
-        if let Some(((_, owner), (port, ip))) =
-            self.port_and_owner(uuid).zip(self.table.remove(uuid))
+        if let Some((_, owner)) = self.port_and_owner(uuid)
+            && let Some((port, ip)) = self.table.remove(uuid)
         {
             self.decrement_counts(port, owner);
             self.on_row_gone(port, ip, now);
-        } else if let Some(port) = self.unreadable.remove(&uuid) {
+        } else if let Some(port) = self.unparseable_rows.remove(&uuid) {
             self.decrement_counts(port, None);
         }
     }
 
     /// Marks the snapshot as complete: all rows are known, and writing starts or resumes.
-    pub fn synced(&mut self, now: Millis) {
+    pub fn on_synced(&mut self, now: Millis) {
         if self.synced {
             return;
         }
@@ -199,9 +201,9 @@ impl StaticBindings {
         }
     }
 
-    /// Stops writing until `synced`, because the northbound connection is lost. Keeps the known
+    /// Stops writing until `on_synced`, because the northbound connection is lost. Keeps the known
     /// rows, and drops the pending writes: all rows are evaluated again after the next snapshot.
-    pub fn disconnected(&mut self) {
+    pub fn on_disconnect(&mut self) {
         self.synced = false;
         self.writer.on_disconnect(&mut self.counters.errors);
         self.window = None;
@@ -222,7 +224,7 @@ impl StaticBindings {
     /// Opens or extends the batching window.
     pub(super) fn extend_window(&mut self, now: Millis) {
         let first = self.window.map_or(now, |window| window.first);
-        self.window = Some(Window { first, last: now });
+        self.window = Some(BatchingWindow { first, last: now });
     }
 
     /// Handles a change to the rows at `key`, scheduling a write if needed. Backs off if another
@@ -235,26 +237,33 @@ impl StaticBindings {
             .writer
             .on_row_update(key, |write| is_applied(&self.table, key, write));
         match origin {
-            Origin::Early => return,
-            Origin::Ours => return self.on_write_observed(key, now),
-            Origin::Others if !self.needs_write(key) => return self.finish_port_cleanup(key.port),
-            Origin::Others => {}
+            Origin::WriteInFlight => return,
+            Origin::OurWrite => return self.on_write_observed(key, now),
+            Origin::OtherClient if !self.needs_write(key) => {
+                return self.finish_port_cleanup(key.port);
+            }
+            Origin::OtherClient => {}
         }
         if self.is_urgent(key.port) {
             self.urgent_ports.insert(key.port);
             return;
         }
 
+        // Another client has changed a row that we manage, so it has to be corrected.
         self.counters.contested += 1;
         if self.contested_rows.len() < MAX_CONTESTED_ROWS || self.contested_rows.has(&key) {
+            let no_jitter = 0;
             // Skip the backoff for the first correction.
-            let pause = |times: u32| match times {
+            let pause = |corrections: u32| match corrections {
                 1 => 0,
-                _ => self.settings.retry.pause(times.saturating_add(1), 0),
+                _ => self
+                    .settings
+                    .retry
+                    .pause(corrections.saturating_add(1), no_jitter),
             };
             let until = self.contested_rows.back_off(key, pause, now);
             if until > now {
-                self.wakes.schedule(key, until);
+                self.retry_timers.schedule(key, until);
                 return;
             }
         }
@@ -294,8 +303,10 @@ impl StaticBindings {
     /// A deleted port also stops being a target, because if it reappears on another chassis, its
     /// rows belong to that agent. Ports that are unmanaged and empty are removed.
     pub(super) fn finish_port_cleanup(&mut self, id: PortId) {
-        let is_empty = |port: &Port| port.our_rows == 0 && port.is_urgent();
-        if self.synced && self.ports.by_id.get(&id).is_some_and(is_empty) && !self.is_port_busy(id)
+        let is_cleaned_up = |port: &Port| port.our_rows == 0 && port.is_urgent();
+        if self.synced
+            && self.ports.by_id.get(&id).is_some_and(is_cleaned_up)
+            && !self.is_port_busy(id)
         {
             self.urgent_ports.remove(&id);
             if let Some(port) = self.ports.by_id.get_mut(&id)

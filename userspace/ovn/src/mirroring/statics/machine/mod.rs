@@ -12,10 +12,10 @@ use std::{
     sync::Arc,
 };
 
-pub use self::in_the_way::InTheWay;
+pub use self::in_the_way::ConflictingRow;
 use super::{
     Owner, Reason, RowWrite, Treatment,
-    keep_or_delete::Known,
+    keep_or_delete::StoredRow,
     known_ports::{Key, Port, PortId, Ports},
     static_settings::{Mode, Settings},
     static_status::Status,
@@ -25,13 +25,13 @@ use super::{
 use crate::{
     base::time::Millis,
     ids::Mac,
-    mirroring::writer::{Holds, Table, Urgency, Wakes, Writer},
+    mirroring::writer::{Backoffs, Table, TimerQueue, Urgency, Writer},
     ovsdb::Uuid,
 };
 
 /// The batching window, defined by the times of the first and last pending change.
 #[derive(Clone, Copy, Debug)]
-struct Window {
+struct BatchingWindow {
     first: Millis,
     last: Millis,
 }
@@ -39,10 +39,12 @@ struct Window {
 /// Keeps the `Static_MAC_Binding` rows on this node's gateway routers in sync with the node IPs.
 ///
 /// ```text
-///  row, target or node IP changes ──▶ gathering (1 s, at most 5 s) ──▶ ready ──▶ one transaction
-///        │ a port leaves or is gone                                      ▲        under way
-///        └──────────▶ urgent, at once ──────▶ one more transaction       └─ refused, not seen ─┘
+/// row, target or node IP changes ──▶ batching window (1 to 5 s) ──▶ ready ──▶ normal transaction
+/// port leaves or is deleted ────────────────────────────────────────────────▶ urgent transaction
 /// ```
+///
+/// A *target* is a router port whose rows the agent manages. One transaction of each kind may be in
+/// flight. Writes that the server rejects, or that the monitor never reports, are queued again.
 ///
 /// The state machine never blocks or reads the clock. After each event, and again at
 /// [`next_deadline`](Self::next_deadline), call [`take_batch`](Self::take_batch) until it returns
@@ -56,25 +58,27 @@ pub struct StaticBindings {
     settings: Settings,
     mode: Mode,
     ports: Ports,
-    table: Table<PortId, Known>,
+    table: Table<PortId, StoredRow>,
     /// Rows on our ports with an unparseable address.
-    unreadable: BTreeMap<Uuid, PortId>,
+    unparseable_rows: BTreeMap<Uuid, PortId>,
     /// The wanted bindings by bridge name; `None` if the nodes are not known.
     wanted: Option<BTreeMap<Arc<str>, BridgeBindings>>,
     /// The addresses whose rows or wanted binding have changed. They move to `ready_ips` when
     /// `window` ends.
     changed_ips: BTreeSet<IpAddr>,
-    window: Option<Window>,
+    window: Option<BatchingWindow>,
     /// Addresses to evaluate on every port for the next transaction.
     ready_ips: BTreeSet<IpAddr>,
     /// Ports from which our rows must be deleted immediately.
     urgent_ports: BTreeSet<PortId>,
     writer: Writer<Key, RowWrite, Reason>,
     /// Rows that other clients keep changing.
-    contested_rows: Holds<Key>,
+    contested_rows: Backoffs<Key>,
     /// The timers for evaluating rows again after their backoff.
-    wakes: Wakes<Key>,
+    retry_timers: TimerQueue<Key>,
+    /// Whether `table` is a complete, current copy of the server's rows.
     synced: bool,
+    /// Whether `set_targets` has been called.
     targets_known: bool,
     pub(super) counters: Counters,
 }
@@ -115,7 +119,7 @@ impl StaticBindings {
         [
             next_batch,
             self.window_end(),
-            self.wakes.next_deadline(),
+            self.retry_timers.next_deadline(),
             self.writer.next_deadline(),
             port_backoffs.min(),
         ]
@@ -126,8 +130,9 @@ impl StaticBindings {
 
     fn window_end(&self) -> Option<Millis> {
         let window = self.window?;
-        let quiet = window.last.after(self.settings.gather_ms);
-        Some(quiet.min(window.first.after(self.settings.most_gather_ms)))
+        let quiet_period_end = window.last.after(self.settings.gather_ms);
+        let latest_end = window.first.after(self.settings.most_gather_ms);
+        Some(quiet_period_end.min(latest_end))
     }
 
     /// Returns whether the rows and targets are loaded and no write is pending. Rows and ports in
@@ -148,6 +153,7 @@ impl StaticBindings {
     /// Returns whether a write to `port` is in flight or has yet to be reported by the OVSDB
     /// monitor.
     fn is_port_busy(&self, port: PortId) -> bool {
+        // Keys sort by port and then address, so 0.0.0.0 gives the lowest key for this port.
         let ip = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
         self.writer
             .first_busy(Key { port, ip })
@@ -158,8 +164,8 @@ impl StaticBindings {
     /// of owner and MAC. If the bridge has no followers, returns every address with a row on any
     /// port.
     #[must_use]
-    pub fn written(&self, bridge: &str) -> BTreeSet<IpAddr> {
-        let on_bridge = |port: &Port| {
+    pub fn fully_bound_addresses(&self, bridge: &str) -> BTreeSet<IpAddr> {
+        let is_follower_on_bridge = |port: &Port| {
             port.target.as_ref().is_some_and(|target| {
                 target.treatment == Treatment::Follower && target.bridge.as_deref() == Some(bridge)
             })
@@ -168,10 +174,10 @@ impl StaticBindings {
             .ports
             .by_id
             .iter()
-            .filter(|(_, port)| on_bridge(port))
+            .filter(|(_, port)| is_follower_on_bridge(port))
             .map(|(id, _)| *id)
             .collect();
-        let has_all = |ip: &IpAddr| {
+        let is_bound_on_all_followers = |ip: &IpAddr| {
             let ports: BTreeSet<PortId> = self
                 .table
                 .rows_for(*ip)
@@ -180,7 +186,7 @@ impl StaticBindings {
                 .collect();
             followers.is_subset(&ports)
         };
-        self.table.ips().filter(has_all).collect()
+        self.table.ips().filter(is_bound_on_all_followers).collect()
     }
 
     /// Searches the `Owner::Ours` rows for `ip` on `bridge` for a MAC other than `mac`.
@@ -215,7 +221,7 @@ impl StaticBindings {
     /// Returns the ports that hold or may receive our rows, for passing to
     /// [`targets()`](super::targets()).
     #[must_use]
-    pub fn remembered(&self) -> BTreeSet<Arc<str>> {
+    pub fn remembered_ports(&self) -> BTreeSet<Arc<str>> {
         self.ports
             .by_id
             .iter()
@@ -248,30 +254,32 @@ impl StaticBindings {
     #[must_use]
     pub fn status(&self, now: Millis) -> Status {
         let mut targets = BTreeMap::new();
-        let mut ours = 0;
-        let mut barred_ports = 0;
+        let mut our_rows = 0;
+        let mut ports_in_backoff = 0;
         for port in self.ports.by_id.values() {
             if let Some(treatment) = port.treatment() {
                 *targets.entry(treatment).or_default() += 1;
-                ours += port.our_rows;
+                our_rows += port.our_rows;
             }
             if port.backoff_until.is_some_and(|until| now < until) {
-                barred_ports += 1;
+                ports_in_backoff += 1;
             }
         }
+        let rows_in_backoff =
+            self.writer.refused.active_count(now) + self.contested_rows.active_count(now);
         Status {
             synced: self.synced,
             nodes_known: self.wanted.is_some(),
             mode: self.mode,
             targets,
             rows: self.table.len(),
-            ours,
-            unreadable: self.unreadable.len(),
-            in_the_way: self.in_the_way().count(),
+            ours: our_rows,
+            unreadable: self.unparseable_rows.len(),
+            in_the_way: self.conflicting_rows().count(),
             waiting: self.has_queued_work(),
             in_flight: self.writer.in_flight().count(),
-            held: self.writer.refused.active_count(now) + self.contested_rows.active_count(now),
-            barred_ports,
+            held: rows_in_backoff,
+            barred_ports: ports_in_backoff,
             counters: self.counters,
         }
     }

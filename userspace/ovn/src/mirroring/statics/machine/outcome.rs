@@ -18,12 +18,12 @@ use crate::{
 
 /// Extra time to wait for the OVSDB monitor per unreported row. If the monitor is merely slow,
 /// reinserting the rows would fail for each of them in turn.
-const UNSEEN_MS_PER_ROW: u64 = 10;
+const REPORT_WAIT_MS_PER_ROW: u64 = 10;
 
 impl StaticBindings {
     /// Records a commit and re-evaluates the rows that the OVSDB monitor has already reported.
     /// `missed` lists the indices of updates and deletions that matched no row.
-    pub fn committed(&mut self, id: BatchId, missed: &[usize], now: Millis) {
+    pub fn on_commit(&mut self, id: BatchId, missed: &[usize], now: Millis) {
         for row in self.writer.missed_rows(id, missed) {
             self.counters.errors.rows_missed += 1;
             // A row that another program has taken over is still there.
@@ -32,14 +32,18 @@ impl StaticBindings {
             }
         }
 
-        let until = |rows: usize| {
+        let report_deadline = |rows: usize| {
             let extra_ms = u64::try_from(rows)
                 .unwrap_or(u64::MAX)
-                .saturating_mul(UNSEEN_MS_PER_ROW);
-            now.after(self.settings.unseen_ms.saturating_add(extra_ms))
+                .saturating_mul(REPORT_WAIT_MS_PER_ROW);
+            let base_wait_ms = self.settings.unseen_ms;
+            now.after(base_wait_ms.saturating_add(extra_ms))
         };
         let is_applied = |key, write: &RowWrite| is_applied(&self.table, key, write);
-        let Some(committed) = self.writer.on_commit(id, missed, now, until, is_applied) else {
+        let Some(committed) = self
+            .writer
+            .on_commit(id, missed, now, report_deadline, is_applied)
+        else {
             return;
         };
 
@@ -57,6 +61,7 @@ impl StaticBindings {
                 port.guard_failures = 0;
             }
         }
+        // These rows need no further report from the monitor.
         for key in committed.settled {
             self.on_write_observed(key, now);
         }
@@ -64,7 +69,7 @@ impl StaticBindings {
 
     /// Schedules a retry for a failed transaction, with backoff for the offending rows or ports. If
     /// it conflicted with a row that we have not seen yet, the OVSDB monitor will deliver that row.
-    pub fn failed(&mut self, id: BatchId, failure: &Failure, now: Millis) {
+    pub fn on_failure(&mut self, id: BatchId, failure: &Failure, now: Millis) {
         if failure.kind == FailureKind::GuardFailed {
             self.back_off_ports(id, &failure.at_fault, now);
         }
@@ -74,7 +79,7 @@ impl StaticBindings {
             return;
         };
         for (key, until) in refused.at_fault {
-            self.wakes.schedule(key, until);
+            self.retry_timers.schedule(key, until);
         }
         for (key, _) in refused.others {
             self.requeue(key);
@@ -100,21 +105,24 @@ impl StaticBindings {
     /// Suspends inserts on the ports whose guard failed in transaction `id`. `positions` indexes
     /// into `Batch::guards`. If there is only one guard, it is assumed to be the culprit.
     fn back_off_ports(&mut self, id: BatchId, positions: &[usize], now: Millis) {
-        let guards: BTreeSet<PortId> = self
+        // A guard checks that a port still exists. Only inserts have guards, one per port in port
+        // order. An insert is the only write that does not refer to an existing row.
+        let guarded_ports: BTreeSet<PortId> = self
             .writer
             .rows(id)
             .iter()
             .filter(|(_, operation)| operation.write.row().is_none())
             .map(|(key, _)| key.port)
             .collect();
-        let has_single_guard = guards.len() == 1;
+        let has_single_guard = guarded_ports.len() == 1;
         let retry = self.settings.retry;
-        for (position, id) in guards.into_iter().enumerate() {
-            if let Some(port) = self.ports.by_id.get_mut(&id)
+        let no_jitter = 0;
+        for (position, port_id) in guarded_ports.into_iter().enumerate() {
+            if let Some(port) = self.ports.by_id.get_mut(&port_id)
                 && (has_single_guard || positions.contains(&position))
             {
                 port.guard_failures = port.guard_failures.saturating_add(1);
-                port.backoff_until = Some(now.after(retry.pause(port.guard_failures, 0)));
+                port.backoff_until = Some(now.after(retry.pause(port.guard_failures, no_jitter)));
             }
         }
     }

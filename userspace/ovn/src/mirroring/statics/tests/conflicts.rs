@@ -4,11 +4,11 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use super::{Harness, MAC_A, MAC_B};
 use crate::{
-    fixtures::{Network, Node as Rows},
+    fixtures::{Network, Node as NodeFixture},
     ids::Mac,
     mirroring::statics::{
-        BridgeBindings, OwnNode, Settings, Strategy, Wanted, WantedBindings, Warning, targets,
-        wanted,
+        BridgeBindings, OwnNode, Settings, Strategy, WantedBinding, WantedBindings, Warning,
+        targets, wanted,
     },
     model::{
         masquerade::Masquerade,
@@ -71,22 +71,27 @@ fn inventory(others: impl IntoIterator<Item = (&'static str, Node)>) -> Inventor
     }
 }
 
-fn plan_on(rows: &Rows, inventory: &Inventory) -> WantedBindings {
+/// The local node with two followers and unmodified networks.
+fn default_fixture() -> NodeFixture {
+    NodeFixture::with_two_followers(|_| {}, [])
+}
+
+fn plan_for_node(fixture: &NodeFixture, inventory: &Inventory) -> WantedBindings {
     let own = OwnNode {
         name: None,
         masquerade: &Masquerade::default(),
     };
     wanted(
         Some(inventory),
-        &local_routers(&rows.rows()),
-        &rows.topology(),
+        &local_routers(&fixture.rows()),
+        &fixture.topology(),
         own,
     )
     .unwrap()
 }
 
 fn plan(inventory: &Inventory) -> (BridgeBindings, BTreeSet<Warning>) {
-    let mut wanted = plan_on(&Rows::with_two_followers(|_| {}, []), inventory);
+    let mut wanted = plan_for_node(&default_fixture(), inventory);
     (wanted.bridges.remove("breth0").unwrap(), wanted.warnings)
 }
 
@@ -95,8 +100,8 @@ fn format_bindings(bindings: &BridgeBindings) -> Vec<String> {
         .bindings
         .iter()
         .map(|(ip, wanted)| match wanted {
-            Wanted::Binding(mac) => format!("{ip} {mac}"),
-            Wanted::Keep => format!("{ip} keep"),
+            WantedBinding::Binding(mac) => format!("{ip} {mac}"),
+            WantedBinding::Keep => format!("{ip} keep"),
         })
         .collect()
 }
@@ -113,13 +118,13 @@ fn only_node_addresses_on_local_subnets_are_bound() {
             ),
         ),
     ]));
-    let wanted = [
+    let expected = [
         "172.18.0.4 02:00:00:00:00:0a",
         "172.18.0.5 02:00:00:00:00:0b",
         "fd00::4 02:00:00:00:00:0a",
     ];
-    assert_eq!(format_bindings(&bindings), wanted);
-    assert_eq!(bindings.rows(), 3);
+    assert_eq!(format_bindings(&bindings), expected);
+    assert_eq!(bindings.row_count(), 3);
     assert_eq!(warnings, BTreeSet::new());
 
     // Addresses without a static row can only reach followers through the mirror.
@@ -130,10 +135,13 @@ fn only_node_addresses_on_local_subnets_are_bound() {
         "fd00::3",
         "fd00::4",
     ];
-    assert_eq!(bindings.not_mirrored(Strategy::Static), ips(&with_rows));
+    assert_eq!(
+        bindings.unmirrored_addresses(Strategy::Static),
+        ips(&with_rows)
+    );
 
     // Without static bindings, only the local node's addresses are excluded.
-    assert_eq!(bindings.not_mirrored(Strategy::Asked), bindings.own);
+    assert_eq!(bindings.unmirrored_addresses(Strategy::Asked), bindings.own);
 }
 
 #[test]
@@ -147,20 +155,20 @@ fn next_hop_is_never_bound_as_node_ip() {
     assert!(message.starts_with("node node-2 has 172.18.0.1, which is a next hop"));
     assert!(
         !bindings
-            .not_mirrored(Strategy::Static)
+            .unmirrored_addresses(Strategy::Static)
             .contains(&ip("172.18.0.1"))
     );
 }
 
 #[test]
 fn impostor_node_cannot_hide_local_next_hops() {
-    let imposter = Node {
+    let impostor = Node {
         chassis: Some("chassis-1".into()),
         ..node(&["172.18.0.9"], Ok(MAC_B))
     };
     let next_hop_claim = node(&["172.18.0.1"], Ok(MAC_B));
     let (bindings, _) = plan(&inventory([
-        ("a-node", imposter),
+        ("a-node", impostor),
         ("node-2", next_hop_claim),
     ]));
     assert!(!bindings.bindings.contains_key(&ip("172.18.0.1")));
@@ -171,21 +179,21 @@ fn rejected_addresses_are_still_mirrored() {
     let add_masquerade_subnet =
         |network: &mut Network| network.addresses.push("169.254.0.1/17".to_owned());
     let refused = ["172.18.0.1", "172.18.0.4", "172.18.255.255", "169.254.0.9"];
-    let wanted = plan_on(
-        &Rows::with_two_followers(add_masquerade_subnet, []),
+    let wanted = plan_for_node(
+        &NodeFixture::with_two_followers(add_masquerade_subnet, []),
         &inventory([
             ("node-2", node(&refused, Ok(MAC_A))),
             ("node-3", node(&["172.18.0.4"], Ok(MAC_B))),
         ]),
     );
     let kinds: BTreeSet<_> = wanted.warnings.iter().map(Warning::kind).collect();
-    let all = ["conflict", "in_masquerade", "next_hop", "unusable"];
-    assert_eq!(kinds, all.into());
+    let expected_kinds = ["conflict", "in_masquerade", "next_hop", "unusable"];
+    assert_eq!(kinds, expected_kinds.into());
     let bindings = &wanted.bridges["breth0"];
-    assert_eq!(bindings.rows(), 0);
+    assert_eq!(bindings.row_count(), 0);
     assert!(
         bindings
-            .not_mirrored(Strategy::Static)
+            .unmirrored_addresses(Strategy::Static)
             .is_disjoint(&ips(&refused))
     );
 }
@@ -193,9 +201,9 @@ fn rejected_addresses_are_still_mirrored() {
 #[test]
 fn single_stack_group_binds_only_its_ip_family() {
     let only_v4 = |network: &mut Network| network.addresses = vec!["172.18.0.3/16".to_owned()];
-    let rows = Rows::with_two_followers(only_v4, []);
+    let fixture = NodeFixture::with_two_followers(only_v4, []);
     let inventory = inventory([("node-2", node(&["172.18.0.4", "fd00::4"], Ok(MAC_A)))]);
-    let wanted = plan_on(&rows, &inventory);
+    let wanted = plan_for_node(&fixture, &inventory);
     assert_eq!(
         format_bindings(&wanted.bridges["breth0"]),
         ["172.18.0.4 02:00:00:00:00:0a"]
@@ -222,18 +230,18 @@ fn node_without_mac_warns_but_does_not_block_others() {
     let without_mac = ips(&["172.18.0.4", "172.18.0.5"]);
     assert!(
         bindings
-            .not_mirrored(Strategy::Static)
+            .unmirrored_addresses(Strategy::Static)
             .is_disjoint(&without_mac)
     );
-    let without_mac = |node: &str, problem| Warning::NodeUntold {
+    let no_mac_warning = |node: &str, problem| Warning::NodeUntold {
         node: node.into(),
         problem,
     };
     assert_eq!(
         warnings,
         BTreeSet::from([
-            without_mac("node-2", missing),
-            without_mac("node-3", unusable)
+            no_mac_warning("node-2", missing),
+            no_mac_warning("node-3", unusable)
         ])
     );
     let kinds: Vec<_> = warnings.iter().map(Warning::kind).collect();
@@ -274,7 +282,7 @@ fn node_without_gateway_is_ordinary_neighbour() {
     assert_eq!(format_bindings(&bindings), Vec::<String>::new());
     assert!(
         !bindings
-            .not_mirrored(Strategy::Static)
+            .unmirrored_addresses(Strategy::Static)
             .contains(&ip("172.18.0.4"))
     );
     assert_eq!(warnings, BTreeSet::new());
@@ -285,8 +293,8 @@ fn masquerade_address_warns_and_is_not_bound() {
     let inside = node(&["169.254.0.9", "172.18.0.4"], Ok(MAC_A));
     let add_masquerade_subnet =
         |network: &mut Network| network.addresses.push("169.254.0.1/17".to_owned());
-    let wanted = plan_on(
-        &Rows::with_two_followers(add_masquerade_subnet, []),
+    let wanted = plan_for_node(
+        &NodeFixture::with_two_followers(add_masquerade_subnet, []),
         &inventory([("node-2", inside)]),
     );
     assert_eq!(
@@ -298,7 +306,7 @@ fn masquerade_address_warns_and_is_not_bound() {
 
 #[test]
 fn missing_or_empty_inventory_means_nodes_are_unknown() {
-    let rows = Rows::with_two_followers(|_| {}, []);
+    let fixture = default_fixture();
     let own = OwnNode {
         name: None,
         masquerade: &Masquerade::default(),
@@ -306,8 +314,8 @@ fn missing_or_empty_inventory_means_nodes_are_unknown() {
     let plan = |inventory: Option<&Inventory>| {
         wanted(
             inventory,
-            &local_routers(&rows.rows()),
-            &rows.topology(),
+            &local_routers(&fixture.rows()),
+            &fixture.topology(),
             own,
         )
     };
@@ -323,30 +331,30 @@ fn unreadable_node_does_not_affect_other_rows() {
         problem: "x".to_owned(),
     };
     broken.problems.push(unreadable);
-    let rows = Rows::with_two_followers(|_| {}, []);
+    let fixture = default_fixture();
     let mut harness = Harness::new(Settings::default());
-    harness.retarget(targets(
-        &local_routers(&rows.rows()),
-        &rows.rows(),
-        &rows.topology(),
+    harness.set_targets(targets(
+        &local_routers(&fixture.rows()),
+        &fixture.rows(),
+        &fixture.topology(),
         &BTreeSet::new(),
     ));
-    harness.machine.synced(harness.now);
+    harness.machine.on_synced(harness.now);
     let departing_node = ("node-3", node(&["172.18.0.5"], Ok(MAC_B)));
     let blue = "rtoe-GR_blue_node-1";
     for (others, expected_mac) in [(vec![departing_node], Some(MAC_B)), (vec![], None)] {
         let others = others.into_iter().chain([("node-2", broken.clone())]);
-        let wanted = plan_on(&rows, &inventory(others));
+        let wanted = plan_for_node(&fixture, &inventory(others));
         assert_eq!(wanted.warnings.first().unwrap().kind(), "node_problem");
         harness.set_wanted(Some(wanted));
-        harness.run(5_000);
+        harness.advance_ms(5_000);
         assert_eq!(harness.mac(blue, "172.18.0.5"), expected_mac);
     }
 }
 
 #[test]
 fn local_node_is_identified_by_chassis_then_name() {
-    let rows = Rows::with_two_followers(|_| {}, []);
+    let fixture = default_fixture();
     let mut without_chassis = inventory([("node-2", node(&["172.18.0.4"], Ok(MAC_B)))]);
     for node in without_chassis.nodes.values_mut() {
         node.chassis = None;
@@ -360,8 +368,8 @@ fn local_node_is_identified_by_chassis_then_name() {
         };
         wanted(
             Some(inventory),
-            &local_routers(&rows.rows()),
-            &rows.topology(),
+            &local_routers(&fixture.rows()),
+            &fixture.topology(),
             own,
         )
         .unwrap()
@@ -388,29 +396,31 @@ fn local_node_is_identified_by_chassis_then_name() {
 
     // The chassis takes precedence over another node's name.
     let with_chassis = inventory([("node-2", node(&["172.18.0.4"], Ok(MAC_B)))]);
-    let chassis = plan(&with_chassis, Some("node-2"));
+    let by_chassis = plan(&with_chassis, Some("node-2"));
     assert_eq!(
-        format_bindings(&chassis.bridges["breth0"]),
+        format_bindings(&by_chassis.bridges["breth0"]),
         ["172.18.0.4 02:00:00:00:00:0b"]
     );
 }
 
-fn uplink_rows() -> Rows {
-    let mut rows = Rows::with_two_followers(|_| {}, []);
-    rows.bridge("brup", "eth1", &[]);
+fn uplink_fixture() -> NodeFixture {
+    let mut fixture = default_fixture();
+    fixture.add_bridge("brup", "eth1", &[]);
     for (name, ofport) in [("amber", 5), ("navy", 6)] {
         let mut network = Network::user_defined(name, ofport).on_uplink("brup");
         network.physical = name.to_owned();
         network.addresses = vec!["10.9.0.3/24".to_owned(), "169.254.0.12/32".to_owned()];
-        rows.network(&network);
-        rows.map(name, "brup");
+        fixture.add_network(&network);
+        fixture.add_bridge_mapping(name, "brup");
     }
-    rows
+    fixture
 }
 
 #[test]
 fn uplink_addresses_come_from_matching_uplink_states() {
     let mut inventory = inventory([("node-2", node(&["172.18.0.4"], Ok(MAC_A)))]);
+    // Only "b" is bound: "a" is the local node, "c" is on another uplink, "d" is on another subnet
+    // and "e" claims the next hop.
     for (object, state) in [
         ("a", uplink("red", "node-1", "brup", "10.9.0.3/24", MAC_A)),
         (
@@ -423,7 +433,7 @@ fn uplink_addresses_come_from_matching_uplink_states() {
     ] {
         inventory.uplinks.insert(object.into(), state);
     }
-    let wanted = plan_on(&uplink_rows(), &inventory);
+    let wanted = plan_for_node(&uplink_fixture(), &inventory);
     assert_eq!(
         format_bindings(&wanted.bridges["brup"]),
         ["10.9.0.4 02:00:00:00:00:0b"]
@@ -441,7 +451,7 @@ fn uplink_addresses_come_from_matching_uplink_states() {
     // The routers' masquerade addresses are not included.
     let with_rows = ips(&["10.9.0.3", "10.9.0.4"]);
     assert_eq!(
-        wanted.bridges["brup"].not_mirrored(Strategy::Static),
+        wanted.bridges["brup"].unmirrored_addresses(Strategy::Static),
         with_rows
     );
 }
@@ -456,6 +466,7 @@ fn unknown_or_ambiguous_uplink_is_skipped() {
             ("b", uplink("blue", "node-1", "brup", "10.9.0.3/24", MAC_A)),
         ],
     ];
+    // `count` is how many of the local node's UplinkStates name the bridge. It has to be one.
     for (count, states) in [0, 0, 2].into_iter().zip(states) {
         let mut inventory = inventory([]);
         inventory.uplinks.extend(
@@ -463,7 +474,7 @@ fn unknown_or_ambiguous_uplink_is_skipped() {
                 .into_iter()
                 .map(|(object, state)| (object.into(), state)),
         );
-        let wanted = plan_on(&uplink_rows(), &inventory);
+        let wanted = plan_for_node(&uplink_fixture(), &inventory);
         assert!(!wanted.bridges.contains_key("brup"));
         let bridge = "brup".into();
         assert_eq!(
@@ -479,52 +490,53 @@ fn bindings_do_not_depend_on_ovs_port_numbers() {
     let with_ofport = |ofport| {
         let mut network = Network::default_network();
         network.ofport = ofport;
-        let mut rows = Rows::new(&[network]);
+        let mut fixture = NodeFixture::new(&[network]);
         let mut blue = Network::user_defined("blue", 3);
         blue.ofport = ofport;
-        rows.network(&blue);
-        rows
+        fixture.add_network(&blue);
+        fixture
     };
     let running = with_ofport(2);
     let restarting = with_ofport(-1);
     assert!(restarting.topology().groups.is_empty());
     assert_eq!(
-        format_bindings(&plan_on(&running, &inventory).bridges["breth0"]),
-        format_bindings(&plan_on(&restarting, &inventory).bridges["breth0"])
+        format_bindings(&plan_for_node(&running, &inventory).bridges["breth0"]),
+        format_bindings(&plan_for_node(&restarting, &inventory).bridges["breth0"])
     );
 }
 
 #[test]
 fn old_binding_is_kept_until_new_one_is_valid() {
-    let rows = Rows::with_two_followers(|_| {}, []);
+    let fixture = default_fixture();
     let targets = targets(
-        &local_routers(&rows.rows()),
-        &rows.rows(),
-        &rows.topology(),
+        &local_routers(&fixture.rows()),
+        &fixture.rows(),
+        &fixture.topology(),
         &BTreeSet::new(),
     );
     let mut harness = Harness::new(Settings::default());
-    harness.retarget(targets);
-    harness.machine.synced(harness.now);
+    harness.set_targets(targets);
+    harness.machine.on_synced(harness.now);
     let blue = "rtoe-GR_blue_node-1";
     let unusable = || Err(Problem::UnusableMac(Mac::BROADCAST));
-    for (mac, rival, wanted) in [
+    // node-2 reports `mac`. If there is a `rival_mac`, node-3 claims the same address with it.
+    for (mac, rival_mac, expected_mac) in [
         (Ok(MAC_A), None, MAC_A),
         (unusable(), None, MAC_A),
         (Ok(MAC_B), Some(Ok(MAC_A)), MAC_A),
         (Ok(MAC_B), Some(unusable()), MAC_A),
         (Ok(MAC_B), None, MAC_B),
     ] {
-        let others = [("node-2", Some(mac)), ("node-3", rival)];
+        let others = [("node-2", Some(mac)), ("node-3", rival_mac)];
         let others = others
             .into_iter()
             .filter_map(|(name, mac)| Some((name, mac?)));
         let inventory = inventory(others.map(|(name, mac)| (name, node(&["172.18.0.4"], mac))));
-        harness.set_wanted(Some(plan_on(&rows, &inventory)));
-        harness.run(5_000);
-        assert_eq!(harness.mac(blue, "172.18.0.4"), Some(wanted));
+        harness.set_wanted(Some(plan_for_node(&fixture, &inventory)));
+        harness.advance_ms(5_000);
+        assert_eq!(harness.mac(blue, "172.18.0.4"), Some(expected_mac));
     }
-    harness.set_wanted(Some(plan_on(&rows, &inventory([]))));
-    harness.run(5_000);
+    harness.set_wanted(Some(plan_for_node(&fixture, &inventory([]))));
+    harness.advance_ms(5_000);
     assert_eq!(harness.mac(blue, "172.18.0.4"), None);
 }

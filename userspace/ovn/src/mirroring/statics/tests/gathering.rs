@@ -22,18 +22,16 @@ fn new_node_is_written_in_one_transaction_after_one_second() {
         harness.machine.next_deadline(),
         Some(harness.now.after(1_000))
     );
-    harness.run(999);
+    harness.advance_ms(999);
     assert_eq!(harness.server.transactions, 0);
-    harness.run(1);
-    assert_eq!(
-        (harness.server.transactions, harness.server.written),
-        (1, 4)
-    );
+    harness.advance_ms(1);
+    assert_eq!(harness.server.transactions, 1);
+    assert_eq!(harness.server.rows_written, 4);
     for port in ["rtoe-GR_blue", "rtoe-GR_green"] {
         assert_eq!(harness.mac(port, OTHER_IP), Some(MAC_B));
         assert_eq!(harness.mac(port, "fd00::5"), Some(MAC_B));
     }
-    harness.run(100_000);
+    harness.advance_ms(100_000);
     assert_eq!(harness.server.transactions, 1);
     assert!(harness.machine.is_idle() && harness.recomputed_writes().is_empty());
 }
@@ -46,9 +44,9 @@ fn flapping_within_window_causes_no_writes() {
         let mut harness = Harness::settled(settled.clone());
         for wanted in [other, settled, other, settled] {
             harness.set_wanted(Some(wanted.clone()));
-            harness.run(300);
+            harness.advance_ms(300);
         }
-        harness.run(10_000);
+        harness.advance_ms(10_000);
         assert_eq!(harness.server.transactions, 0);
         assert!(harness.machine.is_idle());
     }
@@ -61,7 +59,7 @@ fn constant_flapping_is_written_every_five_seconds() {
     for _ in 0..20 {
         for wanted in [&with_node, &wanted_bindings([]), &with_node] {
             harness.set_wanted(Some(wanted.clone()));
-            harness.run(500);
+            harness.advance_ms(500);
         }
     }
     // Thirty seconds have passed, which allows at most six five-second windows.
@@ -82,9 +80,9 @@ fn change_during_transaction_waits_for_next_window() {
     harness.now = harness.now.after(500);
     assert!(harness.take_batch().is_none());
     harness.server.transact(&batch);
-    harness.exchange();
+    harness.run_until_quiet();
     assert_eq!(harness.mac("rtoe-GR_blue", NODE_IP), Some(MAC_B));
-    harness.run(1_000);
+    harness.advance_ms(1_000);
     assert_eq!(harness.mac("rtoe-GR_blue", NODE_IP), Some(MAC_A));
     assert_eq!(harness.server.transactions, 2);
 }
@@ -108,7 +106,7 @@ fn correct_rows_are_not_rewritten_on_startup() {
     }
     machine.set_targets(&harness.targets, harness.now);
     machine.set_wanted(harness.wanted.as_ref(), harness.now);
-    machine.synced(harness.now);
+    machine.on_synced(harness.now);
     harness.now = harness.now.after(60_000);
     assert!(machine.take_batch(harness.now).is_none());
     assert!(machine.is_idle());
@@ -123,7 +121,7 @@ fn nothing_is_written_until_targets_and_rows_are_loaded() {
     machine.set_wanted(Some(&wanted_bindings([binding(NODE_IP, MAC_A)])), Millis(0));
     assert_eq!(machine.next_deadline(), None);
     assert!(machine.take_batch(Millis(60_000)).is_none());
-    machine.synced(Millis(60_000));
+    machine.on_synced(Millis(60_000));
     assert!(machine.take_batch(Millis(120_000)).is_none());
     let targets = [target("rtoe-GR_blue", Treatment::Follower)];
     machine.set_targets(&targets, Millis(120_000));
@@ -137,13 +135,13 @@ fn large_change_is_sent_in_sequential_chunks() {
         chunk_rows: 7,
         ..Settings::default()
     });
-    harness.retarget(vec![
+    harness.set_targets(vec![
         target("rtoe-GR_blue", Treatment::Follower),
         target("rtoe-GR_green", Treatment::Follower),
     ]);
     let ips = (1..=10_u8).map(|host| binding(&format!("172.18.7.{host}"), MAC_A));
     harness.set_wanted(Some(wanted_bindings(ips)));
-    harness.machine.synced(harness.now);
+    harness.machine.on_synced(harness.now);
     harness.now = harness.now.after(1_000);
     let first = harness.take_batch().unwrap();
     assert_eq!(first.operations.len(), 7);
@@ -153,11 +151,9 @@ fn large_change_is_sent_in_sequential_chunks() {
         "the first chunk is still in flight"
     );
     harness.server.transact(&first);
-    harness.exchange();
-    assert_eq!(
-        (harness.server.transactions, harness.server.written),
-        (3, 20)
-    );
+    harness.run_until_quiet();
+    assert_eq!(harness.server.transactions, 3);
+    assert_eq!(harness.server.rows_written, 20);
     assert!(harness.machine.is_idle() && harness.recomputed_writes().is_empty());
 }
 
@@ -168,30 +164,29 @@ fn new_follower_is_filled_without_touching_others() {
         binding(OTHER_IP, MAC_B),
     ]));
     harness.set_treatment("rtoe-GR_red", Treatment::Follower);
-    harness.run(1_000);
-    assert_eq!(
-        (harness.server.transactions, harness.server.written),
-        (1, 2)
-    );
+    harness.advance_ms(1_000);
+    assert_eq!(harness.server.transactions, 1);
+    assert_eq!(harness.server.rows_written, 2);
     assert_eq!(harness.mac("rtoe-GR_red", OTHER_IP), Some(MAC_B));
 }
 
 #[test]
 fn withdraw_deletes_immediately_and_retain_only_corrects() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
+    // A row for a masquerade address, which no mode may delete.
     harness
         .server
-        .put("rtoe-GR_blue", "169.254.0.4", Some(MAC_A), true);
+        .put_ours("rtoe-GR_blue", "169.254.0.4", MAC_A);
     harness.set_mode(Mode::Retain);
     harness.set_wanted(Some(wanted_bindings([
         binding(NODE_IP, MAC_B),
         binding(OTHER_IP, MAC_B),
     ])));
-    harness.run(1_000);
+    harness.advance_ms(1_000);
     assert_eq!(harness.mac("rtoe-GR_blue", NODE_IP), Some(MAC_B));
     assert_eq!(harness.mac("rtoe-GR_blue", OTHER_IP), None);
     harness.set_mode(Mode::Withdraw);
-    harness.run(0);
+    harness.advance_ms(0);
     let remaining: Vec<_> = harness
         .server
         .rows
@@ -201,6 +196,6 @@ fn withdraw_deletes_immediately_and_retain_only_corrects() {
     assert_eq!(remaining, ["169.254.0.4"]);
     assert_eq!(harness.machine.counters.writes.withdrawn, 2);
     harness.set_mode(Mode::Write);
-    harness.run(1_000);
+    harness.advance_ms(1_000);
     assert_eq!(harness.mac("rtoe-GR_green", OTHER_IP), Some(MAC_B));
 }

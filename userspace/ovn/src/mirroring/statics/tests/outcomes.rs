@@ -20,20 +20,22 @@ fn unseen_duplicate_does_not_block_other_rows() {
     for reports_faulty_rows in [true, false] {
         let mut harness = Harness::settled(wanted_bindings([]));
         harness.server.reports_faulty_rows = reports_faulty_rows;
-        let row = harness.server.put(BLUE, NODE_IP, Some(MAC_B), true);
+        let row = harness.server.put_ours(BLUE, NODE_IP, MAC_B);
+        // Withhold the notification, so that the state machine does not know about the row.
         let notification = harness.server.outbox.pop_back().unwrap();
         harness.set_wanted(Some(wanted_bindings([
             binding(NODE_IP, MAC_A),
             binding(OTHER_IP, MAC_A),
         ])));
-        harness.run(1_000);
+        harness.advance_ms(1_000);
         assert_eq!(harness.mac(GREEN, NODE_IP), Some(MAC_A));
         assert_eq!(harness.mac(BLUE, OTHER_IP), Some(MAC_A));
         assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_B));
-        assert_eq!(harness.machine.status(harness.now).held, 1);
+        let rows_in_backoff = harness.machine.status(harness.now).held;
+        assert_eq!(rows_in_backoff, 1);
         // Once the monitor reports the row, it is corrected as usual.
         harness.server.outbox.push_back(notification);
-        harness.run(1_000);
+        harness.advance_ms(1_000);
         assert!(!harness.server.rows.contains_key(&row));
         assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_A));
     }
@@ -42,10 +44,10 @@ fn unseen_duplicate_does_not_block_other_rows() {
 #[test]
 fn repeatedly_rejected_row_backs_off() {
     let mut harness = Harness::settled(wanted_bindings([]));
-    harness.server.put(BLUE, NODE_IP, Some(MAC_B), true);
+    harness.server.put_ours(BLUE, NODE_IP, MAC_B);
     harness.server.outbox.clear();
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
-    harness.run(600_000);
+    harness.advance_ms(600_000);
     let refused = harness.machine.counters.errors.duplicate_index;
     assert!((8..=12).contains(&refused), "{refused}");
     assert_eq!(harness.mac(GREEN, NODE_IP), Some(MAC_A));
@@ -61,36 +63,34 @@ fn deleted_port_is_skipped_until_it_reappears() {
             binding(NODE_IP, MAC_A),
             binding(OTHER_IP, MAC_A),
         ])));
-        harness.run(1_500);
+        harness.advance_ms(1_500);
         assert_eq!(harness.mac(GREEN, NODE_IP), Some(MAC_A));
         assert_eq!(harness.mac(GREEN, OTHER_IP), Some(MAC_A));
         assert_eq!(harness.mac(BLUE, NODE_IP), None);
-        assert_eq!(harness.machine.status(harness.now).barred_ports, 1);
+        let ports_in_backoff = harness.machine.status(harness.now).barred_ports;
+        assert_eq!(ports_in_backoff, 1);
         // Recreate the port with the same name and a new UUID.
         let mut targets = harness.targets.clone();
         targets[0].port_row = Some(uuid(77));
-        harness.retarget(targets);
-        harness.run(1_000);
+        harness.set_targets(targets);
+        harness.advance_ms(1_000);
         assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_A));
-        assert_eq!(harness.machine.status(harness.now).barred_ports, 0);
+        let ports_in_backoff = harness.machine.status(harness.now).barred_ports;
+        assert_eq!(ports_in_backoff, 0);
     }
 }
 
 #[test]
 fn whole_batch_is_retried_if_server_is_unavailable() {
     let mut harness = Harness::settled(wanted_bindings([]));
-    harness.server.refuse = Some(FailureKind::Unavailable);
+    harness.server.next_failure = Some(FailureKind::Unavailable);
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
-    harness.run(1_999);
-    assert_eq!(
-        (harness.server.transactions, harness.server.written),
-        (1, 0)
-    );
-    harness.run(1);
-    assert_eq!(
-        (harness.server.transactions, harness.server.written),
-        (2, 2)
-    );
+    harness.advance_ms(1_999);
+    assert_eq!(harness.server.transactions, 1);
+    assert_eq!(harness.server.rows_written, 0);
+    harness.advance_ms(1);
+    assert_eq!(harness.server.transactions, 2);
+    assert_eq!(harness.server.rows_written, 2);
     assert_eq!(harness.machine.counters.errors.unavailable, 1);
 }
 
@@ -100,7 +100,7 @@ fn row_deleted_before_update_is_reinserted() {
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_B)])));
     let row = harness.server.find(BLUE, NODE_IP).unwrap();
     harness.server.rows.remove(&row);
-    harness.run(3_000);
+    harness.advance_ms(3_000);
     assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_B));
     assert_eq!(harness.mac(GREEN, NODE_IP), Some(MAC_B));
     assert_eq!(harness.machine.counters.errors.rows_missed, 1);
@@ -113,9 +113,10 @@ fn early_commit_reply_does_not_duplicate_writes() {
     harness.now = harness.now.after(1_000);
     let batch = harness.take_batch().unwrap();
     harness.server.transact(&batch);
+    // Deliver the outcome ahead of the row changes.
     let outcome = harness.server.outbox.pop_back().unwrap();
     harness.server.outbox.push_front(outcome);
-    assert!(harness.read());
+    assert!(harness.deliver_next());
     harness.set_wanted(Some(wanted_bindings([
         binding(NODE_IP, MAC_A),
         binding(OTHER_IP, MAC_A),
@@ -125,11 +126,9 @@ fn early_commit_reply_does_not_duplicate_writes() {
         harness.take_batch().is_none(),
         "must wait for the monitor to report the previous transaction"
     );
-    harness.run(0);
-    assert_eq!(
-        (harness.server.transactions, harness.server.written),
-        (2, 4)
-    );
+    harness.advance_ms(0);
+    assert_eq!(harness.server.transactions, 2);
+    assert_eq!(harness.server.rows_written, 4);
 }
 
 #[test]
@@ -145,11 +144,12 @@ fn late_notification_of_own_write_is_not_contention() {
         // The node's MAC changes again before the monitor reports the rows.
         let other = if mac == MAC_A { MAC_B } else { MAC_A };
         harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, other)])));
-        while harness.read() {}
+        while harness.deliver_next() {}
         assert_eq!(harness.machine.counters.contested, 0);
-        assert_eq!(harness.machine.status(harness.now).held, 0);
+        let rows_in_backoff = harness.machine.status(harness.now).held;
+        assert_eq!(rows_in_backoff, 0);
     }
-    harness.run(1_000);
+    harness.advance_ms(1_000);
     assert_eq!(harness.server.transactions, 5, "one transaction per window");
 }
 
@@ -166,9 +166,10 @@ fn unreported_commit_is_retried_after_timeout() {
     harness.server.outbox.clear();
     harness.server.rows.clear();
     harness.server.outbox.push_back(outcome);
-    harness.run(10_019);
+    // The timeout is 10 s, plus 10 ms for each of the two rows.
+    harness.advance_ms(10_019);
     assert_eq!(harness.server.transactions, 1);
-    harness.run(1);
+    harness.advance_ms(1);
     assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_A));
     assert_eq!(harness.machine.counters.errors.unseen, 2);
 }
@@ -180,42 +181,41 @@ fn reconnect_writes_only_missing_rows() {
     harness.now = harness.now.after(1_000);
     let batch = harness.take_batch().unwrap();
     harness.server.transact(&batch);
+    // The transaction's outcome is lost with the connection.
     harness.server.outbox.pop_back();
-    harness.machine.disconnected();
+    harness.machine.on_disconnect();
     assert!(harness.take_batch().is_none());
     assert_eq!(harness.machine.next_deadline(), None);
     harness.set_wanted(Some(wanted_bindings([
         binding(NODE_IP, MAC_A),
         binding(OTHER_IP, MAC_A),
     ])));
-    while harness.read() {}
-    harness.machine.synced(harness.now);
-    harness.run(1_000);
-    assert_eq!(
-        (harness.server.transactions, harness.server.written),
-        (2, 4)
-    );
+    while harness.deliver_next() {}
+    harness.machine.on_synced(harness.now);
+    harness.advance_ms(1_000);
+    assert_eq!(harness.server.transactions, 2);
+    assert_eq!(harness.server.rows_written, 4);
     assert_eq!(harness.machine.counters.errors.unknown_outcome, 1);
 }
 
 #[test]
 fn deduplication_keeps_row_with_correct_mac() {
     let mut harness = Harness::settled(wanted_bindings([binding("fd00::4", MAC_A)]));
-    harness.server.put(BLUE, "FD00:0::4", Some(MAC_B), true);
+    harness.server.put_ours(BLUE, "FD00:0::4", MAC_B);
     let correct_row = harness.server.find(BLUE, "fd00::4").unwrap();
-    harness.run(2_000);
+    harness.advance_ms(2_000);
     assert_eq!(harness.server.find(BLUE, "FD00:0::4"), None);
     assert_eq!(harness.server.find(BLUE, "fd00::4"), Some(correct_row));
 
     // If only the non-canonical row has the correct MAC, it is kept and nothing is inserted.
     let mut harness = Harness::new(Settings::default());
-    harness.retarget(vec![target(BLUE, Treatment::Follower)]);
-    harness.server.put(BLUE, "fd00::4", Some(MAC_B), true);
-    let correct_row = harness.server.put(BLUE, "FD00:0::4", Some(MAC_A), true);
+    harness.set_targets(vec![target(BLUE, Treatment::Follower)]);
+    harness.server.put_ours(BLUE, "fd00::4", MAC_B);
+    let correct_row = harness.server.put_ours(BLUE, "FD00:0::4", MAC_A);
     harness.set_wanted(Some(wanted_bindings([binding("fd00::4", MAC_A)])));
-    while harness.read() {}
-    harness.machine.synced(harness.now);
-    harness.run(2_000);
+    while harness.deliver_next() {}
+    harness.machine.on_synced(harness.now);
+    harness.advance_ms(2_000);
     assert_eq!(
         harness.server.rows.keys().copied().collect::<Vec<_>>(),
         [correct_row]
@@ -226,18 +226,19 @@ fn deduplication_keeps_row_with_correct_mac() {
 fn foreign_row_is_kept_and_reported_if_mac_differs() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
     let server = &mut harness.server;
-    server.put_as(Owner::Foreign, BLUE, NODE_IP, Some(MAC_A), true);
-    let wrong = server.put_as(Owner::Foreign, GREEN, NODE_IP, Some(MAC_B), true);
-    harness.run(2_000);
-    let in_the_way = harness.machine.in_the_way().map(|foreign| foreign.row);
-    assert_eq!(in_the_way.collect::<Vec<_>>(), [wrong]);
+    server.put_as(Owner::Foreign, BLUE, NODE_IP, MAC_A);
+    let wrong = server.put_as(Owner::Foreign, GREEN, NODE_IP, MAC_B);
+    harness.advance_ms(2_000);
+    let conflicting_rows = harness
+        .machine
+        .conflicting_rows()
+        .map(|foreign| foreign.row);
+    assert_eq!(conflicting_rows.collect::<Vec<_>>(), [wrong]);
     assert_eq!(harness.machine.status(harness.now).ours, 0);
     harness.set_mode(Mode::Withdraw);
-    harness.run(2_000);
-    assert_eq!(
-        (harness.server.rows.len(), harness.server.transactions),
-        (2, 0)
-    );
+    harness.advance_ms(2_000);
+    assert_eq!(harness.server.rows.len(), 2);
+    assert_eq!(harness.server.transactions, 0);
     assert!(!harness.machine.may_transact());
 }
 
@@ -246,12 +247,10 @@ fn row_taken_over_during_deletion_stays_tracked() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
     harness.set_mode(Mode::Withdraw);
     let batch = harness.take_batch().unwrap();
-    let row = harness
-        .server
-        .put_as(Owner::Foreign, BLUE, NODE_IP, Some(MAC_A), true);
+    let row = harness.server.put_as(Owner::Foreign, BLUE, NODE_IP, MAC_A);
     harness.server.transact(&batch);
     harness.set_mode(Mode::Write);
-    harness.run(60_000);
+    harness.advance_ms(60_000);
     assert_eq!(harness.machine.owner(row), Some(Owner::Foreign));
     assert_eq!(harness.machine.counters.errors.duplicate_index, 0);
 }
@@ -259,10 +258,8 @@ fn row_taken_over_during_deletion_stays_tracked() {
 #[test]
 fn legacy_row_is_replaced_in_one_transaction() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
-    harness
-        .server
-        .put_as(Owner::Earlier, BLUE, NODE_IP, Some(MAC_A), true);
-    harness.run(2_000);
+    harness.server.put_as(Owner::Earlier, BLUE, NODE_IP, MAC_A);
+    harness.advance_ms(2_000);
     let ours = harness
         .server
         .rows
@@ -275,13 +272,13 @@ fn legacy_row_is_replaced_in_one_transaction() {
 #[test]
 fn row_with_invalid_address_is_kept_and_counted() {
     let mut harness = Harness::settled(wanted_bindings([]));
-    let row = harness.server.put(BLUE, "no address", Some(MAC_A), true);
-    harness.run(10_000);
+    let row = harness.server.put_ours(BLUE, "no address", MAC_A);
+    harness.advance_ms(10_000);
     assert!(harness.server.rows.contains_key(&row));
     assert_eq!(harness.machine.status(harness.now).unreadable, 1);
     assert_eq!(harness.server.transactions, 0);
     harness.server.delete(row);
-    harness.run(0);
+    harness.advance_ms(0);
     assert_eq!(harness.machine.status(harness.now).unreadable, 0);
 }
 
@@ -289,21 +286,21 @@ fn row_with_invalid_address_is_kept_and_counted() {
 fn corrections_to_contested_row_back_off() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
     for _ in 0..300 {
-        harness.server.put(BLUE, NODE_IP, Some(MAC_B), true);
-        harness.run(1_000);
+        harness.server.put_ours(BLUE, NODE_IP, MAC_B);
+        harness.advance_ms(1_000);
     }
     assert!(
         harness.server.transactions < 20,
         "{}",
         harness.server.transactions
     );
-    harness.run(300_000);
+    harness.advance_ms(300_000);
     assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_A));
 }
 
 #[test]
 fn mac_parsing_is_case_insensitive() {
-    let row = |port: &str, ip: &str, mac: &str| {
+    let parse_row = |port: &str, ip: &str, mac: &str| {
         let columns: Vec<std::sync::Arc<str>> = COLUMNS.iter().map(|name| (*name).into()).collect();
         let text = |value: &str| Datum::Scalar(Atom::String(value.into()));
         let overrides = Datum::Scalar(Atom::Boolean(true));
@@ -313,15 +310,21 @@ fn mac_parsing_is_case_insensitive() {
         );
         StaticRow::parse(uuid(1), &row.unwrap())
     };
-    let read = row(BLUE, "FD00::4", "02:00:00:00:00:0A").unwrap();
-    assert_eq!(read, row(BLUE, "fd00:0::4", "02:00:00:00:00:0a").unwrap());
-    assert_eq!((read.mac, read.override_dynamic_mac), (Some(MAC_A), true));
+    let parsed = parse_row(BLUE, "FD00::4", "02:00:00:00:00:0A").unwrap();
     assert_eq!(
-        row(BLUE, "fd00::4/64", "router").map(|parsed| (parsed.ip, parsed.mac)),
+        parsed,
+        parse_row(BLUE, "fd00:0::4", "02:00:00:00:00:0a").unwrap()
+    );
+    assert_eq!(
+        (parsed.mac, parsed.override_dynamic_mac),
+        (Some(MAC_A), true)
+    );
+    assert_eq!(
+        parse_row(BLUE, "fd00::4/64", "router").map(|parsed| (parsed.ip, parsed.mac)),
         Ok((None, None))
     );
     assert_eq!(
-        row("", "fd00::4", "02:00:00:00:00:0a"),
+        parse_row("", "fd00::4", "02:00:00:00:00:0a"),
         Err(RowSkip::NoPort)
     );
 }
@@ -349,14 +352,15 @@ fn duplicate_index_error_identifies_offending_row() {
 #[test]
 fn address_is_reported_written_once_all_followers_have_it() {
     let mut harness = Harness::with_two_followers(wanted_bindings([binding(NODE_IP, MAC_A)]));
-    let written = |harness: &Harness| harness.machine.written("breth0").len();
-    harness.server.put(BLUE, NODE_IP, Some(MAC_A), true);
-    while harness.read() {}
-    assert_eq!(written(&harness), 0);
-    harness.run(10_000);
-    assert_eq!(written(&harness), 1);
-    harness.machine.disconnected();
-    assert_eq!(written(&harness), 1);
+    let fully_bound_count =
+        |harness: &Harness| harness.machine.fully_bound_addresses("breth0").len();
+    harness.server.put_ours(BLUE, NODE_IP, MAC_A);
+    while harness.deliver_next() {}
+    assert_eq!(fully_bound_count(&harness), 0);
+    harness.advance_ms(10_000);
+    assert_eq!(fully_bound_count(&harness), 1);
+    harness.machine.on_disconnect();
+    assert_eq!(fully_bound_count(&harness), 1);
     harness.set_treatment("rtoe-GR_red", Treatment::Follower);
-    assert_eq!(written(&harness), 0);
+    assert_eq!(fully_bound_count(&harness), 0);
 }

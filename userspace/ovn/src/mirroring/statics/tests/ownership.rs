@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::{Harness, MAC_A, MAC_B};
 use crate::{
-    fixtures::{Network, Node as Rows},
+    fixtures::{Network, Node as NodeFixture},
     mirroring::statics::{Mode, OwnNode, Owner, Settings, targets, wanted},
     model::{
         masquerade::Masquerade,
@@ -49,7 +49,8 @@ const ON_UPLINK: Addresses = [
     "192.0.2.7",
 ];
 
-const GATE_ON: &str = "
+/// Expected results for `Mode::Write` once the nodes are known.
+const WRITING: &str = "
     port              | node  no row | former node | masquerade former | unrelated
     follower          | fixed insert | delete      | leave      leave  | delete
     default source    | delete  -    | delete      | leave      leave  | delete
@@ -87,7 +88,7 @@ const RETAINED: &str = "
     other chassis     | leave   -    | leave       | leave      leave  | leave
     rtos-             | leave   -    | leave       | leave      leave  | leave";
 
-/// Expected results when the gate is off, during cleanup, or when there are too many rows. They do
+/// Expected results for `Mode::Withdraw`, as during cleanup or with too many rows. They do
 /// not depend on the inventory.
 const WITHDRAWN: &str = "
     port              | node  no row | former node | masquerade former | unrelated
@@ -101,8 +102,9 @@ const WITHDRAWN: &str = "
     other chassis     | leave   -    | leave       | leave      leave  | leave
     rtos-             | leave   -    | leave       | leave      leave  | leave";
 
-fn rows() -> Rows {
-    let mut rows = Rows::new(&[
+/// The local node. The router "held" lacks an OpenFlow port, and "vlan" cannot be a follower.
+fn node_fixture() -> NodeFixture {
+    let mut node = NodeFixture::new(&[
         Network::default_network(),
         Network::user_defined("blue", 3),
         Network {
@@ -114,15 +116,15 @@ fn rows() -> Rows {
             ..Network::user_defined("vlan", 5)
         },
     ]);
-    rows.bridge("brup", "eth1", &[]);
+    node.add_bridge("brup", "eth1", &[]);
     for (name, ofport) in [("amber", 6), ("navy", 7)] {
         let mut network = Network::user_defined(name, ofport).on_uplink("brup");
         network.physical = name.to_owned();
         network.addresses = vec!["10.9.0.3/24".to_owned()];
-        rows.map(name, "brup");
-        rows.network(&network);
+        node.add_bridge_mapping(name, "brup");
+        node.add_network(&network);
     }
-    rows
+    node
 }
 
 fn inventory() -> Inventory {
@@ -163,7 +165,7 @@ fn inventory() -> Inventory {
 /// Starts with a wrong MAC in every row, and returns a table of what happened to each.
 fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     let masquerade = Masquerade::new(["100.64.0.0/17".parse().unwrap()]);
-    let node = rows();
+    let node = node_fixture();
     let rows = node.rows();
     let topology = node.topology();
     let remembered = BTreeSet::from(["rtoe-GR_former_node-1".into()]);
@@ -178,33 +180,31 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     });
     harness.set_mode(mode);
 
-    let without_row = |column: usize| column == 1;
+    let starts_without_row = |column: usize| column == 1;
     for (_, port, addresses) in PORTS {
         for (column, address) in addresses.iter().enumerate() {
-            if !without_row(column) {
-                harness
-                    .server
-                    .put_as(owner, port, address, Some(MAC_B), true);
+            if !starts_without_row(column) {
+                harness.server.put_as(owner, port, address, MAC_B);
             }
         }
     }
-    while harness.read() {}
+    while harness.deliver_next() {}
     harness.set_wanted(wanted);
-    harness.retarget(targets(
+    harness.set_targets(targets(
         &local_routers(&rows),
         &rows,
         &topology,
         &remembered,
     ));
-    harness.machine.synced(harness.now);
-    harness.run(60_000);
+    harness.machine.on_synced(harness.now);
+    harness.advance_ms(60_000);
     assert!(harness.machine.is_idle());
     assert_eq!(harness.recomputed_writes(), []);
 
     let action_for = |port: &str, address: &str, column: usize| match harness.mac(port, address) {
-        None if without_row(column) => "-",
+        None if starts_without_row(column) => "-",
         None => "delete",
-        Some(MAC_A) if without_row(column) => "insert",
+        Some(MAC_A) if starts_without_row(column) => "insert",
         Some(MAC_A) => "fixed",
         Some(_) => "leave",
     };
@@ -213,13 +213,14 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
         let cells: Vec<&str> = addresses
             .iter()
             .enumerate()
-            .map(|(column, case)| action_for(port, case, column))
+            .map(|(column, address)| action_for(port, address, column))
             .collect();
         table += &format!("{name}: {}\n", cells.join(" "));
     }
     table
 }
 
+/// Converts an expected table to the format that `outcome` returns.
 fn normalise(table: &str) -> String {
     table
         .trim()
@@ -239,7 +240,7 @@ fn own_rows_track_node_and_port_state() {
     let inventory = inventory();
     for owner in [Owner::Ours, Owner::Earlier] {
         let outcome = |mode, inventory| outcome(owner, mode, inventory);
-        assert_eq!(outcome(Mode::Write, Some(&inventory)), normalise(GATE_ON));
+        assert_eq!(outcome(Mode::Write, Some(&inventory)), normalise(WRITING));
         assert_eq!(outcome(Mode::Write, None), normalise(NODES_UNKNOWN));
         assert_eq!(outcome(Mode::Retain, Some(&inventory)), normalise(RETAINED));
         assert_eq!(

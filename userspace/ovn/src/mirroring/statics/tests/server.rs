@@ -17,26 +17,27 @@ use crate::{
 
 /// A message from the server. Messages are queued in the order the events occurred.
 #[derive(Clone, Debug)]
-pub(in crate::mirroring::statics) enum Notification {
+pub(crate) enum Notification {
     Row(StaticRow),
     Gone(Uuid),
+    /// The reply to a transaction. On success, it lists the operations that matched no row.
     Outcome(BatchId, Result<Vec<usize>, Failure>),
 }
 
 #[derive(Debug)]
-pub(in crate::mirroring::statics) struct Server {
+pub(crate) struct Server {
     /// The rows, each with the text of its `ip` column.
-    pub(in crate::mirroring::statics) rows: BTreeMap<Uuid, (StaticRow, String)>,
+    pub(crate) rows: BTreeMap<Uuid, (StaticRow, String)>,
     /// The router ports that exist.
-    pub(in crate::mirroring::statics) ports: BTreeMap<Arc<str>, Uuid>,
-    pub(in crate::mirroring::statics) outbox: VecDeque<Notification>,
+    pub(crate) ports: BTreeMap<Arc<str>, Uuid>,
+    pub(crate) outbox: VecDeque<Notification>,
     /// If set, the next transaction fails with this error.
-    pub(in crate::mirroring::statics) refuse: Option<FailureKind>,
+    pub(crate) next_failure: Option<FailureKind>,
     /// Whether errors report which row or guard is at fault.
-    pub(in crate::mirroring::statics) reports_faulty_rows: bool,
-    pub(in crate::mirroring::statics) transactions: usize,
-    pub(in crate::mirroring::statics) written: usize,
-    next: u128,
+    pub(crate) reports_faulty_rows: bool,
+    pub(crate) transactions: usize,
+    pub(crate) rows_written: usize,
+    last_uuid: u128,
 }
 
 impl Default for Server {
@@ -45,17 +46,18 @@ impl Default for Server {
             rows: BTreeMap::new(),
             ports: BTreeMap::new(),
             outbox: VecDeque::new(),
-            refuse: None,
+            next_failure: None,
             reports_faulty_rows: true,
             transactions: 0,
-            written: 0,
-            next: 1 << 80,
+            rows_written: 0,
+            // Start well above the UUIDs that tests pick themselves.
+            last_uuid: 1 << 80,
         }
     }
 }
 
 impl Server {
-    pub(in crate::mirroring::statics) fn find(&self, port: &str, address: &str) -> Option<Uuid> {
+    pub(crate) fn find(&self, port: &str, address: &str) -> Option<Uuid> {
         self.rows
             .iter()
             .find(|(_, (row, raw_ip))| &*row.port == port && raw_ip == address)
@@ -63,7 +65,7 @@ impl Server {
     }
 
     /// Writes a row. It is marked as foreign if the agent would never write these values.
-    pub(in crate::mirroring::statics) fn put(
+    pub(crate) fn put(
         &mut self,
         port: &str,
         address: &str,
@@ -75,11 +77,22 @@ impl Server {
         } else {
             Owner::Foreign
         };
-        self.put_as(owner, port, address, mac, overrides)
+        self.upsert(owner, port, address, mac, overrides)
+    }
+
+    /// Writes a row as the agent would.
+    pub(crate) fn put_ours(&mut self, port: &str, address: &str, mac: Mac) -> Uuid {
+        self.put_as(Owner::Ours, port, address, mac)
+    }
+
+    /// Writes a row for `owner`, with `override_dynamic_mac` set.
+    pub(crate) fn put_as(&mut self, owner: Owner, port: &str, address: &str, mac: Mac) -> Uuid {
+        let overrides = true;
+        self.upsert(owner, port, address, Some(mac), overrides)
     }
 
     /// Inserts a row with the given owner, or updates the existing row in place.
-    pub(in crate::mirroring::statics) fn put_as(
+    fn upsert(
         &mut self,
         owner: Owner,
         port: &str,
@@ -88,8 +101,8 @@ impl Server {
         overrides: bool,
     ) -> Uuid {
         let uuid = self.find(port, address).unwrap_or_else(|| {
-            self.next += 1;
-            Uuid(uuid::Uuid::from_u128(self.next))
+            self.last_uuid += 1;
+            Uuid(uuid::Uuid::from_u128(self.last_uuid))
         });
         let row = StaticRow {
             uuid,
@@ -104,7 +117,7 @@ impl Server {
         uuid
     }
 
-    pub(in crate::mirroring::statics) fn delete(&mut self, uuid: Uuid) -> bool {
+    pub(crate) fn delete(&mut self, uuid: Uuid) -> bool {
         let found = self.rows.remove(&uuid).is_some();
         if found {
             self.outbox.push_back(Notification::Gone(uuid));
@@ -112,9 +125,9 @@ impl Server {
         found
     }
 
-    pub(in crate::mirroring::statics) fn transact(&mut self, batch: &Batch) {
+    pub(crate) fn transact(&mut self, batch: &Batch) {
         self.transactions += 1;
-        let outcome = match self.refusal(batch) {
+        let outcome = match self.check_for_failure(batch) {
             Some(failure) => Err(failure),
             None => Ok(self.apply(batch)),
         };
@@ -128,9 +141,10 @@ impl Server {
             .is_some_and(|(row, _)| row.owner != Owner::Foreign)
     }
 
-    fn refusal(&mut self, batch: &Batch) -> Option<Failure> {
+    /// Returns why the server would reject `batch`, or `None` if it would commit.
+    fn check_for_failure(&mut self, batch: &Batch) -> Option<Failure> {
         let failure = |kind, at_fault| Some(Failure { kind, at_fault });
-        if let Some(kind) = self.refuse.take() {
+        if let Some(kind) = self.next_failure.take() {
             return failure(kind, Vec::new());
         }
 
@@ -149,28 +163,29 @@ impl Server {
             return failure(FailureKind::GuardFailed, faulty_positions(position));
         }
 
-        let is_deleted = |uuid| {
+        let is_deleted_by_batch = |uuid| {
             let mut writes = batch.operations.iter().map(|operation| operation.write);
             self.is_ours(uuid) && writes.any(|write| write == RowWrite::Delete { uuid })
         };
         let duplicate = batch.operations.iter().position(|operation| {
             let inserts = matches!(operation.write, RowWrite::Insert { .. });
             let found = self.find(&operation.port, &operation.ip.to_string());
-            inserts && found.is_some_and(|uuid| !is_deleted(uuid))
+            inserts && found.is_some_and(|uuid| !is_deleted_by_batch(uuid))
         });
         duplicate
             .and_then(|position| failure(FailureKind::DuplicateIndex, faulty_positions(position)))
     }
 
+    /// Applies `batch`, and returns the indices of the operations that matched no row.
     fn apply(&mut self, batch: &Batch) -> Vec<usize> {
         let mut missed = Vec::new();
         for (position, operation) in batch.operations.iter().enumerate() {
             let port = &operation.port;
-            let found = match operation.write {
+            let matched_row = match operation.write {
                 RowWrite::Insert { mac } => {
                     let guarded = batch.guards.iter().any(|guard| guard.port == *port);
                     assert!(guarded, "{operation:?} has no guard");
-                    self.put(port, &operation.ip.to_string(), Some(mac), true);
+                    self.put_ours(port, &operation.ip.to_string(), mac);
                     true
                 }
                 RowWrite::Update { .. } => {
@@ -179,9 +194,10 @@ impl Server {
                 // Deletions match on our upper-case MAC, so they miss foreign rows.
                 RowWrite::Delete { uuid } => self.is_ours(uuid) && self.delete(uuid),
             };
-            if found {
-                if !operation.write.makes_room(operation.reason) {
-                    self.written += 1;
+            if matched_row {
+                // A replacement is a delete plus an insert, but counts as one row.
+                if !operation.write.is_delete_for_replacement(operation.reason) {
+                    self.rows_written += 1;
                 }
             } else {
                 missed.push(position);

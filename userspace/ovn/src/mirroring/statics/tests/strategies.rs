@@ -3,7 +3,7 @@
 use super::{MAC_A, binding, target, wanted_bindings};
 use crate::{
     fixtures as rows,
-    mirroring::statics::{Treatment, Wanted, northd_version, rows_wanted},
+    mirroring::statics::{Treatment, WantedBinding, northd_version, rows_wanted},
     model::rows::{Rows, Table},
 };
 
@@ -24,7 +24,7 @@ fn northd_version_is_read_from_nb_global() {
 fn row_estimate_covers_followers_and_held_ports() {
     let mut wanted = wanted_bindings([binding("172.18.0.4", MAC_A), binding("fd00::4", MAC_A)]);
     let bindings = &mut wanted.bridges.get_mut("breth0").unwrap().bindings;
-    bindings.insert("172.18.0.5".parse().unwrap(), Wanted::Keep);
+    bindings.insert("172.18.0.5".parse().unwrap(), WantedBinding::Keep);
     let mut elsewhere = target("rtoe-GR_red", Treatment::Follower);
     elsewhere.bridge = Some("brup".into());
     let targets = [
@@ -34,5 +34,6 @@ fn row_estimate_covers_followers_and_held_ports() {
         target("rtoe-GR_node", Treatment::DefaultSource),
         elsewhere,
     ];
+    // Two bound addresses on each of blue, green and held.
     assert_eq!(rows_wanted(&targets, &wanted), 6);
 }

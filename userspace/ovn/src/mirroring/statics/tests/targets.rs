@@ -1,5 +1,5 @@
 //! Tests how router ports are classified into treatments, based on the contents of the OVN and OVS
-//! databases.
+//! databases. A [`Treatment`] says whether a port's static bindings are written, kept or deleted.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,6 +13,7 @@ use crate::{
 };
 
 /// Formats each target as `name bridge treatment`, with the `rtoe-GR_` prefix stripped.
+/// `remembered` lists the ports that the agent managed earlier, which may still have rows.
 fn treatments(rows: &Rows, remembered: &[&str]) -> Vec<String> {
     let remembered: BTreeSet<Arc<str>> = remembered.iter().map(|name| (*name).into()).collect();
     let topology = build(rows, &Incumbents::new());
@@ -51,12 +52,12 @@ fn default_router_is_source_and_others_are_followers() {
 #[test]
 fn uplink_has_its_own_source() {
     let mut node = Node::new(&[]);
-    node.bridge("brup", "eth1", &[]);
+    node.add_bridge("brup", "eth1", &[]);
     for (name, ofport) in [("amber", 5), ("navy", 6)] {
         let mut network = Network::user_defined(name, ofport).on_uplink("brup");
         network.physical = name.to_owned();
-        node.map(name, "brup");
-        node.network(&network);
+        node.add_bridge_mapping(name, "brup");
+        node.add_network(&network);
     }
     assert_eq!(
         treatments(&node.rows(), &[]),
@@ -112,8 +113,9 @@ fn router_with_incomplete_ovs_state_is_held() {
 
     // The patch port is missing.
     let mut unpatched = Node::new(std::slice::from_ref(&default));
-    let localnet = unpatched.localnet("breth0_blue_node-1", "physnet", 0);
-    unpatched.external_side(&blue, "ext_blue_node-1", &[localnet]);
+    let untagged = 0;
+    let localnet = unpatched.add_localnet_port("breth0_blue_node-1", "physnet", untagged);
+    unpatched.add_external_side(&blue, "ext_blue_node-1", &[localnet]);
     assert_eq!(
         treatments(&unpatched.rows(), &[])[0],
         "blue_node-1 breth0 Held"
@@ -121,10 +123,10 @@ fn router_with_incomplete_ovs_state_is_held() {
 
     // The uplink is missing.
     let mut no_uplink = Node::default();
-    no_uplink.map("physnet", "breth0");
-    no_uplink.bridge("breth0", "eth0", &[("bridge-uplink", "eth9")]);
+    no_uplink.add_bridge_mapping("physnet", "breth0");
+    no_uplink.add_bridge("breth0", "eth0", &[("bridge-uplink", "eth9")]);
     for network in two_networks() {
-        no_uplink.network(&network);
+        no_uplink.add_network(&network);
     }
     assert_eq!(
         treatments(&no_uplink.rows(), &[])[0],
@@ -155,18 +157,18 @@ fn router_without_datapath_is_held() {
 #[test]
 fn recreated_router_waits_for_new_datapath() {
     let mut rows = Node::new(&two_networks()).rows();
-    let router_of = |rows: &Rows, name: &str| {
+    let router_uuid = |rows: &Rows, name: &str| {
         let mut routers = rows.routers.iter();
         *routers.find(|(_, row)| &*row.name == name).unwrap().0
     };
-    let blue = router_of(&rows, "GR_blue_node-1");
+    let blue = router_uuid(&rows, "GR_blue_node-1");
     let port = "rtoe-GR_blue_node-1";
-    let datapath = rows
+    let port_binding = rows
         .port_bindings
         .values()
         .find(|binding| &*binding.logical_port == port)
         .unwrap();
-    let datapath = datapath.datapath;
+    let datapath = port_binding.datapath;
     let datapath_for = |router| DatapathBinding {
         router: Some(router),
     };
@@ -209,6 +211,7 @@ fn router_disqualified_by_northbound_config_is_leaving() {
         treatments(&other_vlan.rows(), &[])[0],
         "blue_node-1 breth0 Leaving"
     );
+
     let secondary = Network {
         role: "secondary".to_owned(),
         ..blue.clone()
@@ -218,12 +221,14 @@ fn router_disqualified_by_northbound_config_is_leaving() {
         treatments(&secondary.rows(), &[])[0],
         "blue_node-1 breth0 Leaving"
     );
+
     let mut no_localnet = Node::new(std::slice::from_ref(&default));
-    no_localnet.external_side(&blue, "ext_blue_node-1", &[]);
+    no_localnet.add_external_side(&blue, "ext_blue_node-1", &[]);
     assert_eq!(
         treatments(&no_localnet.rows(), &[])[0],
         "blue_node-1 - Leaving"
     );
+
     let mut no_switch = Node::new(&[default, blue]).rows();
     no_switch
         .switches
@@ -265,8 +270,8 @@ fn remote_router_is_ignored_or_gone_if_remembered() {
 #[test]
 fn port_is_held_if_rows_are_unreadable_or_chassis_is_unknown() {
     let mut unreadable = Node::new(&[]).rows();
-    let bad = rows::row(Table::LogicalRouter, &[("name", rows::number(7))]);
-    unreadable.apply(Table::LogicalRouter, rows::uuid(9), Some(&bad));
+    let numeric_name = rows::row(Table::LogicalRouter, &[("name", rows::number(7))]);
+    unreadable.apply(Table::LogicalRouter, rows::uuid(9), Some(&numeric_name));
     assert_eq!(treatments(&unreadable, &["rtoe-GR_red"]), ["red - Held"]);
     let mut no_chassis = Node::new(&two_networks()).rows();
     no_chassis.open_vswitch.clear();

@@ -9,25 +9,25 @@ use crate::{
     ids::Mac,
     mirroring::statics::{
         Batch, BridgeBindings, Mode, RowOperation, Settings, StaticBindings, Target, Treatment,
-        Wanted, WantedBindings, recompute,
+        WantedBinding, WantedBindings, recompute,
     },
     ovsdb::Uuid,
 };
 
-pub(in crate::mirroring::statics) const MAC_A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
-pub(in crate::mirroring::statics) const MAC_B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
+pub(crate) const MAC_A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
+pub(crate) const MAC_B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
 
-pub(in crate::mirroring::statics) fn uuid(number: u128) -> Uuid {
+pub(crate) fn uuid(number: u128) -> Uuid {
     Uuid(uuid::Uuid::from_u128(number))
 }
 
 /// Derives the UUID of a router port's row from its name.
-pub(in crate::mirroring::statics) fn port_row(port: &str) -> Uuid {
+pub(crate) fn port_row(port: &str) -> Uuid {
     let mix = |sum: u128, byte: u8| (sum * 257 + u128::from(byte)) % (1 << 90);
     uuid((1 << 100) + port.bytes().fold(0, mix))
 }
 
-pub(in crate::mirroring::statics) fn target(port: &str, treatment: Treatment) -> Target {
+pub(crate) fn target(port: &str, treatment: Treatment) -> Target {
     Target {
         port: port.into(),
         port_row: (treatment != Treatment::Gone).then(|| port_row(port)),
@@ -36,13 +36,13 @@ pub(in crate::mirroring::statics) fn target(port: &str, treatment: Treatment) ->
     }
 }
 
-pub(in crate::mirroring::statics) fn binding(ip: &str, mac: Mac) -> (IpAddr, Wanted) {
-    (ip.parse().unwrap(), Wanted::Binding(mac))
+pub(crate) fn binding(ip: &str, mac: Mac) -> (IpAddr, WantedBinding) {
+    (ip.parse().unwrap(), WantedBinding::Binding(mac))
 }
 
 /// Builds the desired bindings for `breth0`.
-pub(in crate::mirroring::statics) fn wanted_bindings(
-    bindings: impl IntoIterator<Item = (IpAddr, Wanted)>,
+pub(crate) fn wanted_bindings(
+    bindings: impl IntoIterator<Item = (IpAddr, WantedBinding)>,
 ) -> WantedBindings {
     let bindings = BridgeBindings {
         bindings: bindings.into_iter().collect(),
@@ -54,18 +54,18 @@ pub(in crate::mirroring::statics) fn wanted_bindings(
     }
 }
 
-pub(in crate::mirroring::statics) struct Harness {
-    pub(in crate::mirroring::statics) machine: StaticBindings,
-    pub(in crate::mirroring::statics) server: Server,
-    pub(in crate::mirroring::statics) now: Millis,
-    pub(in crate::mirroring::statics) settings: Settings,
-    pub(in crate::mirroring::statics) mode: Mode,
-    pub(in crate::mirroring::statics) targets: Vec<Target>,
-    pub(in crate::mirroring::statics) wanted: Option<WantedBindings>,
+pub(crate) struct Harness {
+    pub(crate) machine: StaticBindings,
+    pub(crate) server: Server,
+    pub(crate) now: Millis,
+    pub(crate) settings: Settings,
+    pub(crate) mode: Mode,
+    pub(crate) targets: Vec<Target>,
+    pub(crate) wanted: Option<WantedBindings>,
 }
 
 impl Harness {
-    pub(in crate::mirroring::statics) fn new(settings: Settings) -> Self {
+    pub(crate) fn new(settings: Settings) -> Self {
         Self {
             machine: StaticBindings::new(settings.clone()),
             server: Server::default(),
@@ -78,29 +78,29 @@ impl Harness {
     }
 
     /// Creates a synced harness with two followers and the given bindings.
-    pub(in crate::mirroring::statics) fn with_two_followers(wanted: WantedBindings) -> Self {
+    pub(crate) fn with_two_followers(wanted: WantedBindings) -> Self {
         let mut harness = Self::new(Settings::default());
-        harness.retarget(vec![
+        harness.set_targets(vec![
             target("rtoe-GR_blue", Treatment::Follower),
             target("rtoe-GR_green", Treatment::Follower),
         ]);
         harness.set_wanted(Some(wanted));
-        harness.machine.synced(harness.now);
+        harness.machine.on_synced(harness.now);
         harness
     }
 
     /// Creates a harness with two followers and runs it until all rows are written.
-    pub(in crate::mirroring::statics) fn settled(wanted: WantedBindings) -> Self {
+    pub(crate) fn settled(wanted: WantedBindings) -> Self {
         let mut harness = Self::with_two_followers(wanted);
-        harness.run(10_000);
+        harness.advance_ms(10_000);
         assert_eq!(harness.recomputed_writes(), []);
         harness.server.transactions = 0;
-        harness.server.written = 0;
+        harness.server.rows_written = 0;
         harness
     }
 
     /// Sets the targets, and creates or deletes their ports on the server.
-    pub(in crate::mirroring::statics) fn retarget(&mut self, targets: Vec<Target>) {
+    pub(crate) fn set_targets(&mut self, targets: Vec<Target>) {
         for target in &targets {
             match target.port_row {
                 Some(row) => self.server.ports.insert(Arc::clone(&target.port), row),
@@ -112,49 +112,47 @@ impl Harness {
     }
 
     /// Sets the treatment of one port.
-    pub(in crate::mirroring::statics) fn set_treatment(
-        &mut self,
-        port: &str,
-        treatment: Treatment,
-    ) {
+    pub(crate) fn set_treatment(&mut self, port: &str, treatment: Treatment) {
         let mut targets = self.targets.clone();
         targets.retain(|target| &*target.port != port);
         targets.push(target(port, treatment));
-        self.retarget(targets);
+        self.set_targets(targets);
     }
 
-    pub(in crate::mirroring::statics) fn set_wanted(&mut self, wanted: Option<WantedBindings>) {
+    pub(crate) fn set_wanted(&mut self, wanted: Option<WantedBindings>) {
         self.machine.set_wanted(wanted.as_ref(), self.now);
         self.wanted = wanted;
     }
 
-    pub(in crate::mirroring::statics) fn set_mode(&mut self, mode: Mode) {
+    pub(crate) fn set_mode(&mut self, mode: Mode) {
         self.machine.set_mode(mode, self.now);
         self.mode = mode;
     }
 
     /// Delivers one message to the state machine. Returns `false` if there was none.
-    pub(in crate::mirroring::statics) fn read(&mut self) -> bool {
+    pub(crate) fn deliver_next(&mut self) -> bool {
         let Some(notification) = self.server.outbox.pop_front() else {
             return false;
         };
         match notification {
             Notification::Row(row) => self.machine.upsert(&row, self.now),
             Notification::Gone(uuid) => self.machine.remove(uuid, self.now),
-            Notification::Outcome(id, Ok(missed)) => self.machine.committed(id, &missed, self.now),
-            Notification::Outcome(id, Err(failure)) => self.machine.failed(id, &failure, self.now),
+            Notification::Outcome(id, Ok(missed)) => self.machine.on_commit(id, &missed, self.now),
+            Notification::Outcome(id, Err(failure)) => {
+                self.machine.on_failure(id, &failure, self.now)
+            }
         }
         true
     }
 
-    pub(in crate::mirroring::statics) fn take_batch(&mut self) -> Option<Batch> {
+    pub(crate) fn take_batch(&mut self) -> Option<Batch> {
         self.machine.take_batch(self.now)
     }
 
     /// Reads notifications and sends transactions until none is left.
-    pub(in crate::mirroring::statics) fn exchange(&mut self) {
+    pub(crate) fn run_until_quiet(&mut self) {
         loop {
-            while self.read() {}
+            while self.deliver_next() {}
             let Some(batch) = self.take_batch() else {
                 return;
             };
@@ -162,20 +160,21 @@ impl Harness {
         }
     }
 
-    /// Advances the time by `ms`, and runs the driver at each deadline.
-    pub(in crate::mirroring::statics) fn run(&mut self, ms: u64) {
+    /// Advances the time by `ms`, and runs the state machine at each of its deadlines.
+    pub(crate) fn advance_ms(&mut self, ms: u64) {
         let end = self.now.after(ms);
-        self.exchange();
+        self.run_until_quiet();
         while let Some(next) = self.machine.next_deadline().filter(|next| *next <= end) {
             assert!(next > self.now, "the next deadline must be in the future");
             self.now = next;
-            self.exchange();
+            self.run_until_quiet();
         }
         self.now = end;
     }
 
-    /// Returns the writes that a full recomputation would produce.
-    pub(in crate::mirroring::statics) fn recomputed_writes(&self) -> Vec<RowOperation> {
+    /// Returns the writes that a full recomputation would produce. Empty if the server's rows are
+    /// up to date.
+    pub(crate) fn recomputed_writes(&self) -> Vec<RowOperation> {
         recompute(
             self.server.rows.values().map(|(row, _)| row),
             &self.targets,
@@ -185,7 +184,7 @@ impl Harness {
         )
     }
 
-    pub(in crate::mirroring::statics) fn mac(&self, port: &str, address: &str) -> Option<Mac> {
+    pub(crate) fn mac(&self, port: &str, address: &str) -> Option<Mac> {
         let uuid = self.server.find(port, address)?;
         let (row, _) = &self.server.rows[&uuid];
         row.mac

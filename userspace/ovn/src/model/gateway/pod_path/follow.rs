@@ -35,6 +35,8 @@ impl Northbound {
             return no_route();
         };
         let is_external = |port: &RouterPort| port.name == gateway.external_port;
+
+        // A Service takes the packet, unless its address is one of the router's own.
         let has_destination = |port: &RouterPort| port.has_address(destination);
         if let Some((_, service)) = self.service(destination, &gateway.network)
             && !self.routes.ports_of(gateway_router).any(has_destination)
@@ -42,21 +44,22 @@ impl Northbound {
             return Path::Service(Arc::clone(service));
         }
 
+        // Choose the packet's source address.
         let is_same_family = |ip: &IpAddr| ip.is_ipv4() == destination.is_ipv4();
-        let management = self.management_addresses(&gateway.name);
+        let management_ips = self.management_addresses(&gateway.name);
         // With an egress-gateway bridge, a router has two external ports.
-        let external = format!("{EXTERNAL_PORT_PREFIX}{}", gateway.name);
+        let external_suffix = format!("{EXTERNAL_PORT_PREFIX}{}", gateway.name);
         let internal_addresses = self
             .routes
             .ports_of(gateway_router)
-            .filter(|port| !is_external(port) && !port.name.ends_with(&external))
+            .filter(|port| !is_external(port) && !port.name.ends_with(&external_suffix))
             .flat_map(|port| &port.networks)
             .map(|network| network.address);
         // The management port can stand in for an arbitrary pod, since it is in the node's pod
         // subnet and isn't subject to per-pod policies.
         let Some(source) = pod
             .iter()
-            .chain(management)
+            .chain(management_ips)
             .copied()
             .chain(internal_addresses)
             .find(is_same_family)
@@ -73,9 +76,10 @@ impl Northbound {
             .values()
             .find(is_cluster_router)
             .unwrap_or(gateway_router);
-        let mut previous = source;
+        // An address on the link over which the packet enters `router`.
+        let mut ingress_address = source;
         for _ in 0..MAX_ROUTERS {
-            let inport = self.routes.port_towards(router, previous);
+            let inport = self.routes.port_towards(router, ingress_address);
             let packet = Packet {
                 inport: inport.map(|port| &*port.name),
                 source,
@@ -97,34 +101,39 @@ impl Northbound {
                 };
             }
 
-            let is_gateway = |hop: &IpAddr| {
+            let is_on_gateway_router = |hop: &IpAddr| {
                 self.routes
                     .ports_of(gateway_router)
                     .any(|port| port.has_address(*hop))
             };
-            match (forwarding.subnet, hops.iter().copied().find(is_gateway)) {
-                _ if hops.iter().any(|hop| management.contains(hop)) => return Path::Host,
-                (_, Some(hop)) if router.name != gateway_router.name => {
-                    router = gateway_router;
-                    previous = hop;
-                }
-                (Some(subnet), _) => return Path::Internal(subnet),
-                (None, _) => {
-                    return hops
-                        .first()
-                        .map_or_else(no_route, |hop| Path::OtherNode(*hop));
-                }
+            if hops.iter().any(|hop| management_ips.contains(hop)) {
+                return Path::Host;
             }
+            if let Some(hop) = hops.iter().copied().find(is_on_gateway_router)
+                && router.name != gateway_router.name
+            {
+                router = gateway_router;
+                ingress_address = hop;
+                continue;
+            }
+            if let Some(subnet) = forwarding.subnet {
+                return Path::Internal(subnet);
+            }
+            return hops
+                .first()
+                .map_or_else(no_route, |hop| Path::OtherNode(*hop));
         }
         no_route()
     }
 
+    /// Returns the address that the most specific unconditional SNAT rule gives to `source`.
     fn snat_address(&self, router: &Router, source: IpAddr) -> Option<IpAddr> {
         let rules = self
             .routes
             .snat_of(router)
-            .filter(|rule| !rule.has_match && rule.inside.contains(source));
-        Some(rules.max_by_key(|rule| rule.inside.length)?.outside)
+            .filter(|rule| !rule.has_match && rule.logical_prefix.contains(source));
+        let most_specific = rules.max_by_key(|rule| rule.logical_prefix.length)?;
+        Some(most_specific.external_ip)
     }
 
     /// Returns the management port addresses for a gateway router. Router `GR_SUFFIX` corresponds

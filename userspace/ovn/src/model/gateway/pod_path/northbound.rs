@@ -16,7 +16,7 @@ use crate::{
 const SWITCH_PORT: &str = Table::LogicalSwitchPort.name();
 const LOAD_BALANCER: &str = "Load_Balancer";
 
-/// Tables to read, each with a space-separated list of columns.
+/// Tables to read, each with a space-separated list of columns. Only the first is required.
 const TABLES: [(&str, &str); 9] = [
     (
         routes::ROUTER,
@@ -71,7 +71,8 @@ impl Northbound {
     pub fn request() -> MonitorRequest {
         let tables = TABLES.into_iter().map(|(table, columns)| {
             let mut columns = columns.split(' ');
-            let request = TableRequest::new(table, columns.next());
+            let required_column = columns.next();
+            let request = TableRequest::new(table, required_column);
             columns.fold(request, TableRequest::optional_column)
         });
         tables.fold(MonitorRequest::new(), MonitorRequest::table)
@@ -90,6 +91,7 @@ impl Northbound {
                     .split(' ')
                     .filter_map(|word| word.parse().ok())
                     .collect();
+                // A pod whose namespace starts with `k8s-` is not a management port.
                 if let Some(suffix) = name.strip_prefix("k8s-")
                     && !ids.contains_key("pod")
                 {
@@ -106,6 +108,7 @@ impl Northbound {
                 let service = ids.get("k8s.ovn.org/owner").unwrap_or(&name);
                 let network = ids.get(NETWORK_KEY).filter(|name| &***name != "default");
                 for vip in row.string_map("vips").unwrap_or_default().keys() {
+                    // A VIP is either `IP:PORT` or a bare IP address.
                     let with_port = vip.parse().map(|socket: SocketAddr| socket.ip());
                     if let Ok(ip) = with_port.or_else(|_| vip.parse()) {
                         let services = self.services.entry(ip).or_default();
@@ -148,6 +151,7 @@ impl Pod {
     pub fn name(&self) -> Option<(&str, &str)> {
         let mut parts = self.port.rsplit('_');
         let name = parts.next()?;
-        Some((parts.next()?, name))
+        let namespace = parts.next()?;
+        Some((namespace, name))
     }
 }

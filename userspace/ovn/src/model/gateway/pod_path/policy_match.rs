@@ -29,16 +29,16 @@ impl Packet<'_> {
         self.evaluate(&text, sets, MAX_DEPTH)
     }
 
-    fn evaluate(&self, text: &str, sets: &AddressSets, depth: usize) -> Option<bool> {
+    fn evaluate(&self, text: &str, sets: &AddressSets, depth_left: usize) -> Option<bool> {
         let text = text.trim();
-        let depth = depth.checked_sub(1)?;
+        let depth_left = depth_left.checked_sub(1)?;
         // Three-valued logic: `true || unknown` is true, and `false && unknown` is false.
         for (operator, short_circuit) in [("||", true), ("&&", false)] {
             let operands = operands(text, operator);
             if operands.len() > 1 {
                 let values: Vec<_> = operands
                     .iter()
-                    .map(|operand| self.evaluate(operand, sets, depth))
+                    .map(|operand| self.evaluate(operand, sets, depth_left))
                     .collect();
                 return if values.contains(&Some(short_circuit)) {
                     Some(short_circuit)
@@ -50,13 +50,13 @@ impl Packet<'_> {
             }
         }
         if let Some(negated) = text.strip_prefix('!') {
-            return self.evaluate(negated, sets, depth).map(|value| !value);
+            return self.evaluate(negated, sets, depth_left).map(|value| !value);
         }
         match text
             .strip_prefix('(')
             .and_then(|rest| rest.strip_suffix(')'))
         {
-            Some(inner) => self.evaluate(inner, sets, depth),
+            Some(inner) => self.evaluate(inner, sets, depth_left),
             None => self.evaluate_comparison(text, sets),
         }
     }
@@ -74,6 +74,8 @@ impl Packet<'_> {
                 _ => None,
             };
         };
+
+        // The right-hand side is one value or a set such as `{a, b}`.
         let values = value
             .split([',', ' ', '{', '}'])
             .filter(|value| !value.is_empty());
@@ -85,6 +87,7 @@ impl Packet<'_> {
             _ => None,
         };
         match field.trim().split_once('.') {
+            // A field of the other IP family never matches, even with `!=`.
             Some((other @ ("ip4" | "ip6"), _)) if other != family => Some(false),
             _ => {
                 let results: Vec<_> = values.map(is_equal).collect::<Option<_>>()?;
@@ -94,6 +97,7 @@ impl Packet<'_> {
     }
 }
 
+/// Whether `ip` is in `value`, a prefix or `$address_set`. `None` if `value` is not recognised.
 fn contains(value: &str, ip: IpAddr, sets: &AddressSets) -> Option<bool> {
     match value.strip_prefix('$') {
         Some(name) => Some(sets.get(name)?.iter().any(|prefix| prefix.contains(ip))),
@@ -107,6 +111,7 @@ fn operands(text: &str, operator: &str) -> Vec<String> {
     let mut open_parens = 0_usize;
     for part in text.split(operator) {
         match operands.last_mut() {
+            // This operator was inside parentheses, so undo the split.
             Some(last) if open_parens > 0 => last.extend([operator, part]),
             _ => operands.push(part.to_owned()),
         }

@@ -49,6 +49,7 @@ pub(crate) struct UnusedNextHop {
 }
 
 impl UnusedNextHop {
+    /// Returns `None` if `exit` shows that northd does use the next hop.
     fn new(
         router: &Router,
         rule: &impl ToString,
@@ -101,9 +102,10 @@ impl Northbound {
         for policy in policies {
             let matches = packet.matches(&policy.matches, &self.address_sets);
             let rerouted = self.reroute(router, policy);
+            // Report ignored next hops only if the packet certainly reaches and matches the policy.
             if matches == Some(true) && uncertain_allow.is_none() {
                 unused.extend(policy.next_hops.iter().filter_map(|&hop| {
-                    let exit = self.routes.exit_of_policy(router, policy, hop);
+                    let exit = self.routes.policy_exit(router, policy, hop);
                     UnusedNextHop::new(router, policy, hop, exit, rerouted.is_some())
                 }));
             }
@@ -111,24 +113,38 @@ impl Northbound {
                 router: Arc::clone(&router.name),
                 rule: policy.to_string(),
             };
-            match (matches, &*policy.action, uncertain_allow, rerouted) {
-                (Some(false), ..) | (_, "reroute", _, None) => {}
-                (Some(true), "allow", ..) => break,
-                (None, "allow", ..) => uncertain_allow = uncertain_allow.or(Some(policy)),
-                (Some(true), _, Some(uncertain_allow), _) => {
-                    return Err(undecided(uncertain_allow));
-                }
-                (Some(true), "drop", ..) => {
-                    let router = Arc::clone(&router.name);
-                    let rule = policy.to_string();
-                    return Err(Path::Dropped { router, rule });
-                }
-                (Some(true), _, _, Some(rerouted)) => {
-                    unused.drain(added_by_routes);
-                    return Ok(rerouted);
-                }
-                _ => return Err(undecided(policy)),
+
+            let action = &*policy.action;
+            let is_ignored_by_northd = action == "reroute" && rerouted.is_none();
+            if matches == Some(false) || is_ignored_by_northd {
+                continue;
             }
+            let is_match_unknown = matches.is_none();
+            if is_match_unknown {
+                if action != "allow" {
+                    return Err(undecided(policy));
+                }
+                uncertain_allow = uncertain_allow.or(Some(policy));
+                continue;
+            }
+
+            // This is the first policy that certainly matches.
+            if action == "allow" {
+                break;
+            }
+            if let Some(allow) = uncertain_allow {
+                return Err(undecided(allow));
+            }
+            if action == "drop" {
+                let router = Arc::clone(&router.name);
+                let rule = policy.to_string();
+                return Err(Path::Dropped { router, rule });
+            }
+            // Any action other than a reroute is not modelled.
+            let rerouted = rerouted.ok_or_else(|| undecided(policy))?;
+            // The policy overrides the routes, so their unused next hops no longer matter.
+            unused.drain(added_by_routes);
+            return Ok(rerouted);
         }
         Ok(routed)
     }
@@ -136,7 +152,7 @@ impl Northbound {
     /// Applies a reroute policy. Returns `None` if northd ignores all of its next hops.
     fn reroute<'a>(&'a self, router: &'a Router, policy: &Policy) -> Option<Forwarding<'a>> {
         let used = policy.next_hops.iter().filter_map(|&hop| {
-            match self.routes.exit_of_policy(router, policy, hop) {
+            match self.routes.policy_exit(router, policy, hop) {
                 Exit::Used(port) => Some((hop, port)),
                 Exit::BfdDown(_) | Exit::NoPort => None,
             }
@@ -171,13 +187,13 @@ impl Northbound {
             }
         }
 
-        let mut unusable = Vec::new();
+        let mut unusable_routes = Vec::new();
         for route in self
             .routes
             .routes_of(router)
             .filter(|route| route.table.is_empty())
         {
-            let (address, rank, subnet) = if route.is_by_source {
+            let (address, tie_breaker, subnet) = if route.is_by_source {
                 (packet.source, SOURCE_ROUTE_RANK, None)
             } else {
                 (packet.destination, DESTINATION_ROUTE_RANK, route.prefix)
@@ -185,12 +201,12 @@ impl Northbound {
             let Some(prefix) = route.prefix.filter(|prefix| prefix.contains(address)) else {
                 continue;
             };
-            let rank = (prefix.length, rank);
-            let port = match self.routes.exit_of_route(router, route) {
+            let rank = (prefix.length, tie_breaker);
+            let port = match self.routes.route_exit(router, route) {
                 _ if route.discards => None,
                 Exit::Used(port) => Some(port),
                 exit => {
-                    unusable.push((rank, route, exit));
+                    unusable_routes.push((rank, route, exit));
                     continue;
                 }
             };
@@ -206,11 +222,15 @@ impl Northbound {
         candidates.retain(|candidate| Some(candidate.rank) == best_rank);
 
         // Only report unusable routes that would have won or tied.
-        unusable.retain(|(rank, ..)| best_rank.is_none_or(|best| *rank >= best));
-        unused.extend(unusable.into_iter().filter_map(|(rank, route, exit)| {
-            let is_replaced = Some(rank) == best_rank;
-            UnusedNextHop::new(router, route, route.next_hop?, exit, is_replaced)
-        }));
+        unusable_routes.retain(|(rank, ..)| best_rank.is_none_or(|best| *rank >= best));
+        unused.extend(
+            unusable_routes
+                .into_iter()
+                .filter_map(|(rank, route, exit)| {
+                    let is_replaced = Some(rank) == best_rank;
+                    UnusedNextHop::new(router, route, route.next_hop?, exit, is_replaced)
+                }),
+        );
 
         let router = Arc::clone(&router.name);
         let Some(best) = candidates.first() else {

@@ -64,25 +64,26 @@ fn local_gateway_mode_routes_through_host() {
 
 #[test]
 fn egress_ip_is_used_as_source_address() {
-    let mut node = Recorded::EGRESS_IP.northbound().unwrap();
+    let mut northbound = Recorded::EGRESS_IP.northbound().unwrap();
     let topology = Recorded::EGRESS_IP.topology();
-    let path = |node: &Northbound| {
+    let path = |northbound: &Northbound| {
         let pod = ["10.244.0.3".parse().unwrap()];
-        node.path(
+        northbound.path(
             &topology.groups[0].source,
             &pod,
             "192.0.2.1".parse().unwrap(),
         )
     };
     // An `allow` policy that outranks the EgressIP policy refers to address sets, which weren't
-    // recorded.
-    assert!(matches!(path(&node), Path::Undecided { .. }));
-    node.routes
+    // recorded. The path is undecided until policies that use a `$set` are removed.
+    assert!(matches!(path(&northbound), Path::Undecided { .. }));
+    northbound
+        .routes
         .policies
         .retain(|_, policy| !policy.matches.contains('$'));
     let expected = Path::External {
         next_hops: vec!["172.18.0.1".parse().unwrap()],
         source: "172.18.0.62".parse().ok(),
     };
-    assert_eq!(path(&node), expected);
+    assert_eq!(path(&northbound), expected);
 }

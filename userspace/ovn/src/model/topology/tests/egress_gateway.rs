@@ -10,10 +10,10 @@ use crate::{
 fn build_topology(bridge: &str, ofports: [i64; 2]) -> Topology {
     let networks = [Network::default_network(), Network::user_defined("blue", 3)];
     let mut node = Node::new(&networks);
-    node.bridge("breth1", "eth1", &[]);
-    node.map("exgwphysnet", bridge);
+    node.add_bridge("breth1", "eth1", &[]);
+    node.add_bridge_mapping("exgwphysnet", bridge);
     for (network, ofport) in networks.iter().zip(ofports) {
-        node.egress_gateway_port(network, ofport);
+        node.add_egress_gateway_port(network, ofport);
     }
     let topology = node.topology();
     let primary = topology.group("breth0").unwrap();

@@ -1,4 +1,7 @@
 //! Tests how routers are grouped by bridge and how the source, uplink and addresses are chosen.
+//!
+//! A group's source is the router that learns neighbours from the wire. Its other routers are
+//! followers. The number after a network's name is the OpenFlow number of its patch port.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -12,7 +15,7 @@ use crate::{
     },
 };
 
-fn names(group: &BridgeGroup) -> (String, Vec<String>) {
+fn source_and_follower_names(group: &BridgeGroup) -> (String, Vec<String>) {
     let followers = group.followers.iter().map(|router| router.name.to_string());
     (group.source.name.to_string(), followers.collect())
 }
@@ -33,7 +36,7 @@ fn default_router_is_source_and_udns_are_followers() {
     ]);
     let group = only_group(node.topology());
     assert_eq!(
-        names(&group),
+        source_and_follower_names(&group),
         (
             "GR_node-1".to_owned(),
             vec![
@@ -56,7 +59,7 @@ fn default_router_is_source_and_udns_are_followers() {
     let max_age = group
         .source
         .mac_binding_age_threshold
-        .of([172, 18, 0, 1].into());
+        .for_address([172, 18, 0, 1].into());
     assert_eq!(max_age, Some(Duration::from_secs(300)));
     assert!(group.ipv4 && group.ipv6);
     assert_eq!(group.gateway_vlan, None);
@@ -72,25 +75,25 @@ fn default_router_is_source_and_udns_are_followers() {
 fn varied_node() -> Node {
     let mut node = Node::new(&[Network::default_network()]);
     for index in 0..6 {
-        node.network(&Network::user_defined(
+        node.add_network(&Network::user_defined(
             &format!("net{index}"),
             10 + index % 5,
         ));
     }
-    node.secondary_localnet("vlan2003", "breth0", Some(7));
-    node.secondary_localnet("broken", "breth0", None);
-    node.bridge("br-up", "ens7", &[]);
-    node.map("net-br-up", "br-up");
-    node.network(&Network::user_defined("delta", 5).on_uplink("br-up"));
-    node.network(&Network::user_defined("coral", 6).on_uplink("br-up"));
-    node.patch("breth0", "gone", crate::fixtures::number(20));
+    node.add_secondary_localnet("vlan2003", "breth0", Some(7));
+    node.add_secondary_localnet("broken", "breth0", None);
+    node.add_bridge("br-up", "ens7", &[]);
+    node.add_bridge_mapping("net-br-up", "br-up");
+    node.add_network(&Network::user_defined("delta", 5).on_uplink("br-up"));
+    node.add_network(&Network::user_defined("coral", 6).on_uplink("br-up"));
+    node.add_patch_port("breth0", "gone", crate::fixtures::number(20));
     node
 }
 
 proptest! {
     #[test]
     fn topology_is_independent_of_row_order(
-        rows in Just(varied_node().finished()).prop_shuffle(),
+        rows in Just(varied_node().unparsed_rows()).prop_shuffle(),
     ) {
         let mut store = crate::model::rows::Rows::default();
         for (table, uuid, row) in &rows {
@@ -101,7 +104,7 @@ proptest! {
 
     #[test]
     fn port_numbers_are_unique_for_any_row_subset(
-        rows in Just(varied_node().finished()).prop_shuffle(),
+        rows in Just(varied_node().unparsed_rows()).prop_shuffle(),
         cutoff in any::<proptest::sample::Index>(),
     ) {
         let mut store = crate::model::rows::Rows::default();
@@ -121,16 +124,16 @@ proptest! {
 #[test]
 fn uplink_bridge_forms_separate_group() {
     let mut node = Node::new(&[Network::default_network(), Network::user_defined("blue", 3)]);
-    node.bridge("br-up", "ens7", &[]);
-    node.map("net-br-up", "br-up");
-    node.network(&Network::user_defined("delta", 5).on_uplink("br-up"));
-    node.network(&Network::user_defined("coral", 6).on_uplink("br-up"));
+    node.add_bridge("br-up", "ens7", &[]);
+    node.add_bridge_mapping("net-br-up", "br-up");
+    node.add_network(&Network::user_defined("delta", 5).on_uplink("br-up"));
+    node.add_network(&Network::user_defined("coral", 6).on_uplink("br-up"));
     let topology = node.topology();
     assert_eq!(topology.skipped, []);
     let bridges: Vec<_> = topology.groups.iter().map(|group| &*group.bridge).collect();
     assert_eq!(bridges, ["br-up", "breth0"]);
     assert_eq!(
-        names(topology.group("br-up").unwrap()),
+        source_and_follower_names(topology.group("br-up").unwrap()),
         (
             "GR_coral_node-1".to_owned(),
             vec!["GR_delta_node-1".to_owned()]
@@ -140,7 +143,7 @@ fn uplink_bridge_forms_separate_group() {
 
 #[test]
 fn node_addresses_exclude_masquerade_addresses() {
-    for (node_networks, wanted) in [
+    for (node_networks, expected) in [
         (
             ["172.28.0.2/24", "fd00:172:28::2/64"],
             ["172.28.0.2", "fd00:172:28::2"],
@@ -156,32 +159,35 @@ fn node_addresses_exclude_masquerade_addresses() {
         let addresses = node_networks.iter().chain(&masquerade);
         network.addresses = addresses.map(ToString::to_string).collect();
         let mut node = Node::default();
-        node.bridge("br-up", "ens7", &[]);
-        node.map("net-br-up", "br-up");
-        node.network(&network);
+        node.add_bridge("br-up", "ens7", &[]);
+        node.add_bridge_mapping("net-br-up", "br-up");
+        node.add_network(&network);
         let addresses = only_group(node.topology()).node_addresses;
         let addresses: Vec<_> = addresses.iter().map(ToString::to_string).collect();
-        assert_eq!(addresses, wanted);
+        assert_eq!(addresses, expected);
     }
 }
 
 #[test]
 fn source_is_stable_until_removed() {
-    let uplink = |networks: &[&str]| {
+    let rows_with = |networks: &[&str]| {
         let mut node = Node::new(&[]);
-        node.bridge("br-up", "ens7", &[]);
-        node.map("net-br-up", "br-up");
-        for (index, name) in (3..).zip(networks) {
-            node.network(&Network::user_defined(name, index).on_uplink("br-up"));
+        node.add_bridge("br-up", "ens7", &[]);
+        node.add_bridge_mapping("net-br-up", "br-up");
+        for (ofport, name) in (3..).zip(networks) {
+            node.add_network(&Network::user_defined(name, ofport).on_uplink("br-up"));
         }
         node.rows()
     };
     let source = |topology: &Topology| topology.groups[0].source.name.to_string();
-    let first = build(&uplink(&["coral", "delta"]), &Incumbents::new());
+    let first = build(&rows_with(&["coral", "delta"]), &Incumbents::new());
     assert_eq!(source(&first), "GR_coral_node-1");
-    let after_add = build(&uplink(&["amber", "coral", "delta"]), &first.incumbents());
+    let after_add = build(
+        &rows_with(&["amber", "coral", "delta"]),
+        &first.incumbents(),
+    );
     assert_eq!(source(&after_add), "GR_coral_node-1");
-    let after_removal = build(&uplink(&["amber", "delta"]), &after_add.incumbents());
+    let after_removal = build(&rows_with(&["amber", "delta"]), &after_add.incumbents());
     assert_eq!(source(&after_removal), "GR_amber_node-1");
 }
 
@@ -196,8 +202,8 @@ fn default_router_replaces_previous_source() {
 #[test]
 fn ingress_ports_include_secondary_localnets() {
     let mut node = Node::new(&[Network::default_network()]);
-    node.secondary_localnet("vlan2003", "breth0", Some(9));
-    node.secondary_localnet("vlan2001", "breth0", Some(8));
+    node.add_secondary_localnet("vlan2003", "breth0", Some(9));
+    node.add_secondary_localnet("vlan2001", "breth0", Some(8));
     let group = only_group(node.topology());
     let ingress: Vec<_> = group
         .ingress_ports()
@@ -238,14 +244,14 @@ fn group_inherits_source_ip_families() {
 
 #[test]
 fn uplink_is_inferred_unless_configured() {
-    let uplink = |extra: &[(&str, &str)], ids: &[(&str, &str)]| {
+    let uplink = |extra_ports: &[(&str, &str)], external_ids: &[(&str, &str)]| {
         let mut node = Node::default();
-        node.map("physnet", "breth0");
-        node.bridge("breth0", "eth0", ids);
-        for (port, kind) in extra {
-            node.port("breth0", port, kind, crate::fixtures::number(11), &[]);
+        node.add_bridge_mapping("physnet", "breth0");
+        node.add_bridge("breth0", "eth0", external_ids);
+        for (port, kind) in extra_ports {
+            node.add_port("breth0", port, kind, crate::fixtures::number(11), &[]);
         }
-        node.network(&Network::default_network());
+        node.add_network(&Network::default_network());
         only_group(node.topology()).uplink.name.to_string()
     };
     assert_eq!(uplink(&[], &[]), "eth0");
@@ -266,8 +272,8 @@ fn bridge_is_skipped_if_default_router_is_unusable() {
     let mut default = Network::default_network();
     default.ofport = -1;
     let mut node = Node::new(&[]);
-    node.network(&default);
-    node.network(&Network::user_defined("blue", 3));
+    node.add_network(&default);
+    node.add_network(&Network::user_defined("blue", 3));
     let topology = node.topology();
     assert_eq!(topology.groups, []);
     let reasons: Vec<String> = topology.skipped.iter().map(ToString::to_string).collect();

@@ -6,6 +6,8 @@ use crate::{
     ovsdb::Datum,
 };
 
+const NO_VLAN: i64 = 0;
+
 fn skipped(topology: &Topology) -> Vec<String> {
     topology.skipped.iter().map(ToString::to_string).collect()
 }
@@ -27,7 +29,7 @@ fn router_on_other_chassis_is_skipped() {
     let mut network = Network::user_defined("blue", 4);
     network.chassis = "chassis-2".to_owned();
     assert_eq!(
-        skipped_after(|node| node.network(&network))[0],
+        skipped_after(|node| node.add_network(&network))[0],
         "GR_blue_node-1: it is pinned to chassis chassis-2"
     );
 }
@@ -37,7 +39,7 @@ fn secondary_network_router_is_skipped() {
     let mut network = Network::user_defined("blue", 4);
     network.role = "secondary".to_owned();
     assert_eq!(
-        skipped_after(|node| node.network(&network))[0],
+        skipped_after(|node| node.add_network(&network))[0],
         "GR_blue_node-1: its network has the role \"secondary\": only primary networks have \
          gateway routers"
     );
@@ -68,31 +70,31 @@ fn non_gateway_routers_are_skipped() {
 fn router_with_misconfigured_external_switch_is_skipped() {
     let network = Network::user_defined("blue", 4);
     assert_eq!(
-        skipped_after(|node| node.external_side(&network, "ext_blue", &[])),
+        skipped_after(|node| node.add_external_side(&network, "ext_blue", &[])),
         ["GR_blue_node-1: its external switch ext_blue has no localnet port"]
     );
     assert_eq!(
         skipped_after(|node| {
             let localnets = [
-                node.localnet("one", "physnet", 0),
-                node.localnet("two", "physnet", 0),
+                node.add_localnet_port("one", "physnet", NO_VLAN),
+                node.add_localnet_port("two", "physnet", NO_VLAN),
             ];
-            node.external_side(&network, "ext_blue", &localnets);
+            node.add_external_side(&network, "ext_blue", &localnets);
         }),
         ["GR_blue_node-1: its external switch ext_blue has 2 localnet ports: one is expected"]
     );
     assert_eq!(
         skipped_after(|node| {
-            let localnet = node.localnet("one", "elsewhere", 0);
-            node.external_side(&network, "ext_blue", &[localnet]);
+            let localnet = node.add_localnet_port("one", "elsewhere", NO_VLAN);
+            node.add_external_side(&network, "ext_blue", &[localnet]);
         }),
         ["GR_blue_node-1: ovn-bridge-mappings has no bridge for the physical network elsewhere"]
     );
     assert_eq!(
         skipped_after(|node| {
-            node.map("elsewhere", "br-none");
-            let localnet = node.localnet("one", "elsewhere", 0);
-            node.external_side(&network, "ext_blue", &[localnet]);
+            node.add_bridge_mapping("elsewhere", "br-none");
+            let localnet = node.add_localnet_port("one", "elsewhere", NO_VLAN);
+            node.add_external_side(&network, "ext_blue", &[localnet]);
         }),
         ["GR_blue_node-1: the bridge br-none in ovn-bridge-mappings does not exist"]
     );
@@ -103,10 +105,10 @@ fn router_without_usable_patch_port_is_skipped() {
     let network = Network::user_defined("blue", 4);
     let with_patch_ports = |ofports: &[Datum]| {
         skipped_after(|node| {
-            let localnet = node.localnet("one", "physnet", 0);
-            node.external_side(&network, "ext_blue", &[localnet]);
+            let localnet = node.add_localnet_port("one", "physnet", NO_VLAN);
+            node.add_external_side(&network, "ext_blue", &[localnet]);
             for ofport in ofports {
-                node.patch("breth0", "one", ofport.clone());
+                node.add_patch_port("breth0", "one", ofport.clone());
             }
         })
     };
@@ -127,11 +129,11 @@ fn duplicate_patch_ports_are_rejected() {
     let network = Network::user_defined("blue", 4);
     assert_eq!(
         skipped_after(|node| {
-            let localnet = node.localnet("one", "physnet", 0);
-            node.external_side(&network, "ext_blue", &[localnet]);
+            let localnet = node.add_localnet_port("one", "physnet", NO_VLAN);
+            node.add_external_side(&network, "ext_blue", &[localnet]);
             for name in ["first", "second"] {
-                let ids = [("ovn-localnet-port", "one")];
-                node.port("breth0", name, "patch", number(4), &ids);
+                let external_ids = [("ovn-localnet-port", "one")];
+                node.add_port("breth0", name, "patch", number(4), &external_ids);
             }
         }),
         ["GR_blue_node-1: bridge breth0 has 2 ports for the localnet port one"]
@@ -144,10 +146,10 @@ fn second_router_on_shared_patch_port_is_skipped() {
     let mut second = Network::user_defined("blue", 4);
     second.ofport = 5;
     let mut node = Node::new(&[Network::default_network()]);
-    let localnet = node.localnet("one", "physnet", 0);
-    node.external_side(&first, "ext_one", &[localnet]);
-    node.external_side(&second, "ext_two", &[localnet]);
-    node.patch("breth0", "one", number(4));
+    let localnet = node.add_localnet_port("one", "physnet", NO_VLAN);
+    node.add_external_side(&first, "ext_one", &[localnet]);
+    node.add_external_side(&second, "ext_two", &[localnet]);
+    node.add_patch_port("breth0", "one", number(4));
     let topology = node.topology();
     assert_eq!(topology.groups[0].followers.len(), 1);
     assert_eq!(
@@ -159,14 +161,14 @@ fn second_router_on_shared_patch_port_is_skipped() {
 #[test]
 fn orphaned_or_unnumbered_patch_port_is_reported() {
     assert_eq!(
-        skipped_after(|node| node.patch("breth0", "gone", number(9))),
+        skipped_after(|node| node.add_patch_port("breth0", "gone", number(9))),
         [
             "patch-gone-to-br-int: it is the patch port of gone, which belongs to no gateway \
              router and no secondary localnet network"
         ]
     );
     assert_eq!(
-        skipped_after(|node| node.secondary_localnet("vlan7", "breth0", None)),
+        skipped_after(|node| node.add_secondary_localnet("vlan7", "breth0", None)),
         ["patch-vlan7_ovn_localnet_port-to-br-int: port \
              patch-vlan7_ovn_localnet_port-to-br-int has no OpenFlow number (yet)"]
     );
@@ -174,14 +176,14 @@ fn orphaned_or_unnumbered_patch_port_is_reported() {
 
 #[test]
 fn secondary_localnet_on_uplink_bridge_is_skipped() {
-    let found = skipped_after(|node| {
-        node.bridge("br-up", "ens7", &[]);
-        node.map("net-br-up", "br-up");
-        node.network(&Network::user_defined("coral", 6).on_uplink("br-up"));
-        node.secondary_localnet("vlan7", "br-up", Some(8));
+    let reasons = skipped_after(|node| {
+        node.add_bridge("br-up", "ens7", &[]);
+        node.add_bridge_mapping("net-br-up", "br-up");
+        node.add_network(&Network::user_defined("coral", 6).on_uplink("br-up"));
+        node.add_secondary_localnet("vlan7", "br-up", Some(8));
     });
     assert_eq!(
-        found,
+        reasons,
         [
             "patch-vlan7_ovn_localnet_port-to-br-int: it belongs to a secondary localnet network, and \
              bridge br-up is not the default network's"
@@ -194,8 +196,8 @@ fn router_on_different_vlan_is_skipped() {
     let mut network = Network::user_defined("blue", 4);
     network.vlan = 7;
     assert_eq!(
-        skipped_after(|node| node.network(&network)),
-        ["GR_blue_node-1: it is in VLAN 7, and its bridge's source in no VLAN"]
+        skipped_after(|node| node.add_network(&network)),
+        ["GR_blue_node-1: it is in VLAN 7, but its bridge's source is in no VLAN"]
     );
 }
 
@@ -215,8 +217,8 @@ fn invalid_address_is_skipped() {
 fn invalid_bridge_mapping_is_skipped() {
     assert_eq!(
         skipped_after(|node| {
-            node.map("", "br-x");
-            node.map("physnet", "br-second");
+            node.add_bridge_mapping("", "br-x");
+            node.add_bridge_mapping("physnet", "br-second");
         }),
         ["ovn-bridge-mappings: \":br-x\" in ovn-bridge-mappings is not network:bridge"]
     );
@@ -224,10 +226,11 @@ fn invalid_bridge_mapping_is_skipped() {
 
 #[test]
 fn bridge_with_missing_or_ambiguous_uplink_is_skipped() {
-    let bridge = |ports: &[(&str, &str)], ids: &[(&str, &str)]| {
+    let skipped_with = |ports: &[(&str, &str)], external_ids: &[(&str, &str)]| {
         let mut node = Node::default();
-        node.map("physnet", "breth0");
-        node.bridge("breth0", "not-system", ids);
+        node.add_bridge_mapping("physnet", "breth0");
+        node.add_bridge("breth0", "not-system", external_ids);
+        // Turn the port that `add_bridge` created into a tunnel, so that it cannot be the uplink.
         for (table, _, row) in &mut node.rows {
             if *table == Table::Interface && row.string("name").unwrap().as_ref() == "not-system" {
                 let columns = [("name", text("not-system")), ("type", text("vxlan"))];
@@ -235,34 +238,34 @@ fn bridge_with_missing_or_ambiguous_uplink_is_skipped() {
             }
         }
         for (name, kind) in ports {
-            node.port("breth0", name, kind, number(11), &[]);
+            node.add_port("breth0", name, kind, number(11), &[]);
         }
-        node.network(&Network::default_network());
+        node.add_network(&Network::default_network());
         let topology = node.topology();
         assert_eq!(topology.groups, []);
         skipped(&topology)
     };
     assert_eq!(
-        bridge(&[], &[]),
+        skipped_with(&[], &[]),
         [
             "breth0: it has no uplink: name one in external_ids:bridge-uplink, or add one port of \
              type system"
         ]
     );
     assert_eq!(
-        bridge(&[("ens8", ""), ("ens7", "system")], &[]),
+        skipped_with(&[("ens8", ""), ("ens7", "system")], &[]),
         ["breth0: its uplink is one of ens7, ens8: name it in external_ids:bridge-uplink"]
     );
     assert_eq!(
-        bridge(&[("ens8", "")], &[("bridge-uplink", "ens9")]),
+        skipped_with(&[("ens8", "")], &[("bridge-uplink", "ens9")]),
         ["breth0: external_ids:bridge-uplink names ens9, which is not a port of this bridge"]
     );
     assert_eq!(
-        bridge(&[("to-phy", "patch")], &[("bridge-uplink", "to-phy")]),
-        ["breth0: its uplink to-phy is a patch port whose options:peer is on no other bridge"]
+        skipped_with(&[("to-phy", "patch")], &[("bridge-uplink", "to-phy")]),
+        ["breth0: its uplink to-phy is a patch port whose options:peer is not on another bridge"]
     );
     for name in ["patch-breth0_node-1-to-br-int", "breth0"] {
-        let reasons = bridge(&[], &[("bridge-uplink", name)]);
+        let reasons = skipped_with(&[], &[("bridge-uplink", name)]);
         let reason = format!("breth0: external_ids:bridge-uplink names {name}, which is a patch");
         assert!(
             matches!(&reasons[..], [only] if only.starts_with(&reason)),

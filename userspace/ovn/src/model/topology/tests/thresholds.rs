@@ -9,7 +9,9 @@ fn threshold_secs(option: &str, address: &str) -> Option<u64> {
     let address: IpAddr = address.parse().unwrap();
     let threshold = AgeThreshold::from_option(Some(&option));
     assert_eq!(serde_json::to_value(&threshold).unwrap(), *option);
-    threshold.of(address).map(|age: Duration| age.as_secs())
+    threshold
+        .for_address(address)
+        .map(|age: Duration| age.as_secs())
 }
 
 #[test]
@@ -34,7 +36,10 @@ fn longest_prefix_wins_with_fallback_to_default() {
 #[test]
 fn missing_or_invalid_option_disables_expiry() {
     let address_v4: IpAddr = [172, 18, 0, 1].into();
-    assert_eq!(AgeThreshold::from_option(None).of(address_v4), None);
+    assert_eq!(
+        AgeThreshold::from_option(None).for_address(address_v4),
+        None
+    );
     for option in [
         "",
         "abc",

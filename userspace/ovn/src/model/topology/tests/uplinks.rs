@@ -37,11 +37,15 @@ fn patch_uplink_is_monitored_on_physical_interfaces() {
         "patch-ex-to-phy to bridge br-phy, interface eth0"
     );
     let mut node = Node::behind_patch_port(&MEMBERS, &[]);
-    node.port("br-phy", "vnet0", "", number(30), &[]);
+    node.add_port("br-phy", "vnet0", "", number(30), &[]);
     let bonded = group(&node);
     let ingress: Vec<_> = bonded.ingress_ports().map(|port| &*port.name).collect();
     assert_eq!(ingress, ["patch-ex-to-phy"]);
-    assert_eq!(monitored_interfaces(&bonded), MEMBERS, "the only bond");
+    assert_eq!(
+        monitored_interfaces(&bonded),
+        MEMBERS,
+        "the bond is preferred to vnet0"
+    );
 }
 
 #[test]
@@ -61,6 +65,7 @@ fn bond_member_is_monitored_when_down_but_not_when_missing() {
 fn wire_vlan_follows_physical_bridge_config() {
     let tag = |id| ("tag", number(id));
     let mode = |name| ("vlan_mode", text(name));
+    // `peer` and `bond` are the VLAN columns of the physical bridge's patch port and bond.
     // `wire` is the routers' VLAN on the wire. `from_wire` is how the bridge sees wire VLANs 0
     // (untagged), 100 and 200, with `None` for dropped frames.
     let check = |peer: &[(&str, Datum)], bond: &[(&str, Datum)], wire, from_wire| {
@@ -68,8 +73,8 @@ fn wire_vlan_follows_physical_bridge_config() {
         node.set(Table::Port, "bond0", bond);
         let group = group(&node);
         assert_eq!(group.wire_policy().gateway_vlan, wire, "{peer:?} {bond:?}");
-        let found = [0, 100, 200].map(|vlan| group.vlan_from_wire(vlan));
-        assert_eq!(found, from_wire, "{peer:?} {bond:?}");
+        let actual = [0, 100, 200].map(|vlan| group.vlan_from_wire(vlan));
+        assert_eq!(actual, from_wire, "{peer:?} {bond:?}");
     };
     check(&[], &[], None, [Some(0), Some(100), Some(200)]);
     check(&[tag(100)], &[], Some(100), [None, Some(0), None]);
@@ -87,27 +92,27 @@ fn unmonitored_bridge_is_steered_and_reports_reason() {
     assert!(unmonitored_reason(&tunnel).contains("dot1q-tunnel"));
 
     let mut node = Node::behind_patch_port(&["eth0"], &[]);
-    node.port("br-phy", "eth1", "", number(30), &[]);
+    node.add_port("br-phy", "eth1", "", number(30), &[]);
     assert!(unmonitored_reason(&group(&node)).contains("the uplink of bridge br-phy is not known"));
 
     let mut node = Node::behind_patch_port(&MEMBERS, &[("tag", number(100))]);
-    node.patched_bridge("br-a", "a", &[("tag", number(200))]);
-    node.map("net-br-a", "br-a");
-    node.network(&Network::user_defined("coral", 6).on_uplink("br-a"));
+    node.add_patched_bridge("br-a", "a", &[("tag", number(200))]);
+    node.add_bridge_mapping("net-br-a", "br-a");
+    node.add_network(&Network::user_defined("coral", 6).on_uplink("br-a"));
     assert_eq!(monitored_interfaces(&group(&node)), MEMBERS);
     assert_eq!(
         unmonitored_reason(node.topology().group("br-a").unwrap()),
-        "the eBPF program on eth0 counts for bridge breth0"
+        "the eBPF program on eth0 already counts frames for bridge breth0"
     );
 }
 
 #[test]
 fn bond_members_are_ingress_ports_with_active_first() {
     let mut node = Node::default();
-    node.map("physnet", "breth0");
-    node.bare_bridge("breth0", &[]);
-    node.bond("breth0", &MEMBERS);
-    node.network(&Network::default_network());
+    node.add_bridge_mapping("physnet", "breth0");
+    node.add_bare_bridge("breth0", &[]);
+    node.add_bond("breth0", &MEMBERS);
+    node.add_network(&Network::default_network());
     let ingress = |node: &Node| {
         group(node)
             .ingress_ports()
@@ -136,10 +141,10 @@ fn dpdk_uplink_is_detected_but_not_monitored() {
         (&MEMBERS[..], "bond bond0 of eth0, eth1"),
     ] {
         let mut node = Node::default();
-        node.map("physnet", "breth0");
-        node.bare_bridge("breth0", &[]);
-        node.bond("breth0", members);
-        node.network(&Network::default_network());
+        node.add_bridge_mapping("physnet", "breth0");
+        node.add_bare_bridge("breth0", &[]);
+        node.add_bond("breth0", members);
+        node.add_network(&Network::default_network());
         for member in members {
             node.set(Table::Interface, member, &[("type", text("dpdk"))]);
         }
@@ -149,12 +154,13 @@ fn dpdk_uplink_is_detected_but_not_monitored() {
     }
 }
 
+/// NVIDIA's DOCA Platform Framework (DPF) puts a chain of bridges between breth0 and the wire.
 #[test]
 fn dpf_uplink_is_inferred_but_not_monitored() {
     let mut node = Node::default();
-    node.map("physnet", "breth0");
+    node.add_bridge_mapping("physnet", "breth0");
     for bridge in ["breth0", "br-sfc", "br-hbn", "br-phy"] {
-        node.bare_bridge(bridge, &[]);
+        node.add_bare_bridge(bridge, &[]);
     }
     // Service chains leave br-sfc and return to it.
     let patches = [
@@ -167,7 +173,7 @@ fn dpf_uplink_is_inferred_but_not_monitored() {
         for (bridge, peer_bridge) in [(one, other), (other, one)] {
             let port = format!("p{id}{bridge}");
             let peer = format!("p{id}{peer_bridge}");
-            node.port(bridge, &port, "patch", number(id), &[]);
+            node.add_port(bridge, &port, "patch", number(id), &[]);
             node.set(
                 Table::Interface,
                 &port,
@@ -175,26 +181,28 @@ fn dpf_uplink_is_inferred_but_not_monitored() {
             );
         }
     }
-    node.port("breth0", "pf0hpf", "dpdk", number(40), &[]);
-    node.network(&Network::default_network());
+    node.add_port("breth0", "pf0hpf", "dpdk", number(40), &[]);
+    node.add_network(&Network::default_network());
+
+    // Mark pf0hpf as the host's representor, so that it is not mistaken for the uplink.
     let mut dpu = Dpu::default();
     let port = SwitchPort {
         switch: None,
         name: PortName::parse("c1pf0").unwrap(),
     };
-    dpu.representors.learn(&"pf0hpf".into(), Ok(Some(port)));
-    let group = |node: &Node| {
+    dpu.representors.cache(&"pf0hpf".into(), Ok(Some(port)));
+    let dpu_group = |node: &Node| {
         build_on_dpu(&node.rows(), &Incumbents::new(), &dpu)
             .groups
             .remove(0)
     };
     assert_eq!(
-        unmonitored_reason(&group(&node)),
+        unmonitored_reason(&dpu_group(&node)),
         "bridge br-sfc has no port of type system"
     );
 
-    node.port("br-phy", "p0", "dpdk", number(1), &[]);
-    let group = group(&node);
+    node.add_port("br-phy", "p0", "dpdk", number(1), &[]);
+    let group = dpu_group(&node);
     assert_eq!(group.describe_uplink(), "p30breth0 to bridge br-sfc");
     assert_eq!(unmonitored_reason(&group), UplinkPath::DPDK);
     assert_eq!(group.counted_representor(), None);

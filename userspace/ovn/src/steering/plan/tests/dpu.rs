@@ -12,8 +12,11 @@ use crate::{
     openflow::Port,
 };
 
-const REPRESENTOR: i64 = 11;
+const REPRESENTOR_PORT: i64 = 11;
+const LOCALNET_PORT: i64 = 7;
+const NO_VLAN: i64 = 0;
 
+/// Describes a DPU on which `eth0` is the physical port and `pf0hpf` represents the host.
 fn representors() -> Representors {
     let mut representors = Representors::default();
     for (interface, name) in [("eth0", "p0"), ("pf0hpf", "c1pf0")] {
@@ -21,7 +24,7 @@ fn representors() -> Representors {
             switch: Some("1c34da0003a1b2c0".into()),
             name: PortName::parse(name).unwrap(),
         };
-        representors.learn(&interface.into(), Ok(Some(port)));
+        representors.cache(&interface.into(), Ok(Some(port)));
     }
     representors
 }
@@ -29,8 +32,8 @@ fn representors() -> Representors {
 /// Builds a dual-stack node with an uplink, a representor, two followers and a secondary localnet
 /// network.
 fn node(vlan: i64) -> Node {
-    let mut node = Node::with_two_followers(|default| default.vlan = vlan, [7]);
-    node.port("breth0", "pf0hpf", "", number(REPRESENTOR), &[]);
+    let mut node = Node::with_two_followers(|default| default.vlan = vlan, [LOCALNET_PORT]);
+    node.add_port("breth0", "pf0hpf", "", number(REPRESENTOR_PORT), &[]);
     node
 }
 
@@ -38,7 +41,12 @@ fn topology(node: &Node, dpu: &Dpu) -> Topology {
     build_on_dpu(&node.rows(), &Incumbents::new(), dpu)
 }
 
-fn on_dpu(address: Option<&str>) -> Dpu {
+fn default_dpu() -> Dpu {
+    dpu_with_address(None)
+}
+
+/// Describes a DPU. If `address` is given, it overrides the node address in OVN.
+fn dpu_with_address(address: Option<&str>) -> Dpu {
     Dpu {
         representors: representors(),
         address: address.map(|text| text.parse().unwrap()),
@@ -46,7 +54,7 @@ fn on_dpu(address: Option<&str>) -> Dpu {
 }
 
 #[test]
-fn the_flows_of_a_dpu_are_as_they_were_reviewed() {
+fn dpu_flows_match_snapshots() {
     let sets = [
         ("overlay_on", steering_on(), Install::Overlay),
         ("complete_on", steering_on(), Install::Complete),
@@ -54,8 +62,8 @@ fn the_flows_of_a_dpu_are_as_they_were_reviewed() {
     ];
     for (set, gates, install) in sets {
         let mut text = String::new();
-        for (title, vlan) in [("no VLAN", 0), ("a gateway VLAN", 1024)] {
-            let topology = topology(&node(vlan), &on_dpu(None));
+        for (title, vlan) in [("no VLAN", NO_VLAN), ("a gateway VLAN", 1024)] {
+            let topology = topology(&node(vlan), &default_dpu());
             let group = topology.group("breth0").unwrap();
             render(&mut text, title, &plan(group, gates, install));
         }
@@ -65,12 +73,15 @@ fn the_flows_of_a_dpu_are_as_they_were_reviewed() {
 
 #[test]
 fn host_is_behind_representor_and_ipv4_only() {
-    let topology = topology(&node(0), &on_dpu(None));
+    let topology = topology(&node(NO_VLAN), &default_dpu());
     let group = topology.group("breth0").unwrap();
     let HostEndpoint::Representor { name, ofport } = &group.host else {
         panic!("{:?}", group.host);
     };
-    assert_eq!((&**name, i64::from(ofport.get())), ("pf0hpf", REPRESENTOR));
+    assert_eq!(
+        (&**name, i64::from(ofport.get())),
+        ("pf0hpf", REPRESENTOR_PORT)
+    );
     assert_eq!(
         &*group.uplink.name, "eth0",
         "uplink should be the other system port"
@@ -89,7 +100,7 @@ fn host_is_behind_representor_and_ipv4_only() {
 
 #[test]
 fn annotated_address_overrides_ovn_address() {
-    let topology = topology(&node(0), &on_dpu(Some("10.1.1.10")));
+    let topology = topology(&node(NO_VLAN), &dpu_with_address(Some("10.1.1.10")));
     let group = topology.group("breth0").unwrap();
     assert_eq!(
         group.node_addresses,
@@ -109,13 +120,13 @@ fn annotated_address_overrides_ovn_address() {
 
 #[test]
 fn static_fdb_entry_must_point_to_representor() {
-    let topology = topology(&node(0), &on_dpu(None));
+    let topology = topology(&node(NO_VLAN), &default_dpu());
     let group = topology.group("breth0").unwrap();
     let plan = plan(group, steering_on(), Install::Overlay);
-    let wanted = plan.static_fdb.clone().unwrap();
-    assert_eq!(&*wanted.port, "pf0hpf");
-    let Port::Number(ofport) = wanted.leads_to else {
-        panic!("{wanted:?}");
+    let planned = plan.static_fdb.clone().unwrap();
+    assert_eq!(&*planned.port, "pf0hpf");
+    let Port::Number(ofport) = planned.leads_to else {
+        panic!("{planned:?}");
     };
     let entry = |port| FdbEntry {
         port,
@@ -130,7 +141,7 @@ fn static_fdb_entry_must_point_to_representor() {
 #[test]
 fn bridge_without_representor_is_skipped_with_reason() {
     let bare_node = Node::with_two_followers(|_| (), []);
-    let result = topology(&bare_node, &on_dpu(None));
+    let result = topology(&bare_node, &default_dpu());
     assert_eq!(result.groups, []);
     let bridge = result
         .skipped
@@ -143,8 +154,8 @@ fn bridge_without_representor_is_skipped_with_reason() {
     assert!(reason.contains("--host-representor"), "{reason}");
 
     let mut unnumbered = bare_node;
-    unnumbered.port("breth0", "pf0hpf", "", number(-1), &[]);
-    let result = topology(&unnumbered, &on_dpu(None));
+    unnumbered.add_port("breth0", "pf0hpf", "", number(-1), &[]);
+    let result = topology(&unnumbered, &default_dpu());
     let reasons: Vec<String> = result.skipped.iter().map(ToString::to_string).collect();
     assert!(
         reasons.contains(&"breth0: port pf0hpf has no OpenFlow number (yet)".to_owned()),
@@ -154,7 +165,7 @@ fn bridge_without_representor_is_skipped_with_reason() {
 
 #[test]
 fn uplink_configured_as_representor_is_reported() {
-    let reason = |node: &Node, host_representor: &str| {
+    let skip_reason = |node: &Node, host_representor: &str| {
         let host_representor = std::iter::once(host_representor.parse().unwrap()).collect();
         let mut dpu = Dpu {
             representors: Representors::new(host_representor),
@@ -164,7 +175,7 @@ fn uplink_configured_as_representor_is_reported() {
             switch: None,
             name: PortName::parse("pf0vf0").unwrap(),
         };
-        dpu.representors.learn(&"pf0hpf".into(), Ok(Some(vf)));
+        dpu.representors.cache(&"pf0hpf".into(), Ok(Some(vf)));
         let topology = topology(node, &dpu);
         assert_eq!(topology.groups, []);
         let reason = topology
@@ -177,21 +188,23 @@ fn uplink_configured_as_representor_is_reported() {
         reason.to_string()
     };
 
-    let node_with_uplink = |uplink: &str, ids: &[(&str, &str)]| {
+    let node_with_uplink = |uplink: &str, external_ids: &[(&str, &str)]| {
         let mut node = Node::default();
-        node.bridge("breth0", uplink, ids);
-        node.map("physnet", "breth0");
-        node.network(&Network::default_network());
-        node.network(&Network::user_defined("blue", 3));
-        node.port("breth0", "pf0hpf", "", number(REPRESENTOR), &[]);
+        node.add_bridge("breth0", uplink, external_ids);
+        node.add_bridge_mapping("physnet", "breth0");
+        node.add_network(&Network::default_network());
+        node.add_network(&Network::user_defined("blue", 3));
+        node.add_port("breth0", "pf0hpf", "", number(REPRESENTOR_PORT), &[]);
         node
     };
 
-    let message = reason(&node_with_uplink("ens3", &[]), "ens3");
+    let message = skip_reason(&node_with_uplink("ens3", &[]), "ens3");
     let expected = "it has no uplink, only host-facing ports (ens3, pf0hpf): ";
     assert!(message.starts_with(expected), "{message}");
-    for (uplink, ids) in [("ens3", &[("bridge-uplink", "ens3")][..]), ("eth0", &[])] {
-        let reason = reason(&node_with_uplink(uplink, ids), uplink);
+
+    // The uplink is identified by `bridge-uplink`, or by the bridge being named after it.
+    for (uplink, external_ids) in [("ens3", &[("bridge-uplink", "ens3")][..]), ("eth0", &[])] {
+        let reason = skip_reason(&node_with_uplink(uplink, external_ids), uplink);
         assert!(
             reason.starts_with(&format!("{uplink} is its uplink (by")),
             "{reason}"
@@ -205,7 +218,7 @@ fn non_dpu_node_ignores_representors() {
     let mut expected = node.topology();
     let group = expected.groups.first_mut().unwrap();
     assert_eq!(group.host, HostEndpoint::Local);
-    node.port("breth0", "pf0hpf", "", number(REPRESENTOR), &[]);
+    node.add_port("breth0", "pf0hpf", "", number(REPRESENTOR_PORT), &[]);
 
     // Without a DPU, the representor is an ordinary port.
     group.other_ports = vec!["pf0hpf".into()];

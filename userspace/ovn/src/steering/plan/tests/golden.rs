@@ -11,20 +11,21 @@ const FAMILIES: [(&str, &[&str]); 3] = [
     ("IPv6", &["fd00::3/64"]),
     ("dual stack", &["172.18.0.3/16", "fd00::3/64"]),
 ];
+/// The snapshot name suffix and gateway VLAN of each case.
 const VLANS: [(&str, i64); 2] = [("", 0), ("_vlan", 1024)];
-const SECONDARY: [i64; 3] = [7, 8, 9];
+const LOCALNET_PORTS: [i64; 3] = [7, 8, 9];
 
 /// Builds a group with two routers on a dedicated bridge. The one that sorts first by name is the
 /// source.
 fn uplink_group(addresses: &[&str], vlan: i64) -> BridgeGroup {
     let mut node = Node::new(&[]);
-    node.bridge("br-up", "ens7", &[]);
-    node.map("net-br-up", "br-up");
+    node.add_bridge("br-up", "ens7", &[]);
+    node.add_bridge_mapping("net-br-up", "br-up");
     for (name, ofport) in [("delta", 5), ("coral", 6)] {
         let mut network = Network::user_defined(name, ofport).on_uplink("br-up");
         network.vlan = vlan;
         network.addresses = addresses.iter().copied().map(str::to_owned).collect();
-        node.network(&network);
+        node.add_network(&network);
     }
     node.topology().group("br-up").unwrap().clone()
 }
@@ -37,6 +38,7 @@ fn default_group(addresses: &[&str], vlan: i64, secondary: &[i64]) -> BridgeGrou
     group(change, secondary)
 }
 
+/// Appends a titled listing of the plan to `text`.
 pub(super) fn render(text: &mut String, title: &str, plan: &BridgePlan) {
     let BridgePlan {
         bridge,
@@ -72,8 +74,8 @@ fn render_cases(gates: Gates, install: Install, vlan: i64) -> (String, String) {
     let mut default = String::new();
     let mut uplink = String::new();
     for (family, addresses) in FAMILIES {
-        for count in 0..=SECONDARY.len() {
-            let group = default_group(addresses, vlan, &SECONDARY[..count]);
+        for count in 0..=LOCALNET_PORTS.len() {
+            let group = default_group(addresses, vlan, &LOCALNET_PORTS[..count]);
             let title = format!("{family}, {count} secondary");
             render(&mut default, &title, &plan(&group));
         }
@@ -84,7 +86,7 @@ fn render_cases(gates: Gates, install: Install, vlan: i64) -> (String, String) {
 }
 
 #[test]
-fn each_set_of_flows_is_as_it_was_reviewed() {
+fn planned_flows_match_snapshots() {
     let sets = [
         ("overlay_on", steering_on(), Install::Overlay),
         ("complete_on", steering_on(), Install::Complete),
@@ -103,7 +105,7 @@ fn each_set_of_flows_is_as_it_was_reviewed() {
 fn overlay_is_empty_when_gate_is_off() {
     for (_, vlan) in VLANS {
         for (_, addresses) in FAMILIES {
-            let default = default_group(addresses, vlan, &SECONDARY);
+            let default = default_group(addresses, vlan, &LOCALNET_PORTS);
             for group in [default, uplink_group(addresses, vlan)] {
                 let plan = plan(&group, Gates::default(), Install::Overlay);
                 let empty_plan = BridgePlan {
@@ -118,7 +120,7 @@ fn overlay_is_empty_when_gate_is_off() {
 }
 
 #[test]
-fn today_a_node_without_user_defined_networks_fans_nothing_out() {
+fn gate_off_plan_without_followers_matches_snapshot() {
     let topology = Node::new(&[Network::default_network()]).topology();
     let group = topology.group("breth0").unwrap();
     let mut text = String::new();

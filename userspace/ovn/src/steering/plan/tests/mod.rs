@@ -16,8 +16,12 @@ use crate::{
     openflow::{Cookie, Port, PortDescription, unixctl::FdbEntry},
 };
 
+const LOCALNET_PORT: i64 = 7;
+
 pub(super) fn steering_on() -> Gates {
-    Gates::new(true, true).unwrap()
+    let network_segmentation = true;
+    let steering = true;
+    Gates::new(network_segmentation, steering).unwrap()
 }
 
 /// Builds the `breth0` group with followers on ports 3 and 4, after applying `change` to the
@@ -27,14 +31,24 @@ pub(super) fn group(change: impl Fn(&mut Network), secondary: &[i64]) -> BridgeG
     node.topology().group("breth0").unwrap().clone()
 }
 
+fn plain_group() -> BridgeGroup {
+    group_with_localnets(&[])
+}
+
+fn group_with_localnets(ports: &[i64]) -> BridgeGroup {
+    group(|_| {}, ports)
+}
+
 #[test]
 fn steering_requires_network_segmentation() {
+    // The arguments are the network segmentation gate and the steering gate.
     assert_eq!(Gates::new(false, true), Err(GateError));
     assert!(Gates::new(true, true).unwrap().steering());
     assert!(!Gates::new(true, false).unwrap().steering());
     assert!(!Gates::new(false, false).unwrap().steering());
 }
 
+/// Returns `flows` as they would be read back from a bridge.
 fn installed(flows: &[Flow]) -> Vec<InstalledFlow> {
     let text: String = flows.iter().map(|flow| format!("{flow}\n")).collect();
     crate::openflow::parse_dump(&text).unwrap()
@@ -42,7 +56,11 @@ fn installed(flows: &[Flow]) -> Vec<InstalledFlow> {
 
 #[test]
 fn diff_is_empty_after_applying_plan() {
-    let plan = plan(&group(|_| {}, &[7]), steering_on(), Install::Overlay);
+    let plan = plan(
+        &group_with_localnets(&[LOCALNET_PORT]),
+        steering_on(),
+        Install::Overlay,
+    );
     assert_eq!(diff(&plan.flows, &[]).add.len(), 31);
     let changes = diff(&plan.flows, &installed(&plan.flows));
     assert_eq!(changes, FlowChanges::default());
@@ -58,7 +76,7 @@ fn plan_keeps_router_mac_when_bridge_mac_changes() {
         topology.group("breth0").unwrap().clone()
     };
     let before = build_group(&rows);
-    assert_eq!(before.mac_trouble(), None);
+    assert_eq!(before.describe_mac_mismatch(), None);
     let bridge_interface = rows
         .interfaces
         .values_mut()
@@ -73,20 +91,20 @@ fn plan_keeps_router_mac_when_bridge_mac_changes() {
             plan(&before, steering_on(), install)
         );
     }
-    let (found, advice) = after.mac_trouble().unwrap();
-    assert!(found.contains("02:42:ac:12:00:77"), "{found}");
+    let (mismatch, advice) = after.describe_mac_mismatch().unwrap();
+    assert!(mismatch.contains("02:42:ac:12:00:77"), "{mismatch}");
     assert!(advice.contains("02:42:ac:12:00:03"), "{advice}");
 }
 
 #[test]
 fn disabling_gate_deletes_only_our_flows() {
-    let on = plan(&group(|_| {}, &[]), steering_on(), Install::Overlay);
-    let mut on_bridge = installed(&on.flows);
+    let gate_on = plan(&plain_group(), steering_on(), Install::Overlay);
+    let mut on_bridge = installed(&gate_on.flows);
     let foreign =
         "cookie=0xdeff105, priority=10, table=0, dl_dst=02:42:ac:12:00:03, actions=NORMAL";
     on_bridge.extend(crate::openflow::parse_dump(foreign).unwrap());
-    let off = plan(&group(|_| {}, &[]), Gates::default(), Install::Overlay);
-    let changes = diff(&off.flows, &on_bridge);
+    let gate_off = plan(&plain_group(), Gates::default(), Install::Overlay);
+    let changes = diff(&gate_off.flows, &on_bridge);
     assert_eq!(changes.delete.len(), 23);
     assert!(changes.delete.iter().all(|flow| flow.cookie == COOKIE));
     assert_eq!(changes.add, []);
@@ -94,16 +112,29 @@ fn disabling_gate_deletes_only_our_flows() {
 
 #[test]
 fn port_changes_only_touch_planned_ports_with_wrong_flag() {
-    let plan = plan(&group(|_| {}, &[7]), steering_on(), Install::Overlay);
+    let plan = plan(
+        &group_with_localnets(&[LOCALNET_PORT]),
+        steering_on(),
+        Install::Overlay,
+    );
     let port = |number: i64, no_flood| PortDescription {
         ofport: OfPort::from_column(Some(number)).unwrap(),
         name: String::new(),
         no_flood,
     };
     let ofport = |number: i64| OfPort::from_column(Some(number)).unwrap();
+    let no_flood_port = |number| port(number, true);
+    let flood_port = |number| port(number, false);
+
+    // Port 1 is the uplink, port 2 is the source, and ports 3 and 4 are the followers.
     let changes = port_changes(
         &plan,
-        &[port(1, true), port(2, true), port(3, false), port(7, true)],
+        &[
+            no_flood_port(1),
+            no_flood_port(2),
+            flood_port(3),
+            no_flood_port(LOCALNET_PORT),
+        ],
     );
     assert_eq!(
         changes,
@@ -112,7 +143,7 @@ fn port_changes_only_touch_planned_ports_with_wrong_flag() {
             missing: vec![ofport(4)],
         }
     );
-    let settled = port_changes(&plan, &[port(2, false), port(3, true), port(4, true)]);
+    let settled = port_changes(&plan, &[flood_port(2), no_flood_port(3), no_flood_port(4)]);
     assert_eq!(settled, PortChanges::default());
 }
 
@@ -123,35 +154,45 @@ fn fdb_entry_must_be_static_and_point_to_host() {
         steering_on(),
         Install::Overlay,
     );
-    let entry = |port, vlan, is_static| FdbEntry {
-        port,
-        vlan,
+    let correct = || FdbEntry {
+        port: Some(Port::Local),
+        vlan: 5,
         mac: "02:42:ac:12:00:03".parse().unwrap(),
-        is_static,
+        is_static: true,
     };
-    let phys = OfPort::from_column(Some(1)).map(Port::Number);
+    let uplink = OfPort::from_column(Some(1)).map(Port::Number);
     for wrong in [
-        entry(Some(Port::Local), 5, false),
-        entry(Some(Port::Local), 0, true),
-        entry(phys, 5, true),
+        FdbEntry {
+            is_static: false,
+            ..correct()
+        },
+        FdbEntry {
+            vlan: 0,
+            ..correct()
+        },
+        FdbEntry {
+            port: uplink,
+            ..correct()
+        },
     ] {
         assert!(plan.missing_fdb(&[wrong]).is_some());
     }
     assert!(plan.missing_fdb(&[]).is_some());
-    assert_eq!(plan.missing_fdb(&[entry(Some(Port::Local), 5, true)]), None);
+    assert_eq!(plan.missing_fdb(&[correct()]), None);
 }
 
 #[test]
 fn install_mode_parses_from_exact_name() {
+    let ignore_case = false;
     assert_eq!(Install::default(), Install::Overlay);
     for install in [Install::Overlay, Install::Complete] {
-        let parsed = Install::from_str(&install.to_string(), false);
+        let parsed = Install::from_str(&install.to_string(), ignore_case);
         assert_eq!(parsed, Ok(install));
         let json = serde_json::to_string(&install).unwrap();
         assert_eq!(json, format!("\"{install}\""));
         assert_eq!(serde_json::from_str::<Install>(&json).unwrap(), install);
     }
-    assert!(Install::from_str("Overlay", false).is_err());
+    assert!(Install::from_str("Overlay", ignore_case).is_err());
 }
 
 /// Parses flows, one per line, as `ovs-ofctl dump-flows` prints them.
@@ -181,15 +222,20 @@ fn manager_is_detected_from_ovn_kubernetes_cookies() {
 
 #[test]
 fn foreign_steering_is_detected_from_conflicting_flows() {
-    let wanted = plan(&group(|_| {}, &[]), steering_on(), Install::Overlay);
-    let mut on_bridge = installed(&wanted.flows);
+    let planned = plan(&plain_group(), steering_on(), Install::Overlay);
+    let mut on_bridge = installed(&planned.flows);
     let fan_out =
         "cookie=0xdeff105, priority=10, dl_dst=02:42:ac:12:00:03, actions=output:2,NORMAL";
     on_bridge.extend(dump(&[fan_out, "priority=0, actions=NORMAL"]));
-    assert_eq!(foreign_gate(&wanted, &on_bridge), Vec::<String>::new());
+    assert_eq!(
+        conflicting_flows(&planned, &on_bridge),
+        Vec::<String>::new()
+    );
+
+    // Hand one of the steering flows over to ovnkube-node.
     on_bridge[2].flow.cookie = Cookie(0xdef_f105);
     assert_eq!(
-        foreign_gate(&wanted, &on_bridge),
+        conflicting_flows(&planned, &on_bridge),
         [
             "cookie=0xdeff105, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, icmp6, \
           icmpv6_type=136, actions=controller(max_len=1522,id=28276,meter_id=28275),resubmit(,52),output:2,NORMAL"
@@ -199,11 +245,11 @@ fn foreign_steering_is_detected_from_conflicting_flows() {
 
 #[test]
 fn equivalent_foreign_catch_all_is_accepted() {
-    let wanted = plan(&group(|_| {}, &[]), steering_on(), Install::Complete);
-    let count = wanted.flows.len();
-    let changes = diff(&wanted.flows, &dump(&["priority=0, actions=NORMAL"]));
+    let planned = plan(&plain_group(), steering_on(), Install::Complete);
+    let count = planned.flows.len();
+    let changes = diff(&planned.flows, &dump(&["priority=0, actions=NORMAL"]));
     assert_eq!((changes.add.len(), changes.foreign.len()), (count - 1, 0));
     let drops = dump(&["priority=0, actions=drop"]);
-    assert_eq!(diff(&wanted.flows, &drops).foreign.len(), 1);
-    assert_eq!(foreign_gate(&wanted, &drops).len(), 1);
+    assert_eq!(diff(&planned.flows, &drops).foreign.len(), 1);
+    assert_eq!(conflicting_flows(&planned, &drops).len(), 1);
 }

@@ -15,8 +15,8 @@ use crate::{
 };
 
 /// The maximum numbers of followers and secondary ports in a generated group.
-const FOLLOWERS: usize = 6;
-const SECONDARY: usize = 3;
+const MAX_FOLLOWERS: usize = 6;
+const MAX_SECONDARY: usize = 3;
 
 fn ingress(ofport: OfPort) -> IngressPort {
     IngressPort {
@@ -41,7 +41,8 @@ fn router(network: Option<&str>, ofport: OfPort) -> GatewayRouter {
 /// Generates distinct valid port numbers, both low and high.
 fn ofports() -> impl Strategy<Value = Vec<OfPort>> {
     let number = prop_oneof![1..=20i64, 1..=i64::from(OfPort::MAX)];
-    btree_set(number, 3 + FOLLOWERS + SECONDARY)
+    // The host, the uplink and the source need one port each.
+    btree_set(number, 3 + MAX_FOLLOWERS + MAX_SECONDARY)
         .prop_map(|numbers| {
             numbers
                 .into_iter()
@@ -53,57 +54,50 @@ fn ofports() -> impl Strategy<Value = Vec<OfPort>> {
         .prop_shuffle()
 }
 
-fn any_group() -> impl Strategy<Value = BridgeGroup> {
-    (
-        (ofports().boxed(), any::<bool>()),
-        (0..=FOLLOWERS, 0..=SECONDARY),
-        (any::<[u8; 6]>(), any::<bool>()),
-        prop::option::of(1..=4094u16),
-        prop_oneof![Just((true, true)), Just((true, false)), Just((false, true))],
-        vec(any::<IpAddr>(), 0..4),
-    )
-        .prop_map(
-            |(
-                (ofports, is_default),
-                (followers, secondary),
-                (mac, on_dpu),
-                vlan,
-                (ipv4, ipv6),
-                addresses,
-            )| {
-                let mut ofports = ofports.into_iter();
-                let mut next = || ofports.next().unwrap();
-                let network = if is_default { None } else { Some("udn") };
-                BridgeGroup {
-                    bridge: "breth0".into(),
-                    bridge_mac: Mac(mac),
-                    other_mac: None,
-                    datapath_type: "".into(),
-                    host: if on_dpu {
-                        HostEndpoint::Representor {
-                            name: "pf0hpf".into(),
-                            ofport: next(),
-                        }
-                    } else {
-                        HostEndpoint::Local
-                    },
-                    uplink: ingress(next()),
-                    source: router(network, next()),
-                    followers: (0..followers)
-                        .map(|_| router(Some("udn"), next()))
-                        .collect(),
-                    secondary: (0..secondary).map(|_| ingress(next())).collect(),
-                    other_ports: Vec::new(),
-                    uplink_path: None,
-                    is_egress_gateway: false,
-                    gateway_vlan: vlan,
-                    ipv4,
-                    ipv6,
-                    node_addresses: addresses,
-                    on_link: std::sync::Arc::default(),
+prop_compose! {
+    fn any_group()(
+        ofports in ofports().boxed(),
+        is_default in any::<bool>(),
+        followers in 0..=MAX_FOLLOWERS,
+        secondary in 0..=MAX_SECONDARY,
+        mac in any::<[u8; 6]>(),
+        on_dpu in any::<bool>(),
+        vlan in prop::option::of(1..=4094u16),
+        (ipv4, ipv6) in prop_oneof![Just((true, true)), Just((true, false)), Just((false, true))],
+        addresses in vec(any::<IpAddr>(), 0..4),
+    ) -> BridgeGroup {
+        let mut ofports = ofports.into_iter();
+        let mut next_port = || ofports.next().unwrap();
+        let network = if is_default { None } else { Some("udn") };
+        BridgeGroup {
+            bridge: "breth0".into(),
+            bridge_mac: Mac(mac),
+            other_mac: None,
+            datapath_type: "".into(),
+            host: if on_dpu {
+                HostEndpoint::Representor {
+                    name: "pf0hpf".into(),
+                    ofport: next_port(),
                 }
+            } else {
+                HostEndpoint::Local
             },
-        )
+            uplink: ingress(next_port()),
+            source: router(network, next_port()),
+            followers: (0..followers)
+                .map(|_| router(Some("udn"), next_port()))
+                .collect(),
+            secondary: (0..secondary).map(|_| ingress(next_port())).collect(),
+            other_ports: Vec::new(),
+            uplink_path: None,
+            is_egress_gateway: false,
+            gateway_vlan: vlan,
+            ipv4,
+            ipv6,
+            node_addresses: addresses,
+            on_link: std::sync::Arc::default(),
+        }
+    }
 }
 
 fn any_settings() -> impl Strategy<Value = (Gates, Install)> {
@@ -122,13 +116,13 @@ fn group_and_permutation() -> impl Strategy<Value = (BridgeGroup, BridgeGroup)> 
             Just(group.node_addresses.clone()).prop_shuffle(),
         );
         lists.prop_map(move |(followers, secondary, node_addresses)| {
-            let other = BridgeGroup {
+            let shuffled = BridgeGroup {
                 followers,
                 secondary,
                 node_addresses,
                 ..group.clone()
             };
-            (group.clone(), other)
+            (group.clone(), shuffled)
         })
     })
 }
@@ -136,10 +130,10 @@ fn group_and_permutation() -> impl Strategy<Value = (BridgeGroup, BridgeGroup)> 
 proptest! {
     #[test]
     fn plan_is_independent_of_port_and_address_order(
-        (group, other) in group_and_permutation(),
+        (group, shuffled) in group_and_permutation(),
         (gates, install) in any_settings(),
     ) {
-        prop_assert_eq!(plan(&group, gates, install), plan(&other, gates, install));
+        prop_assert_eq!(plan(&group, gates, install), plan(&shuffled, gates, install));
     }
 
     #[test]
@@ -150,7 +144,7 @@ proptest! {
         let source = group.source.ofport;
         let followers: BTreeSet<OfPort> = group.followers.iter().map(|router| router.ofport).collect();
         for flow in plan(&group, gates, install).flows {
-            // Only the egress validation flows may drop frames.
+            // Only the egress validation flows (priority 9) may drop frames.
             let drops = flow.priority == 9 && flow.matches.in_port.is_some();
             prop_assert_eq!(flow.actions.is_empty(), drops, "{}", flow);
             prop_assert!(!flow.to_string().contains("output:,"), "{}", flow);
@@ -160,13 +154,18 @@ proptest! {
                         *port == source || (!gates.steering() && followers.contains(port))
                     }
                     Action::Normal | Action::Flood => true,
+                    // Tables 52 to 57 are our own.
                     Action::MeteredController { .. } | Action::Learn(_) | Action::Resubmit(52..=57) => true,
                     // A frame may only be diverted to the agent without being forwarded while a
                     // lease is held.
                     Action::Controller { .. } => {
-                        flow.actions.contains(&Action::Normal) || flow.matches == Lease::held(flow.matches.clone())
+                        let requires_lease =
+                            flow.matches == Lease::match_while_held(flow.matches.clone());
+                        flow.actions.contains(&Action::Normal) || requires_lease
                     }
+                    // Sends a broadcast through the tables that may copy it to the agent.
                     Action::Other(text) if &**text == "clone(resubmit(,56),resubmit(,57))" => true,
+                    // Renews a lease, a short-lived flow that shows that the agent is running.
                     Action::Other(_) => [RESOLVER_LEASE, BROADCAST_LEASE].map(Action::from).contains(action),
                     _ => false,
                 };
@@ -179,8 +178,9 @@ proptest! {
     #[test]
     fn flood_is_only_followed_by_outputs(group in any_group()) {
         for flow in plan(&group, steering_on(), Install::Complete).flows {
-            let flood = flow.actions.iter().skip_while(|action| !matches!(action, Action::Normal | Action::Flood));
-            prop_assert!(flood.skip(1).all(|action| matches!(action, Action::Output(_))), "{}", flow);
+            let is_flood = |action: &Action| matches!(action, Action::Normal | Action::Flood);
+            let mut after_flood = flow.actions.iter().skip_while(|action| !is_flood(action)).skip(1);
+            prop_assert!(after_flood.all(|action| matches!(action, Action::Output(_))), "{}", flow);
         }
     }
 

@@ -4,7 +4,7 @@ use super::{golden::render, *};
 use crate::fixtures::Recorded;
 
 #[test]
-fn plans_on_recorded_nodes_are_as_they_were_reviewed() {
+fn plans_for_recorded_nodes_match_snapshots() {
     for (name, node) in Recorded::ALL {
         assert!(node.rows().unreadable.is_empty());
         let mut text = String::new();
@@ -33,17 +33,20 @@ fn overlay_coexists_with_recorded_ovnkube_flows() {
         let plan = plan(group, steering_on(), Install::Overlay);
         let observed = node.observed(&plan);
         assert!(manager_flows(&observed.flows).is_some());
-        assert_eq!(foreign_gate(&plan, &observed.flows), Vec::<String>::new());
+        assert_eq!(
+            conflicting_flows(&plan, &observed.flows),
+            Vec::<String>::new()
+        );
         assert!(!is_steered_by_others(&observed.flows));
         let no_flood = observed.ports.iter().filter(|port| port.no_flood);
         assert_eq!(plan.no_flood, no_flood.map(|port| port.ofport).collect());
         assert_eq!(plan.static_fdb.unwrap().vlan, vlan);
         for port in group.ingress_ports() {
-            let from = format!("in_port={},", port.ofport);
+            let in_port_match = format!("in_port={},", port.ofport);
             let mut steering = plan.flows.iter().filter(|flow| is_steering(flow));
             assert!(
-                steering.any(|flow| flow.to_string().contains(&from)),
-                "{from}"
+                steering.any(|flow| flow.to_string().contains(&in_port_match)),
+                "{in_port_match}"
             );
         }
     }
@@ -51,14 +54,15 @@ fn overlay_coexists_with_recorded_ovnkube_flows() {
 
 #[test]
 fn upgrade_only_deletes_per_follower_flows() {
-    for (node, released) in Recorded::UPGRADED {
+    for (node, old_agent_flows) in Recorded::UPGRADED {
         let group = &node.topology().groups[0];
         let plan = plan(group, steering_on(), Install::Overlay);
         let mut installed = node.observed(&plan).flows;
-        let released = crate::openflow::parse_dump(released).unwrap();
-        installed.extend(released);
+        let old_agent_flows = crate::openflow::parse_dump(old_agent_flows).unwrap();
+        installed.extend(old_agent_flows);
         let changes = diff(&plan.flows, &installed);
         assert_eq!(changes.foreign, []);
+        // The old agent had two request flows per follower (ARP and NS), both at priority 14.
         assert_eq!(changes.delete.len(), 2 * group.followers.len());
         assert!(changes.delete.iter().all(|flow| flow.priority == 14));
     }

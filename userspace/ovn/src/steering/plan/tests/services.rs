@@ -1,4 +1,7 @@
 //! Tests for the flows that override ovnkube-node's ARP bypass for service addresses.
+//!
+//! A bypass flow outputs requests for a service's address to nearly every port. Our override does
+//! the same but skips the followers.
 
 use std::net::Ipv4Addr;
 
@@ -11,7 +14,11 @@ const BYPASS: &str = "cookie=0xabc, priority=110, in_port=1, arp, arp_op=1, arp_
                       actions=output:3,output:4,output:7,LOCAL";
 
 fn service_flows(installed: &str) -> ServiceFlows {
-    let plan = plan(&group(|_| {}, &[7]), steering_on(), Install::Overlay);
+    let plan = plan(
+        &group_with_localnets(&[LOCALNET_PORT]),
+        steering_on(),
+        Install::Overlay,
+    );
     plan.service_flows(&parse_dump(installed).unwrap())
 }
 
@@ -24,7 +31,8 @@ fn recorded_flows(node: Recorded, address: &str) -> Vec<String> {
         .into_iter()
         .map(|mut flow| {
             assert_eq!(flow.cookie, COOKIE);
-            assert!(is_for_followers(&flow.actions.remove(0)));
+            let packet_in = flow.actions.remove(0);
+            assert!(is_for_followers(&packet_in));
             format!(
                 "{}, {}: {}",
                 flow.priority,
@@ -76,7 +84,7 @@ fn vlan_tag_is_stripped_except_for_announcements_to_source() {
 #[test]
 fn bypass_is_ignored_if_unrecognised_or_without_followers() {
     assert_eq!(service_flows(BYPASS).addresses, 1);
-    for (part, other) in [
+    for (original, replacement) in [
         ("priority=110", "priority=109"),
         ("priority=110", "priority=110, table=1"),
         ("in_port=1", "in_port=7"),
@@ -91,28 +99,34 @@ fn bypass_is_ignored_if_unrecognised_or_without_followers() {
         ("actions=", "actions=set_queue:1,"),
         ("output:3,output:4", "output:2"),
     ] {
-        let flow = BYPASS.replace(part, other);
+        let flow = BYPASS.replace(original, replacement);
         assert_eq!(service_flows(&flow), ServiceFlows::default(), "{flow}");
     }
 }
 
 #[test]
 fn service_flows_never_overlap_foreign_flows() {
-    for (other, addresses) in [
+    for (foreign_flow, covered_addresses) in [
         ("priority=111, in_port=1, arp, arp_op=1, arp_tpa=5.5.5.5", 0),
         ("priority=112, in_port=1, arp", 0),
         ("priority=111, in_port=1, arp, arp_op=1, arp_tpa=5.5.5.6", 1),
         ("priority=111, in_port=1, icmp6", 1),
     ] {
-        let installed = format!("{BYPASS}\n{other}, actions=drop");
-        assert_eq!(service_flows(&installed).addresses, addresses, "{other}");
+        let installed = format!("{BYPASS}\n{foreign_flow}, actions=drop");
+        assert_eq!(
+            service_flows(&installed).addresses,
+            covered_addresses,
+            "{foreign_flow}"
+        );
     }
 }
 
 #[test]
 fn new_service_does_not_evict_existing_ones_at_limit() {
     let bypass = |number: usize| {
-        let address = Ipv4Addr::from_bits(0x0500_0000 + u32::try_from(number).unwrap());
+        let address = Ipv4Addr::from_bits(
+            Ipv4Addr::new(5, 0, 0, 0).to_bits() + u32::try_from(number).unwrap(),
+        );
         BYPASS.replace("5.5.5.5", &address.to_string())
     };
     let mut installed: Vec<String> = (1..=MAX_SERVICE_ADDRESSES).map(bypass).collect();
@@ -122,6 +136,7 @@ fn new_service_does_not_evict_existing_ones_at_limit() {
         (MAX_SERVICE_ADDRESSES, 0)
     );
     installed.extend(before.flows.iter().map(ToString::to_string));
+    // The new address sorts before all existing ones.
     installed.push(bypass(0));
     let after = service_flows(&installed.join("\n"));
     assert_eq!(
@@ -134,7 +149,7 @@ fn new_service_does_not_evict_existing_ones_at_limit() {
 #[test]
 fn service_flows_require_steering() {
     for install in [Install::Overlay, Install::Complete] {
-        let plan = plan(&group(|_| {}, &[]), Gates::default(), install);
+        let plan = plan(&plain_group(), Gates::default(), install);
         assert_eq!(plan.service_flows(&parse_dump(BYPASS).unwrap()).flows, []);
     }
 }
@@ -142,7 +157,7 @@ fn service_flows_require_steering() {
 #[test]
 fn service_flows_are_independent_of_follower_count() {
     let [with_few, with_many] = [5, 500].map(|followers: i64| {
-        let mut plan = plan(&group(|_| {}, &[]), steering_on(), Install::Overlay);
+        let mut plan = plan(&plain_group(), steering_on(), Install::Overlay);
         let ports = 10..10 + followers;
         plan.no_flood = ports
             .filter_map(|number| OfPort::from_column(Some(number)))

@@ -9,7 +9,7 @@ const UPLINK: u16 = 1;
 
 /// The flows without steering, from "External Bridge (breth0) OpenFlow Design" in the
 /// OVN-Kubernetes docs.
-const BRETH0: [&str; 10] = [
+const BRIDGE_DESIGN_FLOWS: [&str; 10] = [
     "priority=10, table=0, dl_dst=<bridgeMAC>, actions=output:<patch-default>,output:<patch-udn1>,...,NORMAL",
     "priority=10, table=0, in_port=<patch-X>, dl_src=<bridgeMAC>, actions=output:NORMAL",
     "priority=9,  table=0, in_port=<patch-X>, actions=drop",
@@ -28,7 +28,7 @@ const BRETH0: [&str; 10] = [
 /// The OKEP only lists the NDP message types, so those matches are derived from the ARP one by
 /// substituting `icmp6`. We add the `controller` and `resubmit` actions to deliver replies to
 /// waiting followers.
-const OKEP: [(u16, &str, &str); 6] = [
+const OKEP_FLOWS: [(u16, &str, &str); 6] = [
     (
         52,
         "in_port=<ext-ingress>, dl_dst=<bridgeMAC>, arp",
@@ -55,7 +55,7 @@ const OKEP: [(u16, &str, &str); 6] = [
 
 /// Table 0 flows that neighsteer adds to the OKEP to trigger packet-ins for broadcast replies and
 /// announcements.
-const SHADOWS: [(u16, &str, &str); 2] = [
+const SHADOW_FLOWS: [(u16, &str, &str); 2] = [
     (
         13,
         "in_port=<ext-ingress>, dl_dst=ff:ff:ff:ff:ff:ff, arp",
@@ -74,13 +74,13 @@ const SHADOWS: [(u16, &str, &str); 2] = [
 fn fill_in(template: &str, group: &BridgeGroup, ofport: u16) -> String {
     let [udn1, udn2] = UDN_PATCHES.map(|port| port.to_string());
     let default = DEFAULT_PATCH.to_string();
-    let list = format!("{udn1},output:{udn2}");
+    let udn_ports = format!("{udn1},output:{udn2}");
     let mac = group.bridge_mac.to_string();
     let ofport = ofport.to_string();
     let text = [
-        ("<udn1-patch>,output:<udn2-patch>,...", list.as_str()),
-        ("<udn1-patch>,...", &list),
-        ("<patch-udn1>,...", &list),
+        ("<udn1-patch>,output:<udn2-patch>,...", udn_ports.as_str()),
+        ("<udn1-patch>,...", &udn_ports),
+        ("<patch-udn1>,...", &udn_ports),
         ("<patch-default>", &default),
         ("<default-patch>", &default),
         ("<patch-X>", &ofport),
@@ -107,23 +107,27 @@ fn lines(plan: &BridgePlan) -> BTreeSet<String> {
 
 #[test]
 fn gate_off_flows_match_bridge_design() {
-    let group = group(|_| {}, &[]);
+    let group = plain_group();
     let expected: BTreeSet<String> = std::iter::once(DEFAULT_PATCH)
         .chain(UDN_PATCHES)
-        .flat_map(|ofport| BRETH0.map(|template| fill_in(template, &group, ofport)))
+        .flat_map(|ofport| BRIDGE_DESIGN_FLOWS.map(|template| fill_in(template, &group, ofport)))
         .collect();
-    assert_eq!(expected.len(), BRETH0.len() + 2 * UDN_PATCHES.len());
+    // The two `<patch-X>` templates are repeated for each user-defined network.
+    assert_eq!(
+        expected.len(),
+        BRIDGE_DESIGN_FLOWS.len() + 2 * UDN_PATCHES.len()
+    );
     let plan = plan(&group, Gates::default(), Install::Complete);
     assert_eq!(lines(&plan), expected);
 }
 
 #[test]
 fn gate_on_flows_match_okep_plus_resolver_flows() {
-    let group = group(|_| {}, &[7, 8]);
+    let group = group_with_localnets(&[7, 8]);
     let patches = || std::iter::once(DEFAULT_PATCH).chain(UDN_PATCHES);
     let ingress = [UPLINK, 7, 8];
     let mut expected = BTreeSet::new();
-    for (priority, matches, actions) in OKEP.into_iter().chain(SHADOWS) {
+    for (priority, matches, actions) in OKEP_FLOWS.into_iter().chain(SHADOW_FLOWS) {
         let comma = if matches.is_empty() { "" } else { ", " };
         let template = format!("priority={priority}, table=0{comma}{matches}, actions={actions}");
         let ports: Vec<u16> = if matches.contains("<ext-ingress>") {
@@ -138,7 +142,9 @@ fn gate_on_flows_match_okep_plus_resolver_flows() {
         );
     }
     // The drop flow for egress validation is only specified in the bridge design document.
-    expected.extend(patches().map(|ofport| fill_in(BRETH0[2], &group, ofport)));
+    let drop_template = BRIDGE_DESIGN_FLOWS[2];
+    expected.extend(patches().map(|ofport| fill_in(drop_template, &group, ofport)));
+    // Six flows per ingress port, two per router, and the catch-all.
     assert_eq!(
         expected.len(),
         6 * ingress.len() + 2 * patches().count() + 1
@@ -147,12 +153,14 @@ fn gate_on_flows_match_okep_plus_resolver_flows() {
     // The exact text of the resolver flows is covered by the snapshot tests.
     let resolver_flows = request_flows::request_flows(&group)
         .into_iter()
-        .chain(steering_flows::from_inside(&group));
+        .chain(steering_flows::host_arp_flow(&group));
     expected.extend(resolver_flows.map(|flow| flow.to_string()));
     assert_eq!(
         lines(&plan(&group, steering_on(), Install::Complete)),
         expected
     );
+
+    // An overlay has the same steering flows.
     let overlay = lines(&plan(&group, steering_on(), Install::Overlay));
     let steering = |line: &&String| line.contains("priority=52,");
     let expected: BTreeSet<&String> = expected.iter().filter(steering).collect();

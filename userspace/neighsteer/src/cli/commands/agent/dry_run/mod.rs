@@ -11,11 +11,16 @@ use neighsteer_contract::dry_run as contract;
 use serde::Serialize;
 
 pub(super) use self::rows::Detail;
-use self::{nodes::PlannedNodes, rows::Rows};
+use self::{nodes::PlannedNodes, rows::RowChanges};
 use crate::{
     agent::{
-        self, Config, NodeMode, api::answers::mirror_mode, clock::Clock, model::Model,
-        monitor::switch::integration_bridge, state::StateFile, steering::reconcile::Bridge,
+        self, Config, NodeMode,
+        api::answers::mirror_mode,
+        clock::Clock,
+        model::Model,
+        monitor::switch::integration_bridge,
+        state::StateFile,
+        steering::reconcile::{Bridge, Difference},
     },
     cli::{
         client::live,
@@ -28,7 +33,8 @@ use crate::{
     topology::Skipped,
 };
 
-type DryRun = contract::DryRun<BridgeChanges, Rows<BindingChange>, PlannedNodes, Vec<Skipped>>;
+type DryRun =
+    contract::DryRun<BridgeChanges, RowChanges<BindingChange>, PlannedNodes, Vec<Skipped>>;
 type BridgeChanges = contract::BridgeChanges<Arc<str>, Vec<String>>;
 
 #[derive(Debug, Serialize)]
@@ -111,6 +117,7 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         tracing::warn!(%damage, "the state file is damaged");
     }
     let mut model = live::model(&config.connection).await?;
+    // Like the agent, prefer the source router that was last chosen for each bridge.
     model.incumbents = state.sources();
     model.rebuild();
     model.check_bridges()?;
@@ -141,28 +148,13 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         if difference.stands_down() {
             steered_by_others.insert(Arc::clone(name));
         }
-        let flags = difference.no_flood.iter().map(|(port, no_flood)| {
-            let verb = if *no_flood { "set" } else { "clear" };
-            format!("{verb} no-flood on port {port}")
-        });
-        let flows = difference.all_flows();
-        report.bridges.push(BridgeChanges {
-            bridge: Arc::clone(name),
-            standing_down: difference.stands_down(),
-            waits_for_manager: difference.awaits_manager(),
-            delete_flows: to_strings(&flows.delete),
-            add_flows: to_strings(&flows.add),
-            foreign_flows: to_strings(&difference.flows.foreign),
-            add_meters: missing_meters(&switch, name, &difference.flows.add).await?,
-            delete_meters: difference.meters.clone(),
-            no_flood: flags.collect(),
-            static_fdb: to_strings(difference.fdb()),
-            neighbours_left_out: 0,
-            mirror: None,
-        });
+        report
+            .bridges
+            .push(bridge_changes(&switch, name, &difference).await?);
     }
 
-    // The shared lookup, and static bindings for node IPs.
+    // The shared lookup (flows that let followers use the source router's MAC bindings), and static
+    // bindings for node IPs.
     let steering = config.gates.steering() && !paused;
     let integration = integration_bridge(model.rows());
     if let Some(changes) = report
@@ -194,9 +186,9 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         }
 
         let nodes = report.nodes.as_ref();
-        let ips = nodes.and_then(|nodes| nodes.node_ips(&group.bridge));
-        let not_mirrored = &config.node_addresses | &ips.unwrap_or_default();
-        let members = GroupMembers::of(group, Arc::new(not_mirrored));
+        let node_ips = nodes.and_then(|nodes| nodes.node_ips(&group.bridge));
+        let not_mirrored = &config.node_addresses | &node_ips.unwrap_or_default();
+        let members = GroupMembers::for_group(group, Arc::new(not_mirrored));
         let rows = live::binding_rows(&config.connection, &model, [&members]).await?;
         let mode = Some(planned_mirror_mode(config, &model));
         let now = Clock::start().now();
@@ -209,11 +201,11 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
             bridge.neighbours_left_out = status.left_out;
             bridge.mirror = status.mode.as_ref().map(mirror_mode);
         }
-        let changes = writes.into_iter().map(|write| BindingChange {
+        let changes = writes.into_iter().map(|operation| BindingChange {
             bridge: Arc::clone(&group.bridge),
-            logical_port: write.port,
-            ip: write.ip,
-            change: match write.write {
+            logical_port: operation.port,
+            ip: operation.ip,
+            change: match operation.write {
                 RowWrite::Insert { .. } => "insert",
                 RowWrite::Update { mac: Some(_), .. } => "correct",
                 RowWrite::Update { mac: None, .. } => "refresh",
@@ -222,6 +214,33 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         report.bindings.all.extend(changes);
     }
     Ok(report)
+}
+
+/// Describes a bridge's `difference` for the report. The caller fills in the mirror's fields.
+async fn bridge_changes(
+    switch: &Switch,
+    name: &Arc<str>,
+    difference: &Difference,
+) -> anyhow::Result<BridgeChanges> {
+    let flags = difference.no_flood.iter().map(|(port, no_flood)| {
+        let verb = if *no_flood { "set" } else { "clear" };
+        format!("{verb} no-flood on port {port}")
+    });
+    let flows = difference.all_flows();
+    Ok(BridgeChanges {
+        bridge: Arc::clone(name),
+        standing_down: difference.stands_down(),
+        waits_for_manager: difference.awaits_manager(),
+        delete_flows: to_strings(&flows.delete),
+        add_flows: to_strings(&flows.add),
+        foreign_flows: to_strings(&difference.flows.foreign),
+        add_meters: missing_meters(switch, name, &difference.flows.add).await?,
+        delete_meters: difference.meters.clone(),
+        no_flood: flags.collect(),
+        static_fdb: to_strings(difference.fdb()),
+        neighbours_left_out: 0,
+        mirror: None,
+    })
 }
 
 /// Returns the IDs of meters that `flows` reference but that don't exist on the bridge.
@@ -273,7 +292,7 @@ fn simulate_mirror(
         mirror.set_mode(mode);
     }
     mirror.set_group(members, now);
-    mirror.synced(now);
+    mirror.on_synced(now);
     let mut writes = Vec::new();
     while mirror.next_deadline().is_some_and(|next| next <= now.at) {
         let batch = mirror.take_batch(now);
@@ -337,7 +356,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
         }
     }
     output.lines("", report.bindings.count_line("MAC_Binding row"))?;
-    for row in report.bindings.listed() {
+    for row in report.bindings.rows_to_print() {
         let bridge = &row.bridge;
         let change = row.change;
         let ip = row.ip;
@@ -387,8 +406,9 @@ mod tests {
                 neighbours,
                 ..Settings::default()
             };
+            let default_mode = None;
             let (writes, status) =
-                simulate_mirror(members.clone(), None, rows.clone(), settings, now);
+                simulate_mirror(members.clone(), default_mode, rows.clone(), settings, now);
             (writes.len(), status.left_out)
         };
         // Each mirrored neighbour is written to both followers. A limit of 4 leaves out 5 of the 9.

@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use anyhow::Context as _;
-use neighsteer_contract::{First, dry_run::NodeChanges};
+use neighsteer_contract::{TruncatedList, dry_run::NodeChanges};
 use serde::Serialize;
 
-use super::rows::Rows;
+use super::rows::RowChanges;
 use crate::{
     agent::{
         Config, NodeMode,
@@ -16,18 +16,20 @@ use crate::{
     },
     cli::{client::node_objects::inventory, commands::status::nodes::describe_strategy},
     statics::{
-        Mode, OwnNode, Reason, RowOperation, RowWrite, Strategy, WantedBindings, in_the_way,
+        Mode, OwnNode, Reason, RowOperation, RowWrite, Strategy, WantedBindings, conflicting_rows,
         northd_version, recompute, rows_wanted, strategy, targets, wanted,
     },
 };
 
 /// Whether the agent would write, delete or keep the static bindings of node IPs.
 #[derive(Clone, Copy, Debug, Serialize)]
-#[serde(rename_all = "snake_case")]
 enum BindingAction {
-    Wanted,
-    Withdrawn,
-    Kept,
+    #[serde(rename = "wanted")]
+    Write,
+    #[serde(rename = "withdrawn")]
+    Delete,
+    #[serde(rename = "kept")]
+    Keep,
 }
 
 /// The planned changes to static bindings for node IPs.
@@ -39,11 +41,12 @@ pub(super) struct PlannedNodes {
     strategy: Option<Strategy>,
     /// The reason for `strategy`.
     why: String,
-    standing: BindingAction,
+    #[serde(rename = "standing")]
+    action: BindingAction,
     /// A one-sentence summary of the plan.
     summary: String,
     #[serde(flatten)]
-    pub(super) changes: NodeChanges<String, Rows<RowOperation>>,
+    pub(super) changes: NodeChanges<String, RowChanges<RowOperation>>,
     #[serde(skip)]
     wanted: Option<WantedBindings>,
 }
@@ -59,68 +62,75 @@ pub(super) async fn plan(
     steering: bool,
     steered_by_others: &BTreeSet<Arc<str>>,
 ) -> anyhow::Result<Option<PlannedNodes>> {
-    let rows = model.rows();
+    let topology_rows = model.rows();
     let topology = model.topology();
     let connection = &config.connection;
     let masquerade = &config.nodes.settings.masquerade;
+
+    // Read the existing rows, and find the router ports whose rows we may change (the *targets*).
     let gates = gates(connection, model).await;
-    let recorded = state.static_ports();
+    let legacy_ports = state.static_ports();
     let survey = Survey::read(
         connection,
         model.local_routers(),
         gates,
-        &recorded,
+        &legacy_ports,
         masquerade,
     )
     .await?;
     let ports = survey.ports();
-    let mut targets = targets(model.local_routers(), rows, topology, &ports);
+    let mut targets = targets(model.local_routers(), topology_rows, topology, &ports);
     for target in &mut targets {
         let bridge = target.bridge.as_ref();
         if config.nodes.keep_rows || bridge.is_some_and(|bridge| steered_by_others.contains(bridge))
         {
-            target.leave_alone();
+            // Pausing a port keeps its rows as they are, unless they must be deleted at once.
+            target.pause_unless_urgent();
         }
     }
 
-    let standing = if config.nodes.keep_rows {
-        BindingAction::Kept
+    // Start with the plan for an agent without `--nodes`.
+    let action = if config.nodes.keep_rows {
+        BindingAction::Keep
     } else if steering && config.nodes.source.is_some() {
-        BindingAction::Wanted
+        BindingAction::Write
     } else {
-        BindingAction::Withdrawn
+        BindingAction::Delete
     };
     let mut planned = PlannedNodes {
         nodes: 0,
         strategy: None,
-        standing,
+        action,
         why: "--nodes is not given".to_owned(),
         summary: "static bindings of node IPs are deleted: --nodes is not given".to_owned(),
         changes: NodeChanges {
-            warnings: First::default(),
-            static_rows: Rows::default(),
+            warnings: TruncatedList::default(),
+            static_rows: RowChanges::default(),
         },
         wanted: None,
     };
 
+    // With a node source, work out the desired bindings and whether they should be static.
     let mut mode = Mode::Withdraw;
     if let Some(source) = config.nodes.source.clone() {
         // The node source has already logged the warnings.
         let (inventory, _) = inventory(source).await?;
-        let own = OwnNode {
+        let own_node = OwnNode {
             name: model.node_name(config.nodes.name.as_deref()),
             masquerade,
         };
-        let wanted = wanted(Some(&inventory), model.local_routers(), topology, own);
+        let wanted = wanted(Some(&inventory), model.local_routers(), topology, own_node);
         let mut wanted = wanted.context("there is no node")?;
         if config.connection.host.mode == NodeMode::Dpu {
             wanted = wanted.without_ipv6();
         }
-        let version = northd_version(rows).map(|version| &**version);
-        let needed = rows_wanted(&targets, &wanted);
+        let version = northd_version(topology_rows).map(|version| &**version);
+        let needed_rows = rows_wanted(&targets, &wanted);
         let configured = config.nodes.bindings;
         let max_rows = config.nodes.static_rows;
-        let (strategy, why) = strategy(configured, version, needed, max_rows, None);
+        let current_strategy = None;
+        let (strategy, why) =
+            strategy(configured, version, needed_rows, max_rows, current_strategy);
         if steering && strategy == Strategy::Static {
             mode = Mode::Write;
         }
@@ -132,6 +142,7 @@ pub(super) async fn plan(
         } else {
             "node IPs: no bindings, since steering is off or paused".to_owned()
         };
+        // `kept` holds the items of a `TruncatedList`; nothing is truncated here.
         planned.changes.warnings.kept = wanted.warnings.iter().map(ToString::to_string).collect();
         planned.wanted = Some(wanted);
     } else if ports.is_empty() {
@@ -141,9 +152,11 @@ pub(super) async fn plan(
         planned.summary = "node IPs: static bindings stay as they are (--keep-rows)".to_owned();
     }
 
+    // Compare with the existing rows, and warn about conflicts with other programs' rows.
     let wanted = planned.wanted.as_ref();
-    planned.changes.static_rows.all = recompute(&survey.rows, &targets, wanted, mode, masquerade);
-    let conflicts = in_the_way(&survey.rows, &targets, wanted, mode);
+    let operations = recompute(&survey.rows, &targets, wanted, mode, masquerade);
+    planned.changes.static_rows.all = operations;
+    let conflicts = conflicting_rows(&survey.rows, &targets, wanted, mode);
     planned
         .changes
         .warnings
@@ -157,7 +170,7 @@ impl PlannedNodes {
     pub(super) fn node_ips(&self, bridge: &str) -> Option<BTreeSet<IpAddr>> {
         let wanted = self.wanted.as_ref()?.bridges.get(bridge)?;
         let strategy = self.strategy?;
-        Some(wanted.not_mirrored(strategy))
+        Some(wanted.unmirrored_addresses(strategy))
     }
 
     /// Renders the plan as lines of text.
@@ -168,22 +181,28 @@ impl PlannedNodes {
             .kept
             .iter()
             .map(|warning| format!("nodes: {warning}"));
-        let rows = self.changes.static_rows.listed().iter().filter_map(|row| {
-            let (verb, mac) = match (row.write, row.reason) {
-                // Report a replaced row only once, when we reach its insert.
-                (write, reason) if write.makes_room(reason) => return None,
-                (RowWrite::Delete { .. }, _) => ("delete", String::new()),
-                (_, Reason::Unmarked) => ("mark", String::new()),
-                (RowWrite::Insert { mac }, Reason::Missing) => ("insert", format!(" at {mac}")),
-                (RowWrite::Insert { mac } | RowWrite::Update { mac, .. }, _) => {
-                    ("correct", format!(" to {mac}"))
-                }
-            };
-            Some(format!(
-                "{verb} static binding {} of {}{mac}",
-                row.ip, row.port
-            ))
-        });
+        let rows = self
+            .changes
+            .static_rows
+            .rows_to_print()
+            .iter()
+            .filter_map(|row| {
+                let (verb, mac_suffix) = match (row.write, row.reason) {
+                    // Report a replaced row only once, when we reach its insert.
+                    (write, reason) if write.is_delete_for_replacement(reason) => return None,
+                    (RowWrite::Delete { .. }, _) => ("delete", String::new()),
+                    // A row from an earlier release only gains our ownership mark.
+                    (_, Reason::Unmarked) => ("mark", String::new()),
+                    (RowWrite::Insert { mac }, Reason::Missing) => ("insert", format!(" at {mac}")),
+                    (RowWrite::Insert { mac } | RowWrite::Update { mac, .. }, _) => {
+                        ("correct", format!(" to {mac}"))
+                    }
+                };
+                Some(format!(
+                    "{verb} static binding {} of {}{mac_suffix}",
+                    row.ip, row.port
+                ))
+            });
         let summary = format!("known nodes: {}; {}", self.nodes, self.summary);
         let count = self
             .changes

@@ -13,12 +13,12 @@ pub(crate) enum Detail {
 }
 
 #[derive(Debug)]
-pub(super) struct Rows<T> {
+pub(super) struct RowChanges<T> {
     pub(super) all: Vec<T>,
     pub(super) detail: Detail,
 }
 
-impl<T> Default for Rows<T> {
+impl<T> Default for RowChanges<T> {
     fn default() -> Self {
         Self {
             all: Vec::new(),
@@ -27,9 +27,9 @@ impl<T> Default for Rows<T> {
     }
 }
 
-impl<T> Rows<T> {
+impl<T> RowChanges<T> {
     /// Returns the rows to print, which is an empty slice with `--dry-run=counts`.
-    pub(super) fn listed(&self) -> &[T] {
+    pub(super) fn rows_to_print(&self) -> &[T] {
         match self.detail {
             Detail::Rows => &self.all,
             Detail::Counts => &[],
@@ -45,7 +45,7 @@ impl<T> Rows<T> {
     }
 }
 
-impl<T: Serialize> Serialize for Rows<T> {
+impl<T: Serialize> Serialize for RowChanges<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.detail {
             Detail::Rows => self.all.serialize(serializer),

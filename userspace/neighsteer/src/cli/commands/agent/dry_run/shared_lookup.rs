@@ -1,11 +1,14 @@
 //! Works out which shared lookup flows and meters the agent would add to or delete from the
 //! integration bridge.
+//!
+//! The *shared lookup* lets every gateway router use the source router's MAC bindings through
+//! OpenFlow, without needing rows of its own.
 
 use neighsteer_ovn::shared_lookup;
 
 use super::{BridgeChanges, to_strings};
 use crate::{
-    agent::{Config, bindings::shared_lookup::installed::Parts, chain, model::Model},
+    agent::{Config, bindings::shared_lookup::installed::FlowsAndMeters, chain, model::Model},
     topology::BridgeGroup,
 };
 
@@ -25,10 +28,10 @@ pub(super) async fn add_changes(
         group.exceptions = config.node_addresses.iter().map(|ip| (*ip, None)).collect();
     }
 
-    let installed = Parts::installed(&switch, &changes.bridge).await?;
-    let mut planned = Parts::default();
+    let installed = FlowsAndMeters::installed(&switch, &changes.bridge).await?;
+    let mut planned = FlowsAndMeters::default();
     if !groups.is_empty() {
-        match Parts::planned(&switch, &changes.bridge, &groups).await {
+        match FlowsAndMeters::planned(&switch, &changes.bridge, &groups).await {
             Ok(parts) => planned = parts,
             Err(error) => {
                 tracing::warn!(error = %chain(&error), "the shared lookup would be unavailable")

@@ -1,12 +1,15 @@
 //! Turns `MAC_Binding` updates into output records for `neighsteer bindings --watch`. This module
 //! does no I/O.
+//!
+//! On each bridge, the *source* is the gateway router that receives ARP and NDP. Its MAC bindings
+//! are mirrored to the other routers, the *followers*.
 
 mod record;
 #[cfg(test)]
 mod tests;
 
 pub use record::Record;
-use record::{About, Event, Followers};
+use record::{Event, Followers, Subject};
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -14,7 +17,7 @@ use std::{
     sync::Arc,
 };
 
-use super::report::Tally;
+use super::report::RowCounts;
 use crate::{
     ids::Mac,
     mirror::{BindingRow, GroupMembers, Member, Settings, compare_rows},
@@ -31,7 +34,7 @@ struct Neighbour {
     timestamp: i64,
     /// Whether this is a node address. These are not mirrored from the source.
     node: bool,
-    followers: Tally,
+    followers: RowCounts,
 }
 
 /// Tracks `MAC_Binding` rows for the gateway routers on each bridge. Call [`Watch::take`] to drain
@@ -123,47 +126,51 @@ impl Watch {
     /// added, were removed or changed MAC.
     pub fn take(&mut self, now: Now) -> Vec<Record> {
         let mut records = Vec::new();
-        let regrouped = std::mem::take(&mut self.changed_bridges);
-        let changed = std::mem::take(&mut self.changed_neighbours);
+        let changed_bridges = std::mem::take(&mut self.changed_bridges);
+        let changed_neighbours = std::mem::take(&mut self.changed_neighbours);
         let bridges: BTreeSet<Arc<str>> = self
             .groups
             .keys()
-            .chain(regrouped.keys())
+            .chain(changed_bridges.keys())
             .cloned()
             .collect();
         for bridge in &bridges {
-            let regrouped_at = regrouped.get(bridge).copied();
+            let routers_changed_at = changed_bridges.get(bridge).copied();
             let reported = self.reported.remove(bridge);
-            let is_new = reported.is_none();
+            let is_new_bridge = reported.is_none();
             let mut reported = reported.unwrap_or_default();
-            let ips: BTreeSet<IpAddr> = match regrouped_at {
+            // A change of routers can affect every neighbour.
+            let ips: BTreeSet<IpAddr> = match routers_changed_at {
                 Some(_) => self.rows.keys().chain(reported.keys()).copied().collect(),
-                None => changed.keys().copied().collect(),
+                None => changed_neighbours.keys().copied().collect(),
             };
 
-            let mut neighbours = Vec::new();
+            let mut neighbour_records = Vec::new();
             for ip in ips {
                 let after = self.neighbour_state(bridge, ip, now);
                 let before = match after {
                     Some(after) => reported.insert(ip, after),
                     None => reported.remove(&ip),
                 };
-                let time_ms = regrouped_at.or_else(|| changed.get(&ip).copied());
+                let time_ms = routers_changed_at.or_else(|| changed_neighbours.get(&ip).copied());
+                // When the routers change, the bridge's own record already covers the follower
+                // counts and, for a new bridge, its initial neighbours.
                 let event = transition_event(before, after).filter(|event| match event {
-                    Event::Refreshed | Event::Followers => regrouped_at.is_none(),
-                    _ => regrouped_at.is_none() || !is_new,
+                    Event::Refreshed | Event::Followers => routers_changed_at.is_none(),
+                    _ => routers_changed_at.is_none() || !is_new_bridge,
                 });
                 if let Some((event, time_ms)) = event.zip(time_ms) {
-                    let about = self.neighbour_details(bridge, ip, before, after);
-                    neighbours
-                        .extend(about.map(|about| Record::new(time_ms, bridge, event, about)));
+                    let subject = self.neighbour_details(bridge, ip, before, after);
+                    if let Some(subject) = subject {
+                        neighbour_records.push(Record::new(time_ms, bridge, event, subject));
+                    }
                 }
             }
 
-            if let Some(time_ms) = regrouped_at {
+            if let Some(time_ms) = routers_changed_at {
                 records.push(self.bridge_record(bridge, &reported, time_ms));
             }
-            records.append(&mut neighbours);
+            records.append(&mut neighbour_records);
             if self.groups.contains_key(bridge) {
                 self.reported.insert(Arc::clone(bridge), reported);
             }
@@ -183,7 +190,7 @@ impl Watch {
             None => Event::GroupGone,
         };
         let source = members.and_then(|members| members.source.as_ref());
-        let about = About::Bridge {
+        let subject = Subject::Bridge {
             source: source.map(|source| Arc::clone(&source.port)),
             bindings: neighbours.len(),
             pinned: 0,
@@ -193,7 +200,7 @@ impl Watch {
                 .map(|neighbour| neighbour.followers)
                 .sum(),
         };
-        Record::new(time_ms, bridge, event, about)
+        Record::new(time_ms, bridge, event, subject)
     }
 
     /// Looks up the source's newest row for `ip` and tallies its copies. Returns `None` if there is
@@ -207,7 +214,7 @@ impl Watch {
             .filter(|row| row.belongs_to(source))
             .filter_map(|row| Some((row, row.mac?)))
             .max_by_key(|(row, _)| (row.timestamp, row.uuid))?;
-        let mut followers = Tally::default();
+        let mut followers = RowCounts::default();
         for compared in compare_rows(&rows, members, &self.settings, now) {
             followers.count(compared.state);
         }
@@ -228,12 +235,12 @@ impl Watch {
         ip: IpAddr,
         before: Option<Neighbour>,
         after: Option<Neighbour>,
-    ) -> Option<About> {
+    ) -> Option<Subject> {
         let members = self.groups.get(bridge)?;
         let neighbour = after.or(before)?;
         let has_row = |follower: &&Member| self.rows_of(ip).any(|row| row.port == follower.port);
-        let keeping = || members.followers.iter().filter(has_row).count();
-        Some(About::Neighbour {
+        let remaining_rows = || members.followers.iter().filter(has_row).count();
+        Some(Subject::Neighbour {
             ip,
             mac: neighbour.mac,
             origin: "source",
@@ -244,7 +251,7 @@ impl Watch {
             followers: Followers {
                 total: members.followers.len(),
                 rows: after.map(|after| after.followers).unwrap_or_default(),
-                keeping: after.is_none().then(keeping),
+                remaining_rows: after.is_none().then(remaining_rows),
             },
         })
     }

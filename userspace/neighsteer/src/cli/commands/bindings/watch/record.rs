@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::{
-    cli::commands::bindings::{report::Tally, table},
+    cli::commands::bindings::{report::RowCounts, table},
     ids::Mac,
 };
 
@@ -37,11 +37,11 @@ pub(super) struct Followers {
     pub(super) total: usize,
     /// Follower row counts by state. All zero once the source row is gone.
     #[serde(flatten)]
-    pub(super) rows: Tally,
+    pub(super) rows: RowCounts,
     /// The number of followers that still have a row, set only once the source row is gone. OVN
     /// ages these rows out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) keeping: Option<usize>,
+    #[serde(rename = "keeping", skip_serializing_if = "Option::is_none")]
+    pub(super) remaining_rows: Option<usize>,
 }
 
 /// One line of `neighsteer bindings --watch` output, describing a change to a bridge or neighbour.
@@ -53,13 +53,13 @@ pub struct Record {
     pub(super) event: Event,
     /// The current state of the bridge or neighbour.
     #[serde(flatten)]
-    pub(super) about: About,
+    pub(super) subject: Subject,
 }
 
 /// The current state of a record's subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub(super) enum About {
+pub(super) enum Subject {
     /// A bridge, reported at startup and whenever its routers change.
     Bridge {
         /// The source's external port; `None` if there is no source with a datapath.
@@ -70,7 +70,7 @@ pub(super) enum About {
         pinned: usize,
         follower_count: usize,
         /// Follower row counts by state, summed over all neighbours.
-        rows: Tally,
+        rows: RowCounts,
     },
     /// A neighbour on a bridge.
     Neighbour {
@@ -90,12 +90,12 @@ pub(super) enum About {
 }
 
 impl Record {
-    pub(super) fn new(time_ms: i64, bridge: &Arc<str>, event: Event, about: About) -> Self {
+    pub(super) fn new(time_ms: i64, bridge: &Arc<str>, event: Event, subject: Subject) -> Self {
         Self {
             time: rfc3339(time_ms),
             bridge: Arc::clone(bridge),
             event,
-            about,
+            subject,
         }
     }
 }
@@ -103,12 +103,14 @@ impl Record {
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} ", self.time, self.bridge)?;
-        match &self.about {
-            About::Bridge { .. } if self.event == Event::GroupGone => {
+        match &self.subject {
+            Subject::Bridge { .. } if self.event == Event::GroupGone => {
                 f.write_str("is no longer shared by gateway routers")
             }
-            About::Bridge { source: None, .. } => f.write_str("has no source with a datapath yet"),
-            About::Bridge {
+            Subject::Bridge { source: None, .. } => {
+                f.write_str("has no source with a datapath yet")
+            }
+            Subject::Bridge {
                 source: Some(source),
                 bindings,
                 follower_count,
@@ -117,9 +119,9 @@ impl fmt::Display for Record {
             } => write!(
                 f,
                 "bindings of {source}: {bindings}, followers: {follower_count}, their rows: {}",
-                table::format_tally(*rows)
+                table::format_counts(*rows)
             ),
-            About::Neighbour {
+            Subject::Neighbour {
                 ip,
                 mac,
                 former_mac,
@@ -139,13 +141,15 @@ impl fmt::Display for Record {
                     write!(f, " from {former}")?;
                 }
                 let total = followers.total;
-                match followers.keeping {
-                    Some(keeping) => write!(f, "; {keeping} of {total} followers keep a row"),
+                match followers.remaining_rows {
+                    Some(remaining_rows) => {
+                        write!(f, "; {remaining_rows} of {total} followers keep a row")
+                    }
                     None if *node => f.write_str("; a node's address, not mirrored"),
                     None => write!(
                         f,
                         "; of {total} followers {}",
-                        table::format_tally(followers.rows)
+                        table::format_counts(followers.rows)
                     ),
                 }
             }

@@ -1,5 +1,8 @@
 //! Feeds row and topology changes to a `Watch` and checks the lines that `bindings --watch` would
 //! print.
+//!
+//! In the output, a follower's row is "right" if it is up to date with the source's row, and
+//! "wrong" if it has another MAC.
 
 use super::*;
 use crate::{fixtures::everywhere, time::Millis, topology::AgeThreshold};
@@ -9,11 +12,24 @@ const MAC: &str = "02:42:ac:12:00:01";
 const OTHER_MAC: &str = "02:42:ac:12:00:99";
 
 /// A router's external port name and datapath ID.
-type Router = (&'static str, u128);
+#[derive(Clone, Copy)]
+struct Router {
+    port: &'static str,
+    datapath: u128,
+}
 
-const SOURCE: Router = ("rtoe-GR_node", 1);
-const BLUE: Router = ("rtoe-GR_blue_node", 2);
-const GREEN: Router = ("rtoe-GR_green_node", 3);
+const SOURCE: Router = Router {
+    port: "rtoe-GR_node",
+    datapath: 1,
+};
+const BLUE: Router = Router {
+    port: "rtoe-GR_blue_node",
+    datapath: 2,
+};
+const GREEN: Router = Router {
+    port: "rtoe-GR_green_node",
+    datapath: 3,
+};
 
 fn now(at_ms: u64) -> Now {
     Now {
@@ -22,7 +38,7 @@ fn now(at_ms: u64) -> Now {
     }
 }
 
-fn member((port, datapath): Router) -> Member {
+fn member(Router { port, datapath }: Router) -> Member {
     Member {
         port: port.into(),
         datapath: Uuid(uuid::Uuid::from_u128(datapath)),
@@ -41,7 +57,7 @@ fn group(source: Router, followers: &[Router]) -> GroupMembers {
 }
 
 /// Builds a row whose UUID is derived from the port and address.
-fn row((port, datapath): Router, ip: &str, mac: &str, timestamp: i64) -> BindingRow {
+fn row(Router { port, datapath }: Router, ip: &str, mac: &str, timestamp: i64) -> BindingRow {
     let ip: IpAddr = ip.parse().unwrap();
     let number = match ip {
         IpAddr::V4(ip) => u128::from(ip.to_bits()),
@@ -69,14 +85,14 @@ impl Harness {
             watch: Watch::new(Settings::default()),
         };
         for row in rows {
-            harness.watch.upsert(row.clone(), false, now(0));
+            harness.load_initial_row(row.clone());
         }
-        harness.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN]))], 0);
+        harness.set_groups_at(&[("breth0", group(SOURCE, &[BLUE, GREEN]))], 0);
         assert_eq!(harness.lines_at(0).len(), 1);
         harness
     }
 
-    fn regroup(&mut self, groups: &[(&str, GroupMembers)], at_ms: u64) {
+    fn set_groups_at(&mut self, groups: &[(&str, GroupMembers)], at_ms: u64) {
         let groups = groups
             .iter()
             .cloned()
@@ -84,11 +100,17 @@ impl Harness {
         self.watch.set_groups(groups.collect(), now(at_ms));
     }
 
-    fn put(&mut self, row: BindingRow, at_ms: u64) {
-        self.watch.upsert(row, true, now(at_ms));
+    fn load_initial_row(&mut self, row: BindingRow) {
+        let is_live = false;
+        self.watch.upsert(row, is_live, now(0));
     }
 
-    fn delete(&mut self, row: &BindingRow, at_ms: u64) {
+    fn upsert_at(&mut self, row: BindingRow, at_ms: u64) {
+        let is_live = true;
+        self.watch.upsert(row, is_live, now(at_ms));
+    }
+
+    fn delete_at(&mut self, row: &BindingRow, at_ms: u64) {
         self.watch.remove(row.uuid, now(at_ms));
     }
 
@@ -118,12 +140,12 @@ impl Harness {
 /// Builds matching rows for `ip` on the source and both followers.
 fn synced_rows(ip: &str) -> Vec<BindingRow> {
     [SOURCE, BLUE, GREEN]
-        .map(|port| row(port, ip, MAC, WALL_MS))
+        .map(|router| row(router, ip, MAC, WALL_MS))
         .to_vec()
 }
 
 #[test]
-fn it_begins_with_one_line_a_bridge_however_many_bindings_there_are() {
+fn startup_prints_one_summary_per_bridge() {
     let mut harness = Harness {
         watch: Watch::new(Settings::default()),
     };
@@ -131,15 +153,21 @@ fn it_begins_with_one_line_a_bridge_however_many_bindings_there_are() {
         .into_iter()
         .chain([row(SOURCE, "fe80::1", MAC, WALL_MS)])
     {
-        harness.watch.upsert(row, false, now(0));
+        harness.load_initial_row(row);
     }
-    let other = group(("rtoe-GR_up_node", 8), &[]);
+    let other = group(
+        Router {
+            port: "rtoe-GR_up_node",
+            datapath: 8,
+        },
+        &[],
+    );
     let groups = [
         ("breth0", group(SOURCE, &[BLUE, GREEN])),
         ("breth1", other),
         ("breth2", GroupMembers::default()),
     ];
-    harness.regroup(&groups, 0);
+    harness.set_groups_at(&groups, 0);
     let lines = harness.lines_at(0).join("\n");
     insta::assert_snapshot!(lines, @"
     2023-11-14T22:13:20.000Z breth0 bindings of rtoe-GR_node: 2, followers: 2, their rows: 2 right, 2 missing
@@ -149,10 +177,10 @@ fn it_begins_with_one_line_a_bridge_however_many_bindings_there_are() {
 }
 
 #[test]
-fn a_neighbour_that_is_learnt_and_mirrored_between_two_reads_is_one_line_with_the_first_time() {
+fn batched_changes_print_one_line_with_earliest_time() {
     let mut harness = Harness::start(&[]);
     for (at, row) in (7..).zip(synced_rows("172.18.0.1")) {
-        harness.put(row, at);
+        harness.upsert_at(row, at);
     }
     let lines = harness.lines_at(100).join("\n");
     insta::assert_snapshot!(lines, @"2023-11-14T22:13:20.007Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; of 2 followers 2 right");
@@ -161,13 +189,13 @@ fn a_neighbour_that_is_learnt_and_mirrored_between_two_reads_is_one_line_with_th
 #[test]
 fn late_follower_rows_get_separate_line() {
     let mut harness = Harness::start(&[]);
-    harness.put(row(SOURCE, "fe80::1", MAC, WALL_MS), 5);
+    harness.upsert_at(row(SOURCE, "fe80::1", MAC, WALL_MS), 5);
     assert_eq!(
         harness.line_at(100),
         "breth0 fe80::1 02:42:ac:12:00:01 learnt; of 2 followers 0 right, 2 missing"
     );
-    harness.put(row(BLUE, "fe80::1", MAC, WALL_MS), 105);
-    harness.put(row(GREEN, "fe80::1", MAC, WALL_MS), 110);
+    harness.upsert_at(row(BLUE, "fe80::1", MAC, WALL_MS), 105);
+    harness.upsert_at(row(GREEN, "fe80::1", MAC, WALL_MS), 110);
     assert_eq!(
         harness.line_at(200),
         "breth0 fe80::1 02:42:ac:12:00:01 followers changed; of 2 followers 2 right"
@@ -177,8 +205,8 @@ fn late_follower_rows_get_separate_line() {
 #[test]
 fn mac_change_reports_old_and_new_mac() {
     let mut harness = Harness::start(&synced_rows("172.18.0.1"));
-    harness.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
-    harness.put(row(BLUE, "172.18.0.1", OTHER_MAC, WALL_MS + 6), 6);
+    harness.upsert_at(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
+    harness.upsert_at(row(BLUE, "172.18.0.1", OTHER_MAC, WALL_MS + 6), 6);
     assert_eq!(
         harness.line_at(100),
         "breth0 172.18.0.1 02:42:ac:12:00:99 moved from 02:42:ac:12:00:01; of 2 followers 1 right, 1 wrong"
@@ -188,16 +216,16 @@ fn mac_change_reports_old_and_new_mac() {
 #[test]
 fn refresh_is_reported_only_when_follower_state_changes() {
     let mut harness = Harness::start(&synced_rows("172.18.0.1"));
-    harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 20_000), 20_000);
+    harness.upsert_at(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 20_000), 20_000);
     assert_eq!(harness.lines_at(20_100), Vec::<String>::new());
-    harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200_000), 200_000);
+    harness.upsert_at(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200_000), 200_000);
     assert_eq!(
         harness.line_at(200_100),
         "breth0 172.18.0.1 02:42:ac:12:00:01 refreshed; of 2 followers 0 right, 2 stale"
     );
-    harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 201_000), 201_000);
+    harness.upsert_at(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 201_000), 201_000);
     for follower in [BLUE, GREEN] {
-        harness.put(row(follower, "172.18.0.1", MAC, WALL_MS + 201_000), 201_050);
+        harness.upsert_at(row(follower, "172.18.0.1", MAC, WALL_MS + 201_000), 201_050);
     }
     assert_eq!(
         harness.line_at(201_100),
@@ -208,13 +236,13 @@ fn refresh_is_reported_only_when_follower_state_changes() {
 #[test]
 fn removed_neighbour_reports_remaining_follower_rows() {
     let mut harness = Harness::start(&synced_rows("172.18.0.1"));
-    harness.delete(&row(SOURCE, "172.18.0.1", MAC, WALL_MS), 5);
-    harness.delete(&row(GREEN, "172.18.0.1", MAC, WALL_MS), 5);
+    harness.delete_at(&row(SOURCE, "172.18.0.1", MAC, WALL_MS), 5);
+    harness.delete_at(&row(GREEN, "172.18.0.1", MAC, WALL_MS), 5);
     assert_eq!(
         harness.line_at(100),
         "breth0 172.18.0.1 02:42:ac:12:00:01 gone; 1 of 2 followers keep a row"
     );
-    harness.delete(&row(BLUE, "172.18.0.1", MAC, WALL_MS), 200);
+    harness.delete_at(&row(BLUE, "172.18.0.1", MAC, WALL_MS), 200);
     assert_eq!(harness.lines_at(300), Vec::<String>::new());
 }
 
@@ -222,8 +250,8 @@ fn removed_neighbour_reports_remaining_follower_rows() {
 fn short_lived_row_is_not_reported() {
     let mut harness = Harness::start(&[]);
     let row = row(SOURCE, "172.18.0.1", MAC, WALL_MS);
-    harness.put(row.clone(), 5);
-    harness.delete(&row, 6);
+    harness.upsert_at(row.clone(), 5);
+    harness.delete_at(&row, 6);
     assert_eq!(harness.lines_at(100), Vec::<String>::new());
 }
 
@@ -232,7 +260,7 @@ fn address_change_is_reported_as_gone_and_learnt() {
     let mut harness = Harness::start(&[row(SOURCE, "172.18.0.1", MAC, WALL_MS)]);
     let mut moved = row(SOURCE, "172.18.0.2", MAC, WALL_MS);
     moved.uuid = row(SOURCE, "172.18.0.1", MAC, WALL_MS).uuid;
-    harness.put(moved, 5);
+    harness.upsert_at(moved, 5);
     let lines = harness.lines_at(100);
     assert_eq!(lines.len(), 2, "{lines:?}");
     assert!(lines[0].contains("172.18.0.1") && lines[0].contains("gone"));
@@ -242,7 +270,7 @@ fn address_change_is_reported_as_gone_and_learnt() {
 #[test]
 fn node_address_is_reported_as_not_mirrored() {
     let mut harness = Harness::start(&[]);
-    harness.put(row(SOURCE, "172.18.0.4", MAC, WALL_MS), 5);
+    harness.upsert_at(row(SOURCE, "172.18.0.4", MAC, WALL_MS), 5);
     assert_eq!(
         harness.line_at(100),
         "breth0 172.18.0.4 02:42:ac:12:00:01 learnt; a node's address, not mirrored"
@@ -252,38 +280,63 @@ fn node_address_is_reported_as_not_mirrored() {
 #[test]
 fn invalid_and_unrelated_rows_are_ignored() {
     let mut harness = Harness::start(&[]);
-    harness.put(row(("rtoe-GR_node", 99), "172.18.0.1", MAC, WALL_MS), 5);
-    harness.put(row(SOURCE, "172.18.0.2", "none", WALL_MS), 5);
-    harness.put(row(("rtoe-GR_foreign", 7), "172.18.0.3", MAC, WALL_MS), 5);
+    harness.upsert_at(
+        row(
+            Router {
+                port: "rtoe-GR_node",
+                datapath: 99,
+            },
+            "172.18.0.1",
+            MAC,
+            WALL_MS,
+        ),
+        5,
+    );
+    harness.upsert_at(row(SOURCE, "172.18.0.2", "none", WALL_MS), 5);
+    harness.upsert_at(
+        row(
+            Router {
+                port: "rtoe-GR_foreign",
+                datapath: 7,
+            },
+            "172.18.0.3",
+            MAC,
+            WALL_MS,
+        ),
+        5,
+    );
     assert_eq!(harness.lines_at(100), Vec::<String>::new());
 }
 
 #[test]
 fn new_follower_prints_one_bridge_summary() {
     let mut harness = Harness::start(&synced_rows("172.18.0.1"));
-    let red = ("rtoe-GR_red_node", 4);
-    harness.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 5);
+    let red = Router {
+        port: "rtoe-GR_red_node",
+        datapath: 4,
+    };
+    harness.set_groups_at(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 5);
     assert_eq!(
         harness.line_at(100),
         "breth0 bindings of rtoe-GR_node: 1, followers: 3, their rows: 2 right, 1 missing"
     );
-    harness.put(row(red, "172.18.0.1", MAC, WALL_MS), 105);
+    harness.upsert_at(row(red, "172.18.0.1", MAC, WALL_MS), 105);
     assert_eq!(
         harness.line_at(200),
         "breth0 172.18.0.1 02:42:ac:12:00:01 followers changed; of 3 followers 3 right"
     );
     // Setting the same group again prints nothing.
-    harness.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 205);
+    harness.set_groups_at(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 205);
     assert_eq!(harness.lines_at(300), Vec::<String>::new());
 }
 
 #[test]
-fn another_source_is_reported_with_the_neighbours_that_differ() {
+fn source_change_reports_added_and_removed_neighbours() {
     let mut rows = synced_rows("172.18.0.1");
     rows.push(row(SOURCE, "172.18.0.2", MAC, WALL_MS));
     rows.push(row(BLUE, "172.18.0.3", MAC, WALL_MS));
     let mut harness = Harness::start(&rows);
-    harness.regroup(&[("breth0", group(BLUE, &[GREEN]))], 5);
+    harness.set_groups_at(&[("breth0", group(BLUE, &[GREEN]))], 5);
     let lines = harness.lines_at(100).join("\n");
     insta::assert_snapshot!(lines, @"
     2023-11-14T22:13:20.005Z breth0 bindings of rtoe-GR_blue_node: 2, followers: 1, their rows: 1 right, 1 missing
@@ -295,20 +348,20 @@ fn another_source_is_reported_with_the_neighbours_that_differ() {
 #[test]
 fn removed_group_is_reported_once_then_ignored() {
     let mut harness = Harness::start(&synced_rows("172.18.0.1"));
-    harness.regroup(&[], 5);
-    harness.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
+    harness.set_groups_at(&[], 5);
+    harness.upsert_at(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
     assert_eq!(
         harness.line_at(100),
         "breth0 is no longer shared by gateway routers"
     );
-    harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200), 200);
+    harness.upsert_at(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200), 200);
     assert_eq!(harness.lines_at(300), Vec::<String>::new());
 }
 
 #[test]
 fn records_serialise_to_json() {
     let mut harness = Harness::start(&synced_rows("172.18.0.1"));
-    harness.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
+    harness.upsert_at(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
     let records = harness.watch.take(now(100));
     let record = serde_json::to_value(&records[0]).unwrap();
     assert_eq!(
@@ -321,7 +374,7 @@ fn records_serialise_to_json() {
                 "wrong": 2, "other_datapath": 0, "unasked": 0, "shared": 0},
         })
     );
-    harness.regroup(&[], 200);
+    harness.set_groups_at(&[], 200);
     let record = serde_json::to_value(&harness.watch.take(now(300))[0]).unwrap();
     assert_eq!(record["event"], "group_gone");
 }

@@ -15,16 +15,17 @@ fn groups(bridges: &[&[&str]]) -> BTreeMap<Arc<str>, GroupMembers> {
     bridges.iter().map(group).collect()
 }
 
+/// Applies the groups and completes the initial sync, so that the mirrors may write.
 fn regroup(set: &mut MirrorSet, bridges: &[&[&str]]) {
     set.set_groups(&groups(bridges), NOW);
     for mirror in set.mirrors.values_mut() {
-        mirror.synced(NOW);
+        mirror.on_synced(NOW);
     }
 }
 
-fn row(number: u128, port: &str, ip: &str, mac: Mac) -> BindingRow {
+fn row(row_id: u128, port: &str, ip: &str, mac: Mac) -> BindingRow {
     BindingRow {
-        uuid: uuid(number),
+        uuid: uuid(row_id),
         port: port.into(),
         datapath: datapath(port),
         ip: ip.parse().unwrap(),
@@ -43,7 +44,7 @@ fn row_counts(set: &MirrorSet) -> Vec<usize> {
 }
 
 /// Drains the pending writes from all mirrors as `(port, write)` pairs.
-fn writes(set: &mut MirrorSet) -> Vec<(String, RowWrite)> {
+fn take_writes(set: &mut MirrorSet) -> Vec<(String, RowWrite)> {
     set.mirrors
         .values_mut()
         .flat_map(|mirror| std::iter::from_fn(move || mirror.take_batch(NOW)))
@@ -52,9 +53,9 @@ fn writes(set: &mut MirrorSet) -> Vec<(String, RowWrite)> {
         .collect()
 }
 
-fn correction(port: &str, number: u128, mac: Mac) -> (String, RowWrite) {
+fn correction(port: &str, row_id: u128, mac: Mac) -> (String, RowWrite) {
     let write = RowWrite::Update {
-        uuid: uuid(number),
+        uuid: uuid(row_id),
         mac: Some(mac),
         timestamp: START_WALL_MS,
     };
@@ -63,21 +64,26 @@ fn correction(port: &str, number: u128, mac: Mac) -> (String, RowWrite) {
 
 #[test]
 fn each_bridge_stores_only_its_own_rows() {
-    let names = |bridge| ["br", "source", "follower"].map(|name| format!("{name}{bridge}"));
-    let names: Vec<_> = (0..10).map(names).collect();
-    let names: Vec<_> = names
+    // Ten bridges, each with a source and one follower.
+    let names_for = |bridge| ["br", "source", "follower"].map(|name| format!("{name}{bridge}"));
+    let owned_names: Vec<_> = (0..10).map(names_for).collect();
+    let names: Vec<_> = owned_names
         .iter()
         .map(|names| names.each_ref().map(String::as_str))
         .collect();
     let bridges: Vec<_> = names.iter().map(|names| &names[..]).collect();
     let mut set = MirrorSet::default();
     set.announce_groups(&groups(&bridges));
-    for (number, port) in (1..).zip(names.iter().flat_map(|names| &names[1..])) {
-        set.upsert(&row(number, port, "192.0.2.1", MAC_A), NOW);
+    for (row_id, port) in (1..).zip(names.iter().flat_map(|names| &names[1..])) {
+        set.upsert(&row(row_id, port, "192.0.2.1", MAC_A), NOW);
     }
     assert_eq!(row_counts(&set), [2; 10]);
     regroup(&mut set, &bridges);
-    assert_eq!((row_counts(&set), writes(&mut set)), (vec![2; 10], vec![]));
+    assert_eq!(
+        (row_counts(&set), take_writes(&mut set)),
+        (vec![2; 10], vec![])
+    );
+    // Row 20 belongs to the last bridge's follower.
     set.remove(uuid(20), NOW);
     assert_eq!(row_counts(&set), [2, 2, 2, 2, 2, 2, 2, 2, 2, 1]);
 }
@@ -99,13 +105,14 @@ fn late_router_picks_up_current_rows() {
         mac: MAC_A,
         timestamp: START_WALL_MS,
     };
-    assert_eq!(writes(&mut set), [("c".to_owned(), insert)]);
+    assert_eq!(take_writes(&mut set), [("c".to_owned(), insert)]);
 }
 
 #[test]
 fn rows_follow_router_to_another_bridge() {
     let before: [&[&str]; 2] = [&["br1", "a", "c"], &["br2", "b"]];
     let after: [&[&str]; 2] = [&["br1", "a"], &["br2", "b", "c"]];
+    // The move must work directly, and also if one or both bridges disappear in between.
     for between in [&before[..], &[&["br2", "b"][..]], &[]] {
         let mut set = MirrorSet::default();
         regroup(&mut set, &before);
@@ -113,11 +120,14 @@ fn rows_follow_router_to_another_bridge() {
         set.upsert(&row(2, "a", "192.0.2.1", MAC_A), NOW);
         set.upsert(&row(3, "b", "192.0.2.1", MAC_B), NOW);
         set.announce_groups(&groups(&after));
-        assert_eq!((row_counts(&set), writes(&mut set)), (vec![2, 1], vec![]));
+        assert_eq!(
+            (row_counts(&set), take_writes(&mut set)),
+            (vec![2, 1], vec![])
+        );
         regroup(&mut set, between);
         regroup(&mut set, &after);
         assert_eq!(row_counts(&set), [1, 2]);
-        assert_eq!(writes(&mut set), [correction("c", 1, MAC_B)]);
+        assert_eq!(take_writes(&mut set), [correction("c", 1, MAC_B)]);
     }
 }
 

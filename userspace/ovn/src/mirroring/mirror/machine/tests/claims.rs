@@ -7,20 +7,22 @@ const IP: &str = "10.0.0.1";
 const MAC_C: Mac = Mac([2, 0, 0, 0, 0, 0xc]);
 
 impl Harness {
-    fn event(&mut self, event: MacEvent) {
+    fn send_event(&mut self, event: MacEvent) {
         self.mirror
             .on_mac_event(IP.parse().unwrap(), event, self.now);
     }
 
     fn claim(&mut self, mac: Mac) {
-        self.event(MacEvent::Claim(mac));
+        self.send_event(MacEvent::Claim(mac));
     }
 
     fn fail_probe(&mut self, mac: Mac) {
+        let is_reachable = false;
         self.mirror
-            .probe_result(IP.parse().unwrap(), mac, false, self.now);
+            .on_probe_result(IP.parse().unwrap(), mac, is_reachable, self.now);
     }
 
+    /// Returns the MACs in the rows of the source and both followers.
     fn macs(&self) -> [Option<Mac>; 3] {
         ["source", "one", "two"].map(|port| self.row(port, IP)?.mac)
     }
@@ -29,7 +31,7 @@ impl Harness {
 fn with_mirrored_binding() -> Harness {
     let mut harness = Harness::synced(members("source", &["one", "two"]));
     harness.learn("source", IP, MAC_A);
-    harness.settle();
+    harness.commit_all();
     harness
 }
 
@@ -37,9 +39,9 @@ fn with_mirrored_binding() -> Harness {
 fn claim_updates_all_rows_without_waiting_for_source() {
     let mut harness = with_mirrored_binding();
     harness.claim(MAC_A);
-    assert_eq!(harness.settle(), []);
+    assert_eq!(harness.commit_all(), []);
     harness.claim(MAC_B);
-    assert_eq!(harness.settle(), [(Reason::MacChange, 3)]);
+    assert_eq!(harness.commit_all(), [(Reason::MacChange, 3)]);
     assert_eq!(harness.macs(), [Some(MAC_B); 3]);
 }
 
@@ -50,10 +52,10 @@ fn claim_never_inserts_rows_or_leaks_state() {
     assert!(harness.mirror.macs.claimed().next().is_none());
     harness.learn("two", IP, MAC_A);
     harness.claim(MAC_B);
-    harness.settle();
+    harness.commit_all();
     assert_eq!(harness.macs(), [None, None, Some(MAC_B)]);
-    harness.advance(60_000);
-    assert_eq!(harness.settle(), []);
+    harness.advance_ms(60_000);
+    assert_eq!(harness.commit_all(), []);
     assert!(harness.mirror.macs.claimed().next().is_none());
 }
 
@@ -63,9 +65,9 @@ fn claim_during_transaction_is_written_after_commit() {
     harness.claim(MAC_B);
     let batch = harness.take_batch().unwrap();
     harness.claim(MAC_C);
-    assert_eq!(harness.settle(), []);
+    assert_eq!(harness.commit_all(), []);
     harness.commit(&batch);
-    harness.settle();
+    harness.commit_all();
     assert_eq!(harness.macs(), [Some(MAC_C); 3]);
 }
 
@@ -73,11 +75,11 @@ fn claim_during_transaction_is_written_after_commit() {
 fn source_row_overrides_claim_only_after_grace_period() {
     let mut harness = with_mirrored_binding();
     harness.claim(MAC_B);
-    harness.settle();
+    harness.commit_all();
     for (ms, expected) in [(50, MAC_B), (1_000, MAC_C)] {
-        harness.advance(ms);
+        harness.advance_ms(ms);
         harness.learn("source", IP, MAC_C);
-        harness.settle();
+        harness.commit_all();
         assert_eq!(harness.macs(), [Some(expected); 3]);
     }
 }
@@ -86,13 +88,16 @@ fn source_row_overrides_claim_only_after_grace_period() {
 fn ebpf_counter_does_not_undo_newer_claim() {
     let mut harness = Harness::synced(members("source", &["one", "two"]));
     harness.learn("one", IP, MAC_A);
-    harness.advance(100);
+    harness.advance_ms(100);
     let observed_at = harness.now.at;
-    harness.advance(100);
+    harness.advance_ms(100);
     harness.claim(MAC_C);
+    // The eBPF counters report a frame from `MAC_B` that predates the claim.
     let observed_macs = |_| [(MAC_B, observed_at)].into_iter();
-    harness.mirror.claim_counted(observed_macs, harness.now);
-    harness.settle();
+    harness
+        .mirror
+        .recover_missed_claims(observed_macs, harness.now);
+    harness.commit_all();
     assert_eq!(harness.macs(), [None, Some(MAC_C), None]);
 }
 
@@ -100,18 +105,23 @@ fn ebpf_counter_does_not_undo_newer_claim() {
 fn slow_mac_changes_apply_immediately_and_floods_are_throttled() {
     let mut harness = with_mirrored_binding();
     for mac in [MAC_B, MAC_A, MAC_C].repeat(20) {
-        harness.advance(500);
+        harness.advance_ms(500);
         harness.claim(mac);
-        harness.settle();
+        harness.commit_all();
         assert_eq!(harness.macs(), [Some(mac); 3]);
     }
     let mut rows = 0;
     for number in 0..5_000_u16 {
         let [high, low] = number.to_be_bytes();
-        harness.advance(2);
+        harness.advance_ms(2);
         harness.claim(Mac([2, 1, 0, 0, high, low]));
-        rows += harness.settle().iter().map(|(_, rows)| rows).sum::<usize>();
+        rows += harness
+            .commit_all()
+            .iter()
+            .map(|(_, rows)| rows)
+            .sum::<usize>();
     }
+    // At most 30 of the 5,000 changes reach the three routers.
     assert!(rows <= 3 * 30, "{rows}");
 }
 
@@ -119,46 +129,47 @@ fn slow_mac_changes_apply_immediately_and_floods_are_throttled() {
 fn source_can_learn_from_ns_right_after_claim() {
     let mut harness = with_mirrored_binding();
     harness.claim(MAC_B);
-    harness.settle();
-    harness.event(MacEvent::Solicitation(MAC_C));
-    assert_eq!(harness.settle(), []);
+    harness.commit_all();
+    harness.send_event(MacEvent::Solicitation(MAC_C));
+    assert_eq!(harness.commit_all(), []);
     harness.learn("source", IP, MAC_C);
-    harness.settle();
+    harness.commit_all();
     assert_eq!(harness.macs(), [Some(MAC_C); 3]);
 }
 
 /// Sets all rows to `MAC_A`, then delivers a frame from `MAC_B` that only the source would have
 /// seen.
 fn after_stray_frame(frame: Stray) -> Harness {
-    let mut harness = Harness::auto(members("source", &["one", "two"]), None);
+    let mut harness = Harness::in_auto_mode(members("source", &["one", "two"]), None);
     let ip = IP.parse().unwrap();
     harness.learn("source", IP, MAC_A);
     harness.learn("one", IP, MAC_A);
     harness.learn("two", IP, MAC_A);
     harness.mirror.set_shared_lookup(Some(&[]), harness.now);
-    harness.event(MacEvent::Stray(MAC_B, frame));
+    harness.send_event(MacEvent::Stray(MAC_B, frame));
     assert_eq!(harness.mirror.take_probes(harness.now), [(ip, MAC_A)]);
     harness
 }
 
 #[test]
 fn stray_frame_is_ignored_if_old_mac_answers() {
-    for (frame, late_ms) in [
+    for (frame, learn_delay_ms) in [
         (Stray::UnicastNs, 0),
         (Stray::Reply, 0),
         (Stray::UnicastNs, 20_000),
     ] {
         let mut harness = after_stray_frame(frame);
-        harness.event(MacEvent::Reply(MAC_A));
-        harness.advance(late_ms);
+        harness.send_event(MacEvent::Reply(MAC_A));
+        harness.advance_ms(learn_delay_ms);
         harness.learn("source", IP, MAC_B);
+        // The old MAC is only probed again if its last reply is no longer recent.
         assert_eq!(
             harness.mirror.take_probes(harness.now).is_empty(),
-            late_ms == 0
+            learn_delay_ms == 0
         );
         harness.claim(MAC_A);
-        assert_eq!(harness.settle(), [(Reason::MacChange, 1)]);
-        harness.advance(1_000);
+        assert_eq!(harness.commit_all(), [(Reason::MacChange, 1)]);
+        harness.advance_ms(1_000);
         assert_eq!(harness.mirror.take_probes(harness.now), []);
         assert_eq!(harness.macs(), [Some(MAC_A); 3]);
     }
@@ -168,15 +179,15 @@ fn stray_frame_is_ignored_if_old_mac_answers() {
 fn repeated_replies_win_even_if_old_mac_answers() {
     for interval_ms in [500, 1_250, 1_900] {
         let mut harness = after_stray_frame(Stray::Reply);
-        harness.event(MacEvent::Reply(MAC_A));
+        harness.send_event(MacEvent::Reply(MAC_A));
         for _ in 0..4_000 / interval_ms {
-            harness.advance(interval_ms);
-            harness.event(MacEvent::Reply(MAC_B));
+            harness.advance_ms(interval_ms);
+            harness.send_event(MacEvent::Reply(MAC_B));
             harness.learn("source", IP, MAC_B);
             for (_, probed) in harness.mirror.take_probes(harness.now) {
-                harness.event(MacEvent::Reply(probed));
+                harness.send_event(MacEvent::Reply(probed));
             }
-            harness.settle();
+            harness.commit_all();
         }
         assert_eq!(harness.macs(), [Some(MAC_B); 3], "every {interval_ms} ms");
     }
@@ -186,11 +197,11 @@ fn repeated_replies_win_even_if_old_mac_answers() {
 fn followers_switch_only_once_old_mac_is_unreachable() {
     let mut harness = after_stray_frame(Stray::UnicastNs);
     harness.learn("source", IP, MAC_B);
-    assert_eq!(harness.settle(), []);
+    assert_eq!(harness.commit_all(), []);
     harness.fail_probe(MAC_C);
-    assert_eq!(harness.settle(), []);
+    assert_eq!(harness.commit_all(), []);
     harness.fail_probe(MAC_A);
-    harness.settle();
+    harness.commit_all();
     assert_eq!(harness.macs(), [Some(MAC_B); 3]);
 }
 
@@ -198,9 +209,9 @@ fn followers_switch_only_once_old_mac_is_unreachable() {
 fn pending_probe_is_retried_without_changing_rows() {
     let mut harness = after_stray_frame(Stray::UnicastNs);
     for _ in 0..20 {
-        harness.advance(1_000);
+        harness.advance_ms(1_000);
         assert_eq!(harness.mirror.take_probes(harness.now).len(), 1);
-        assert_eq!(harness.settle(), []);
+        assert_eq!(harness.commit_all(), []);
     }
 }
 
@@ -212,7 +223,7 @@ fn announcement_does_not_wait_for_probe() {
             harness.claim(MAC_A);
         }
         harness.claim(MAC_B);
-        harness.settle();
+        harness.commit_all();
         assert_eq!(harness.macs(), [Some(MAC_B); 3]);
     }
 }
@@ -221,8 +232,8 @@ fn announcement_does_not_wait_for_probe() {
 fn probe_reply_from_old_owner_does_not_undo_announcement() {
     let mut harness = after_stray_frame(Stray::UnicastNs);
     harness.claim(MAC_B);
-    harness.event(MacEvent::Reply(MAC_A));
-    harness.settle();
+    harness.send_event(MacEvent::Reply(MAC_A));
+    harness.commit_all();
     assert_eq!(harness.macs(), [Some(MAC_B); 3]);
 }
 
@@ -231,20 +242,20 @@ fn source_keeps_mac_it_would_learn_without_steering() {
     for frame in [Stray::ForSource, Stray::NsForOtherHost] {
         let mut harness = after_stray_frame(frame);
         harness.learn("source", IP, MAC_B);
-        harness.event(MacEvent::Reply(MAC_A));
+        harness.send_event(MacEvent::Reply(MAC_A));
         // OVN learns from the reply to the probe.
         harness.learn("source", IP, MAC_A);
-        harness.settle();
-        harness.advance(100_000);
-        harness.settle();
+        harness.commit_all();
+        harness.advance_ms(100_000);
+        harness.commit_all();
         assert_eq!(harness.macs(), [MAC_B, MAC_A, MAC_A].map(Some));
         assert_eq!(harness.mirror.shared_mac(IP.parse().unwrap()), Some(MAC_A));
 
         // The old MAC stops answering.
-        harness.advance(50_000);
+        harness.advance_ms(50_000);
         assert_eq!(harness.mirror.take_probes(harness.now).len(), 1);
         harness.fail_probe(MAC_A);
-        harness.settle();
+        harness.commit_all();
         assert_eq!(harness.macs(), [Some(MAC_B); 3]);
         assert_eq!(harness.mirror.kept_macs().count(), 0);
     }
@@ -254,9 +265,9 @@ fn source_keeps_mac_it_would_learn_without_steering() {
 fn late_reply_from_old_mac_beats_second_responder() {
     let mut harness = after_stray_frame(Stray::Reply);
     harness.fail_probe(MAC_A);
-    harness.settle();
-    harness.event(MacEvent::Stray(MAC_A, Stray::Reply));
-    harness.event(MacEvent::Stray(MAC_B, Stray::Reply));
-    harness.settle();
+    harness.commit_all();
+    harness.send_event(MacEvent::Stray(MAC_A, Stray::Reply));
+    harness.send_event(MacEvent::Stray(MAC_B, Stray::Reply));
+    harness.commit_all();
     assert_eq!(harness.macs(), [Some(MAC_A); 3]);
 }

@@ -1,5 +1,8 @@
 //! Test harness that drives the mirror one event at a time, with a fake clock and a simulated
 //! server.
+//!
+//! Tests usually name the source `src` and the followers `a`, `b` and so on. Rows expire after 300
+//! s and may be refreshed after a cooldown of 150 s.
 
 mod aging;
 mod bridges;
@@ -29,6 +32,12 @@ use crate::{
 };
 
 const START_WALL_MS: i64 = 1_700_000_000_000;
+/// How often OVN refreshes a row that is in use.
+const OVN_REFRESH_MS: u64 = 56_000;
+/// Slightly longer than the 150 s cooldown.
+const PAST_COOLDOWN_MS: u64 = 160_000;
+/// How long the mirror coalesces source refreshes.
+const COALESCE_MS: u64 = 100;
 const MAC_A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
 const MAC_B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
 
@@ -36,19 +45,20 @@ fn uuid(number: u128) -> Uuid {
     Uuid(uuid::Uuid::from_u128(number))
 }
 
-fn member(port: &str, seconds: Option<&str>) -> Member {
+fn member(port: &str, age_threshold_secs: Option<&str>) -> Member {
     Member {
         port: port.into(),
         datapath: datapath(port),
-        age: age(seconds),
+        age: age(age_threshold_secs),
     }
 }
 
-fn age(seconds: Option<&str>) -> AgeThreshold {
-    let option = seconds.map(Arc::from);
+fn age(age_threshold_secs: Option<&str>) -> AgeThreshold {
+    let option = age_threshold_secs.map(Arc::from);
     AgeThreshold::from_option(option.as_ref())
 }
 
+/// Derives a datapath UUID from the port name.
 fn datapath(port: &str) -> Uuid {
     uuid(port.bytes().map(u128::from).sum::<u128>() << 64)
 }
@@ -63,6 +73,13 @@ fn members(source: &str, followers: &[&str]) -> GroupMembers {
         on_link: everywhere(),
         ..GroupMembers::default()
     }
+}
+
+/// Builds a group with the source `src` and the followers `f0`, `f1` and so on.
+fn group_with_followers(count: usize) -> GroupMembers {
+    let names: Vec<String> = (0..count).map(|number| format!("f{number}")).collect();
+    let followers: Vec<&str> = names.iter().map(String::as_str).collect();
+    members("src", &followers)
 }
 
 /// A mirror together with a fake clock and the simulated server's rows.
@@ -90,14 +107,14 @@ impl Harness {
 
     fn synced(members: GroupMembers) -> Self {
         let mut harness = Self::new(members);
-        harness.mirror.synced(harness.now);
+        harness.mirror.on_synced(harness.now);
         harness
     }
 
     /// A mirror with `--mirror auto`.
-    fn auto(members: GroupMembers, neighbours: Option<usize>) -> Self {
+    fn in_auto_mode(members: GroupMembers, neighbour_limit: Option<usize>) -> Self {
         let mut harness = Self::synced(members);
-        harness.mirror.settings.neighbours = neighbours;
+        harness.mirror.settings.neighbours = neighbour_limit;
         harness.mirror.set_mode(Mode {
             setting: MirrorTo::Auto,
             ovn_version: None,
@@ -107,12 +124,13 @@ impl Harness {
         harness
     }
 
-    fn advance(&mut self, ms: u64) {
+    fn advance_ms(&mut self, ms: u64) {
         self.now.at = self.now.at.after(ms);
         self.now.wall_ms += i64::try_from(ms).unwrap();
     }
 
-    fn put(&mut self, port: &str, ip: &str, mac: Option<Mac>, timestamp: i64) -> Uuid {
+    /// Inserts or updates a row on the server and reports it to the mirror.
+    fn put_row(&mut self, port: &str, ip: &str, mac: Option<Mac>, timestamp: i64) -> Uuid {
         let existing = self
             .rows
             .iter()
@@ -139,7 +157,14 @@ impl Harness {
 
     /// Writes a router's row with the current time, as OVN does when it learns a neighbour.
     fn learn(&mut self, port: &str, ip: &str, mac: Mac) -> Uuid {
-        self.put(port, ip, Some(mac), self.now.wall_ms)
+        self.put_row(port, ip, Some(mac), self.now.wall_ms)
+    }
+
+    /// Reports a router's broadcast ARP request or multicast NS.
+    fn request(&mut self, port: &str, ip: &str) -> Option<Mac> {
+        let is_probe = false;
+        self.mirror
+            .request(port, ip.parse().unwrap(), is_probe, self.now)
     }
 
     fn delete(&mut self, port: &str, ip: &str) {
@@ -163,6 +188,7 @@ impl Harness {
         self.mirror.take_batch(self.now)
     }
 
+    /// Applies a transaction, reporting first the changed rows and then the commit.
     fn commit(&mut self, batch: &Batch) {
         for operation in &batch.operations {
             match &operation.write {
@@ -174,7 +200,7 @@ impl Harness {
                         self.row(port, ip).is_none(),
                         "duplicate insert for {port} {ip}"
                     );
-                    self.put(&port.clone(), &ip.clone(), Some(*mac), *timestamp);
+                    self.put_row(&port.clone(), &ip.clone(), Some(*mac), *timestamp);
                 }
                 RowWrite::Update {
                     uuid,
@@ -185,15 +211,15 @@ impl Harness {
                     let port = row.port.clone();
                     let ip = row.ip_text.clone();
                     let mac = mac.or(row.mac);
-                    self.put(&port, &ip, mac, *timestamp);
+                    self.put_row(&port, &ip, mac, *timestamp);
                 }
             }
         }
-        self.mirror.committed(batch.id, &[], self.now);
+        self.mirror.on_commit(batch.id, &[], self.now);
     }
 
     /// Commits all pending transactions. Returns the number of written rows by reason.
-    fn settle(&mut self) -> Vec<(Reason, usize)> {
+    fn commit_all(&mut self) -> Vec<(Reason, usize)> {
         let mut written = BTreeMap::new();
         while let Some(batch) = self.take_batch() {
             for operation in &batch.operations {

@@ -3,14 +3,14 @@
 
 use super::*;
 use crate::{
-    mirroring::mirror::{Moving, NextHopMoved},
+    mirroring::mirror::{FlappingNeighbour, NextHopMoved},
     model::topology::OnLink,
 };
 
 const NEXT_HOP: &str = "198.51.100.1";
 
 /// A group on 192.0.2.0/24 and fd00::/64, with a next hop that is on neither.
-fn on_networks(followers: &[&str]) -> GroupMembers {
+fn group_with_subnets(followers: &[&str]) -> GroupMembers {
     let networks = ["192.0.2.9/24", "fd00::9/64", "169.254.0.11/32"];
     let networks = networks.map(|text| text.parse().unwrap());
     GroupMembers {
@@ -21,7 +21,7 @@ fn on_networks(followers: &[&str]) -> GroupMembers {
 
 #[test]
 fn only_on_link_neighbours_are_mirrored() {
-    let mut harness = Harness::synced(on_networks(&["a", "b"]));
+    let mut harness = Harness::synced(group_with_subnets(&["a", "b"]));
     for ip in [
         "8.8.8.8",
         "192.0.3.1",
@@ -31,35 +31,36 @@ fn only_on_link_neighbours_are_mirrored() {
         "0.0.0.0",
     ] {
         harness.learn("src", ip, MAC_A);
-        assert_eq!(harness.settle(), [], "{ip}");
+        assert_eq!(harness.commit_all(), [], "{ip}");
     }
-    assert_eq!(harness.mirror.counters.skips.of(&Skip::OffLink), 12);
+    // Six addresses on two followers.
+    assert_eq!(harness.mirror.counters.skips.get(&Skip::OffLink), 12);
     for ip in ["192.0.2.1", "fd00::1", "fe80::1", NEXT_HOP] {
         harness.learn("src", ip, MAC_A);
-        assert_eq!(harness.settle(), [(Reason::NewBinding, 2)], "{ip}");
+        assert_eq!(harness.commit_all(), [(Reason::NewBinding, 2)], "{ip}");
     }
 }
 
 #[test]
 fn zero_and_broadcast_macs_are_never_copied() {
-    let mut harness = Harness::synced(on_networks(&["a"]));
+    let mut harness = Harness::synced(group_with_subnets(&["a"]));
     for mac in [Mac::BROADCAST, Mac([0; 6])] {
         harness.learn("src", "192.0.2.1", mac);
-        assert_eq!(harness.settle(), []);
+        assert_eq!(harness.commit_all(), []);
     }
     harness.learn("src", "192.0.2.1", MAC_A);
-    harness.settle();
+    harness.commit_all();
     harness.learn("src", "192.0.2.1", Mac::BROADCAST);
-    assert_eq!(harness.settle(), []);
+    assert_eq!(harness.commit_all(), []);
     assert_eq!(harness.row("a", "192.0.2.1").unwrap().mac, Some(MAC_A));
 }
 
 #[test]
 fn multicast_mac_is_mirrored() {
-    let mut harness = Harness::synced(on_networks(&["a"]));
+    let mut harness = Harness::synced(group_with_subnets(&["a"]));
     for mac in [MAC_A, Mac([3, 0xbf, 192, 0, 2, 1])] {
         harness.learn("src", "192.0.2.1", mac);
-        harness.settle();
+        harness.commit_all();
         harness.assert_mirrored("192.0.2.1", "src", &["a"]);
     }
 }
@@ -68,13 +69,13 @@ fn multicast_mac_is_mirrored() {
 fn rows_are_corrected_even_beyond_neighbour_limit() {
     let mut harness = with_flood();
     harness.learn("f7", "10.0.9.10", MAC_A);
-    assert!(harness.mirror.is_left_out("10.0.9.10".parse().unwrap()));
-    let mut written = 0;
+    assert!(harness.mirror.is_not_admitted("10.0.9.10".parse().unwrap()));
+    let mut transactions = 0;
     while harness.row("f7", "10.0.9.10").unwrap().mac != Some(MAC_B) {
         let batch = harness.take_batch().unwrap();
         harness.commit(&batch);
-        written += 1;
-        assert!(written < 50);
+        transactions += 1;
+        assert!(transactions < 50);
     }
     assert_eq!(harness.row("f8", "10.0.9.10"), None);
 }
@@ -84,10 +85,10 @@ fn final_mac_is_written_soon_after_flapping_stops() {
     for times in [30, 31] {
         let mut harness = Harness::synced(members("src", &["a"]));
         harness.learn("src", "192.0.2.1", MAC_A);
-        harness.settle();
-        alternate(&mut harness, "192.0.2.1", 100, times);
-        harness.advance(500);
-        harness.settle();
+        harness.commit_all();
+        flap_mac(&mut harness, "192.0.2.1", times);
+        harness.advance_ms(500);
+        harness.commit_all();
         assert_eq!(
             harness.row("a", "192.0.2.1").unwrap().mac,
             harness.row("src", "192.0.2.1").unwrap().mac
@@ -97,27 +98,25 @@ fn final_mac_is_written_soon_after_flapping_stops() {
 
 #[test]
 fn adding_network_mirrors_its_neighbours() {
-    let mut harness = Harness::synced(on_networks(&["a"]));
+    let mut harness = Harness::synced(group_with_subnets(&["a"]));
     harness.learn("src", "10.0.0.1", MAC_A);
-    assert_eq!(harness.settle(), []);
+    assert_eq!(harness.commit_all(), []);
     harness
         .mirror
         .set_group(members("src", &["a"]), harness.now);
-    assert_eq!(harness.settle(), [(Reason::Fill, 1)]);
+    assert_eq!(harness.commit_all(), [(Reason::Fill, 1)]);
 }
 
 /// Creates 500 followers and a source that has learnt 15,000 bogus neighbours.
 fn with_flood() -> Harness {
-    let names: Vec<String> = (0..500).map(|number| format!("f{number}")).collect();
-    let followers: Vec<&str> = names.iter().map(String::as_str).collect();
-    let mut group = members("src", &followers);
+    let mut group = group_with_followers(500);
     group.on_link = Arc::new(OnLink::new(
         ["0.0.0.0/0".parse().unwrap()],
         [NEXT_HOP.parse().unwrap()],
     ));
     let mut harness = Harness::synced(group);
     harness.learn("src", "192.0.2.1", MAC_A);
-    harness.settle();
+    harness.commit_all();
     for number in 0..15_000_u32 {
         let ip = IpAddr::V4(std::net::Ipv4Addr::from_bits(0x0a00_0001 + number));
         let row = BindingRow {
@@ -138,11 +137,14 @@ fn with_flood() -> Harness {
 fn queue_is_bounded_during_neighbour_flood() {
     let harness = with_flood();
     let status = harness.mirror.status(harness.now);
-    assert_eq!(status.most_neighbours, 500);
+    let neighbour_limit = status.most_neighbours;
+    assert_eq!(neighbour_limit, 500);
 
-    // A quarter of the limit is reserved for other hosts.
+    // A quarter of the limit is reserved for other hosts. That leaves 375 slots, one of which was
+    // taken before the flood.
     assert_eq!(status.queued.urgent, 374);
-    assert_eq!(status.left_out, 15_000 - 374);
+    let not_admitted = status.left_out;
+    assert_eq!(not_admitted, 15_000 - 374);
 }
 
 #[test]
@@ -172,11 +174,12 @@ fn waiting_neighbours_are_admitted_when_others_expire() {
     harness.mirror.settings.neighbours = Some(4);
     let group = members("src", &["a", "b"]);
     harness.mirror.set_group(group, harness.now);
-    harness.mirror.synced(harness.now);
+    harness.mirror.on_synced(harness.now);
     for number in 1..=6 {
         harness.learn("src", &format!("192.0.2.{number}"), MAC_A);
     }
-    assert_eq!(harness.settle(), [(Reason::NewBinding, 8)]);
+    // The limit admits four of the six neighbours, each on two followers.
+    assert_eq!(harness.commit_all(), [(Reason::NewBinding, 8)]);
     for ip in ["192.0.2.1", "192.0.2.2"] {
         for port in ["src", "a", "b"] {
             harness.delete(port, ip);
@@ -184,22 +187,27 @@ fn waiting_neighbours_are_admitted_when_others_expire() {
     }
     let mut written = Vec::new();
     for _ in 0..6 {
-        harness.advance(60_000);
+        harness.advance_ms(60_000);
         for number in 3..=6 {
             harness.learn("src", &format!("192.0.2.{number}"), MAC_A);
         }
-        written.extend(harness.settle());
+        written.extend(harness.commit_all());
     }
     assert!(written.contains(&(Reason::Fill, 4)), "{written:?}");
 }
 
-/// Switches the source's row between two MACs every `every_ms`. Returns the number of written rows.
-fn alternate(harness: &mut Harness, ip: &str, every_ms: u64, times: usize) -> usize {
+/// Switches the source's row between two MACs `times` times, 100 ms apart. Returns the number of
+/// written rows.
+fn flap_mac(harness: &mut Harness, ip: &str, times: usize) -> usize {
     let mut written = 0;
     for mac in [MAC_B, MAC_A].into_iter().cycle().take(times) {
-        harness.advance(every_ms);
+        harness.advance_ms(100);
         harness.learn("src", ip, mac);
-        written += harness.settle().iter().map(|(_, rows)| rows).sum::<usize>();
+        written += harness
+            .commit_all()
+            .iter()
+            .map(|(_, rows)| rows)
+            .sum::<usize>();
     }
     written
 }
@@ -208,16 +216,16 @@ fn alternate(harness: &mut Harness, ip: &str, every_ms: u64, times: usize) -> us
 fn flapping_mac_backs_off_and_settles_on_last_value() {
     let mut harness = Harness::synced(members("src", &["a"]));
     harness.learn("src", "192.0.2.1", MAC_A);
-    harness.settle();
-    let written = alternate(&mut harness, "192.0.2.1", 100, 6_001);
+    harness.commit_all();
+    let written = flap_mac(&mut harness, "192.0.2.1", 6_001);
     assert!((4..=20).contains(&written), "{written}");
-    let moving = harness.mirror.status(harness.now).moving;
-    let [Moving { macs, moves, .. }] = moving[..] else {
-        panic!("{moving:?}");
+    let flapping = harness.mirror.status(harness.now).moving;
+    let [FlappingNeighbour { macs, moves, .. }] = flapping[..] else {
+        panic!("{flapping:?}");
     };
     assert_eq!((macs, moves), ([MAC_A, MAC_B], 6_001));
-    harness.advance(60_000);
-    harness.settle();
+    harness.advance_ms(60_000);
+    harness.commit_all();
     harness.assert_mirrored("192.0.2.1", "src", &["a"]);
     assert_eq!(harness.mirror.status(harness.now).moving, []);
 }
@@ -225,16 +233,16 @@ fn flapping_mac_backs_off_and_settles_on_last_value() {
 #[test]
 fn followers_recover_from_occasional_forged_frames() {
     for every_ms in [3_000, 20_000] {
-        let mut harness = Harness::synced(on_networks(&["a"]));
+        let mut harness = Harness::synced(group_with_subnets(&["a"]));
         harness.learn("src", NEXT_HOP, MAC_A);
-        harness.settle();
+        harness.commit_all();
         for _ in 0..100 {
-            harness.advance(every_ms);
+            harness.advance_ms(every_ms);
             harness.learn("src", NEXT_HOP, MAC_B);
-            harness.settle();
-            harness.advance(200);
+            harness.commit_all();
+            harness.advance_ms(200);
             harness.learn("src", NEXT_HOP, MAC_A);
-            harness.settle();
+            harness.commit_all();
             assert_eq!(harness.row("a", NEXT_HOP).unwrap().mac, Some(MAC_A));
         }
     }
@@ -244,28 +252,28 @@ fn followers_recover_from_occasional_forged_frames() {
 fn new_follower_receives_latest_mac_of_flapping_neighbour() {
     let mut harness = Harness::synced(members("src", &["a"]));
     harness.learn("src", "192.0.2.1", MAC_A);
-    alternate(&mut harness, "192.0.2.1", 100, 21);
+    flap_mac(&mut harness, "192.0.2.1", 21);
     let group = members("src", &["a", "b"]);
     harness.mirror.set_group(group, harness.now);
-    assert_eq!(harness.settle(), [(Reason::Backfill, 1)]);
+    assert_eq!(harness.commit_all(), [(Reason::Backfill, 1)]);
     harness.assert_mirrored("192.0.2.1", "src", &["b"]);
 }
 
 #[test]
 fn next_hop_moves_are_reported_until_backoff_starts() {
-    let mut harness = Harness::synced(on_networks(&["a"]));
+    let mut harness = Harness::synced(group_with_subnets(&["a"]));
     harness.learn("src", NEXT_HOP, MAC_A);
     harness.learn("src", "192.0.2.1", MAC_A);
-    harness.settle();
+    harness.commit_all();
     for ip in [NEXT_HOP, "192.0.2.1"] {
-        alternate(&mut harness, ip, 100, 1);
+        flap_mac(&mut harness, ip, 1);
     }
     let moved = NextHopMoved {
         ip: NEXT_HOP.parse().unwrap(),
         macs: [MAC_A, MAC_B],
     };
     assert_eq!(harness.mirror.take_next_hop_moves(), [moved]);
-    alternate(&mut harness, NEXT_HOP, 100, 400);
+    flap_mac(&mut harness, NEXT_HOP, 400);
     let moves = harness.mirror.take_next_hop_moves();
     assert_eq!(moves.len(), 2, "{moves:?}");
 }

@@ -1,5 +1,10 @@
 //! Tests how a follower's own ARP request or NS affects the writes to its row and to other
 //! followers.
+//!
+//! With `Recipients::AskersFirst`, all followers get copies, but only after the requesting router
+//! has its row. With `Recipients::Askers`, followers resolve neighbours on demand and only next
+//! hops are copied. Test names call this "asked mode". `Reason::Asked` marks a row that the mirror
+//! writes because OVN did not create one for the requesting router in time.
 
 use super::*;
 use crate::model::topology::OnLink;
@@ -13,12 +18,6 @@ fn with_recipients(recipients: Recipients, followers: &[&str]) -> Harness {
     })
 }
 
-fn request(harness: &mut Harness, port: &str, ip: &str) {
-    harness
-        .mirror
-        .request(port, ip.parse().unwrap(), false, harness.now);
-}
-
 /// Simulates OVN creating the row for a router that sent a request.
 fn ovn_creates_row(harness: &mut Harness, port: &str) {
     harness.learn(port, IP, MAC_A);
@@ -27,10 +26,10 @@ fn ovn_creates_row(harness: &mut Harness, port: &str) {
 #[test]
 fn copies_wait_until_requester_has_its_row() {
     let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b", "c"]);
-    request(&mut harness, "b", IP);
-    harness.advance(5);
+    harness.request("b", IP);
+    harness.advance_ms(5);
     harness.learn("src", IP, MAC_A);
-    assert_eq!(harness.settle(), []);
+    assert_eq!(harness.commit_all(), []);
     ovn_creates_row(&mut harness, "b");
     let wait = harness
         .mirror
@@ -38,41 +37,42 @@ fn copies_wait_until_requester_has_its_row() {
         .unwrap()
         .since(harness.now.at);
     assert_eq!(wait, 50);
-    harness.advance(wait);
-    assert_eq!(harness.settle(), [(Reason::NewBinding, 2)]);
-    assert_eq!(harness.mirror.counters.answer.count(), 1);
+    harness.advance_ms(wait);
+    assert_eq!(harness.commit_all(), [(Reason::NewBinding, 2)]);
+    let answered_requests = harness.mirror.counters.answer.count();
+    assert_eq!(answered_requests, 1);
     assert_eq!(harness.mirror.status(harness.now).unanswered, 0);
 }
 
 #[test]
 fn copy_does_not_race_with_delayed_request() {
     let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b", "c"]);
-    request(&mut harness, "a", IP);
+    harness.request("a", IP);
     harness.learn("src", IP, MAC_A);
-    harness.advance(200);
-    assert_eq!(harness.settle(), []);
-    request(&mut harness, "b", IP);
+    harness.advance_ms(200);
+    assert_eq!(harness.commit_all(), []);
+    harness.request("b", IP);
     ovn_creates_row(&mut harness, "a");
-    harness.advance(200);
-    assert_eq!(harness.settle(), []);
+    harness.advance_ms(200);
+    assert_eq!(harness.commit_all(), []);
     ovn_creates_row(&mut harness, "b");
     assert_eq!(
         harness.mirror.next_deadline(),
         Some(harness.now.at.after(50))
     );
-    harness.advance(50);
-    assert_eq!(harness.settle(), [(Reason::NewBinding, 1)]);
+    harness.advance_ms(50);
+    assert_eq!(harness.commit_all(), [(Reason::NewBinding, 1)]);
 }
 
 #[test]
 fn unanswered_request_only_delays_copies_for_same_address() {
     for (requested, delay) in [(IP, 500), ("192.0.2.9", 0)] {
         let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b"]);
-        request(&mut harness, "a", requested);
+        harness.request("a", requested);
         harness.learn("src", IP, MAC_A);
         let start = harness.now.at;
-        while harness.settle().is_empty() {
-            harness.advance(
+        while harness.commit_all().is_empty() {
+            harness.advance_ms(
                 harness
                     .mirror
                     .next_deadline()
@@ -89,15 +89,15 @@ fn unanswered_request_only_delays_copies_for_same_address() {
 #[test]
 fn requester_receives_copy_if_ovn_creates_no_row() {
     let mut harness = with_recipients(Recipients::AskersFirst, &["a"]);
-    request(&mut harness, "a", IP);
+    harness.request("a", IP);
     harness.learn("src", IP, MAC_A);
-    harness.advance(1_999);
-    assert_eq!(harness.settle(), []);
+    harness.advance_ms(1_999);
+    assert_eq!(harness.commit_all(), []);
 
     // A repeated request does not extend the deadline.
-    request(&mut harness, "a", IP);
-    harness.advance(1);
-    assert_eq!(harness.settle(), [(Reason::Asked, 1)]);
+    harness.request("a", IP);
+    harness.advance_ms(1);
+    assert_eq!(harness.commit_all(), [(Reason::Asked, 1)]);
 }
 
 /// The host may come back with another MAC.
@@ -105,10 +105,10 @@ fn requester_receives_copy_if_ovn_creates_no_row() {
 fn unanswered_request_is_not_served_from_old_source_row() {
     let mut harness = with_recipients(Recipients::Askers, &["a"]);
     harness.learn("src", IP, MAC_A);
-    request(&mut harness, "a", IP);
+    harness.request("a", IP);
     for _ in 0..10 {
-        harness.advance(500);
-        assert_eq!(harness.settle(), []);
+        harness.advance_ms(500);
+        assert_eq!(harness.commit_all(), []);
     }
     assert_eq!(harness.mirror.take_resolved(), BTreeMap::new());
 }
@@ -116,7 +116,7 @@ fn unanswered_request_is_not_served_from_old_source_row() {
 #[test]
 fn resolved_neighbour_is_reported_only_if_awaited() {
     let mut harness = with_recipients(Recipients::Askers, &["a"]);
-    request(&mut harness, "a", IP);
+    harness.request("a", IP);
     harness.learn("src", IP, MAC_A);
     harness.learn("src", "192.0.2.2", MAC_B);
     let resolved = [(IP.parse().unwrap(), MAC_A)].into();
@@ -133,7 +133,7 @@ fn stale_followers_need_announcement_if_source_lacks_row() {
     let stale_ports = |harness: &Harness| {
         harness
             .mirror
-            .contradicted(IP.parse().unwrap(), MAC_B)
+            .followers_with_other_mac(IP.parse().unwrap(), MAC_B)
             .map(ToString::to_string)
             .collect::<Vec<_>>()
     };
@@ -146,26 +146,25 @@ fn stale_followers_need_announcement_if_source_lacks_row() {
 fn broadcast_request_for_known_neighbour_is_probe() {
     let mut harness = with_recipients(Recipients::Askers, &["a"]);
     ovn_creates_row(&mut harness, "a");
-    harness.advance(56_000);
-    request(&mut harness, "a", IP);
+    harness.advance_ms(OVN_REFRESH_MS);
+    harness.request("a", IP);
     let counters = &harness.mirror.counters;
-    assert_eq!((counters.probes, counters.questions), (1, 0));
+    let requests = counters.questions;
+    assert_eq!(counters.probes, 1);
+    assert_eq!(requests, 0);
 }
 
 #[test]
 fn known_mac_is_returned_only_for_first_request() {
     let mut harness = with_recipients(Recipients::Askers, &["a", "b"]);
-    let request = |harness: &mut Harness, port| {
-        let ip = IP.parse().unwrap();
-        harness.mirror.request(port, ip, false, harness.now)
-    };
-    assert_eq!(request(&mut harness, "a"), None);
+
+    assert_eq!(harness.request("a", IP), None);
     harness.learn("src", IP, MAC_A);
 
     // The reply that reached the source is also on its way to the first router.
-    assert_eq!(request(&mut harness, "a"), None);
-    assert_eq!(request(&mut harness, "b"), Some(MAC_A));
-    assert_eq!(request(&mut harness, "b"), None);
+    assert_eq!(harness.request("a", IP), None);
+    assert_eq!(harness.request("b", IP), Some(MAC_A));
+    assert_eq!(harness.request("b", IP), None);
 }
 
 #[test]
@@ -173,8 +172,9 @@ fn request_is_not_tracked_if_row_arrived_first() {
     let mut harness = with_recipients(Recipients::Askers, &["a"]);
     harness.learn("src", IP, MAC_A);
     ovn_creates_row(&mut harness, "a");
-    request(&mut harness, "a", IP);
-    assert_eq!(harness.mirror.counters.answer.count(), 1);
+    harness.request("a", IP);
+    let answered_requests = harness.mirror.counters.answer.count();
+    assert_eq!(answered_requests, 1);
     assert_eq!(harness.mirror.status(harness.now).unanswered, 0);
 }
 
@@ -183,28 +183,29 @@ fn request_is_not_tracked_if_row_arrived_first() {
 fn long_pending_request_does_not_cause_duplicate_insert() {
     let mut harness = with_recipients(Recipients::AskersFirst, &["a"]);
     for _ in 0..5 {
-        request(&mut harness, "a", IP);
-        harness.advance(1_000);
+        harness.request("a", IP);
+        harness.advance_ms(1_000);
     }
     harness.learn("src", IP, MAC_A);
-    assert_eq!(harness.settle(), []);
-    harness.advance(1_999);
-    assert_eq!(harness.settle(), []);
-    harness.advance(1);
-    assert_eq!(harness.settle(), [(Reason::Asked, 1)]);
+    assert_eq!(harness.commit_all(), []);
+    harness.advance_ms(1_999);
+    assert_eq!(harness.commit_all(), []);
+    harness.advance_ms(1);
+    assert_eq!(harness.commit_all(), [(Reason::Asked, 1)]);
 }
 
 #[test]
 fn dead_neighbour_delays_others_by_at_most_two_seconds() {
     let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b"]);
+    // Request a neighbour that never replies for just over two seconds.
     for _ in 0..=40 {
-        request(&mut harness, "a", "192.0.2.9");
-        harness.advance(50);
+        harness.request("a", "192.0.2.9");
+        harness.advance_ms(50);
     }
-    harness.advance(50);
-    request(&mut harness, "a", "192.0.2.9");
+    harness.advance_ms(50);
+    harness.request("a", "192.0.2.9");
     harness.learn("src", IP, MAC_A);
-    assert_eq!(harness.settle(), [(Reason::NewBinding, 2)]);
+    assert_eq!(harness.commit_all(), [(Reason::NewBinding, 2)]);
 }
 
 #[test]
@@ -212,32 +213,32 @@ fn asked_mode_corrects_rows_but_never_inserts() {
     let mut harness = with_recipients(Recipients::Askers, &["a", "b", "c"]);
     harness.learn("src", IP, MAC_A);
     ovn_creates_row(&mut harness, "b");
-    harness.advance(200_000);
-    assert_eq!(harness.settle(), []);
+    harness.advance_ms(200_000);
+    assert_eq!(harness.commit_all(), []);
     harness.learn("src", IP, MAC_A);
-    harness.advance(200);
+    harness.advance_ms(200);
 
     // OVN refreshes the row for as long as it is in use.
-    assert_eq!(harness.settle(), []);
+    assert_eq!(harness.commit_all(), []);
     harness.learn("src", IP, MAC_B);
-    assert_eq!(harness.settle(), [(Reason::MacChange, 1)]);
+    assert_eq!(harness.commit_all(), [(Reason::MacChange, 1)]);
 
     // An expired row is not inserted again until the router sends a request.
     harness.delete("b", IP);
-    harness.advance(60_000);
-    assert_eq!(harness.settle(), []);
+    harness.advance_ms(60_000);
+    assert_eq!(harness.commit_all(), []);
 }
 
 #[test]
 fn resolving_one_neighbour_does_not_copy_others() {
     let mut harness = with_recipients(Recipients::Askers, &["a", "b"]);
     harness.learn("src", "192.0.2.2", MAC_B);
-    request(&mut harness, "b", IP);
+    harness.request("b", IP);
     harness.learn("src", IP, MAC_A);
     ovn_creates_row(&mut harness, "b");
     harness.learn("src", "192.0.2.3", MAC_B);
-    harness.advance(60_000);
-    assert_eq!(harness.settle(), []);
+    harness.advance_ms(60_000);
+    assert_eq!(harness.commit_all(), []);
 }
 
 #[test]
@@ -248,8 +249,8 @@ fn asked_mode_still_copies_next_hops() {
         ..members("src", &["a", "b"])
     });
     harness.learn("src", IP, MAC_A);
-    harness.advance(200);
-    assert_eq!(harness.settle(), [(Reason::NewBinding, 2)]);
+    harness.advance_ms(200);
+    assert_eq!(harness.commit_all(), [(Reason::NewBinding, 2)]);
 }
 
 #[test]
@@ -258,9 +259,9 @@ fn move_is_applied_immediately_after_source_relearns_neighbour() {
     harness.learn("src", IP, MAC_A);
     ovn_creates_row(&mut harness, "b");
     harness.delete("src", IP);
-    request(&mut harness, "a", "192.0.2.9");
+    harness.request("a", "192.0.2.9");
     harness.learn("src", IP, MAC_B);
-    assert_eq!(harness.settle(), [(Reason::MacChange, 1)]);
+    assert_eq!(harness.commit_all(), [(Reason::MacChange, 1)]);
 }
 
 #[test]
@@ -272,8 +273,8 @@ fn on_demand_node_is_not_mirrored() {
     });
     harness.learn("src", IP, MAC_A);
     harness.learn("src", "192.0.2.9", MAC_A);
-    harness.advance(200);
-    assert_eq!(harness.settle(), [(Reason::NewBinding, 2)]);
+    harness.advance_ms(200);
+    assert_eq!(harness.commit_all(), [(Reason::NewBinding, 2)]);
     assert_eq!(harness.row("a", IP), None);
 }
 
@@ -281,34 +282,28 @@ fn on_demand_node_is_not_mirrored() {
 fn probes_and_non_follower_requests_are_not_tracked() {
     let mut harness = with_recipients(Recipients::Askers, &["a"]);
     for port in ["src", "elsewhere"] {
-        request(&mut harness, port, IP);
+        harness.request(port, IP);
     }
+    let is_probe = true;
     harness
         .mirror
-        .request("a", IP.parse().unwrap(), true, harness.now);
+        .request("a", IP.parse().unwrap(), is_probe, harness.now);
     assert_eq!(harness.mirror.status(harness.now).unanswered, 0);
 }
 
 #[test]
 fn blocked_mirror_drops_work_for_addresses_without_rows() {
     let mut harness = Harness::synced(members("source", &["follower"]));
-    let absent = "10.0.0.1".parse().unwrap();
-    harness
-        .mirror
-        .request("follower", absent, false, harness.now);
+    harness.request("follower", "10.0.0.1");
     harness.learn("source", "10.0.0.2", MAC_A);
     harness.learn("source", "10.0.0.3", MAC_B);
     harness.delete("source", "10.0.0.2");
-    harness.advance(60_000);
+    harness.advance_ms(60_000);
     let mirror = &mut harness.mirror;
     mirror.purge_while_blocked(harness.now);
-    assert_eq!(
-        (mirror.requests.len(), mirror.wakes.next_deadline()),
-        (0, None)
-    );
-    assert_eq!(
-        (mirror.queue.len(Lane::Urgent), mirror.pending_copies.len()),
-        (1, 1)
-    );
+    assert_eq!(mirror.requests.len(), 0);
+    assert_eq!(mirror.recheck_timers.next_deadline(), None);
+    assert_eq!(mirror.queue.len(Lane::Urgent), 1);
+    assert_eq!(mirror.pending_copies.len(), 1);
     assert_eq!(mirror.take_batch(harness.now).unwrap().operations.len(), 1);
 }
