@@ -14,6 +14,8 @@ use super::FileError;
 
 const STANDALONE: &str = "OVSDB JSON ";
 const CLUSTERED: &str = "OVSDB CLUSTER ";
+/// The length of a SHA-1 checksum in hexadecimal.
+const CHECKSUM_DIGITS: usize = 40;
 /// How many bytes of stray output from the tool that copied the file are tolerated before or after
 /// the records.
 const MAX_STRAY_OUTPUT_BYTES: usize = 4 << 10;
@@ -165,9 +167,11 @@ impl<R: Read> Records<R> {
                 if !is_first && skipped_bytes > 0 {
                     return Err(self.truncation_or_damage_error());
                 }
+                // If the header has lost its line break, the record's body follows the checksum.
                 let header = fields
                     .trim()
                     .split_once(' ')
+                    .filter(|(_, sum)| sum.len() <= CHECKSUM_DIGITS)
                     .and_then(|(length, sum)| Some((length.parse().ok()?, sum.to_owned())));
                 return header
                     .map(Some)

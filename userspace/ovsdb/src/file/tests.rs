@@ -174,6 +174,20 @@ proptest! {
 }
 
 #[test]
+fn flipped_bit_before_short_last_record_is_not_taken_for_truncation() {
+    let row = json!({"T": {uuid(1).to_string(): {"set": ["set", [1, 2, 3]]}}});
+    let intact = schema() + &record(&row);
+    let last_record = record(&json!({}));
+    for position in 0..intact.len() {
+        for bit in 0..8 {
+            let mut bytes = [intact.as_bytes(), last_record.as_bytes()].concat();
+            bytes[position] ^= 1 << bit;
+            assert!(read(&bytes).is_err(), "byte {position}, bit {bit}");
+        }
+    }
+}
+
+#[test]
 fn unreadable_files_report_specific_errors() {
     let file_with_row = |row: Value| schema() + &record(&json!({"T": {uuid(1).to_string(): row}}));
     for (file, message) in [
