@@ -69,7 +69,9 @@ impl Subnet {
     #[inline(always)]
     #[must_use]
     pub const fn contains(&self, [high, low]: Address) -> bool {
-        (high ^ self.node[0]) & self.mask[0] | (low ^ self.node[1]) & self.mask[1] == 0
+        let high_difference = (high ^ self.node[0]) & self.mask[0];
+        let low_difference = (low ^ self.node[1]) & self.mask[1];
+        (high_difference | low_difference) == 0
     }
 
     /// Whether a packet's local address may be an EgressIP: it is on-link, and not the node's
@@ -77,7 +79,8 @@ impl Subnet {
     #[inline(always)]
     #[must_use]
     pub const fn may_be_egress_ip(&self, [high, low]: Address) -> bool {
-        (high ^ self.node[0]) | (low ^ self.node[1]) != 0 && self.contains([high, low])
+        let difference_from_node = (high ^ self.node[0]) | (low ^ self.node[1]);
+        difference_from_node != 0 && self.contains([high, low])
     }
 }
 
@@ -221,7 +224,7 @@ pub struct Report {
     pub local: Address,
     /// The neighbour's MAC, in the first six bytes.
     pub mac: u64,
-    /// One of this type's constants.
+    /// What is being reported: one of the associated constants, such as [`Report::UNANSWERED`].
     pub kind: u64,
 }
 

@@ -123,6 +123,7 @@ impl Cluster {
             let leader = self.leader()?;
             if leader != member {
                 self.members[leader].kill()?;
+                // Wait for the remaining members to elect a new leader.
                 self.leader()?;
                 self.members[leader].start_again()?;
             }

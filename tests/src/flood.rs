@@ -65,13 +65,13 @@ impl FloodedMirror {
             let row = change.new.as_ref();
             row.and_then(|row| row.string("ip").ok()).as_deref() == Some(ip)
         };
-        let mut seen = false;
+        let mut has_seen_source_row = false;
         let mut legitimate_rows = 0;
         let mut other_rows = 0;
         while legitimate_rows < self.followers {
             match self.agent.handle_next_event().await? {
                 LoopEvent::Changes(batch) if batch.changes.iter().any(is_legitimate) => {
-                    seen = true;
+                    has_seen_source_row = true;
                 }
                 LoopEvent::Written(operations, result) => {
                     result?;
@@ -80,16 +80,24 @@ impl FloodedMirror {
                         .filter(|operation| operation.ip.to_string() == ip)
                         .count();
                     legitimate_rows += legitimate;
-                    if seen {
+                    if has_seen_source_row {
                         other_rows += operations.len() - legitimate;
                     }
                 }
                 _ => {}
             }
         }
-        anyhow::ensure!(seen, "the mirror never saw {ip}");
+        anyhow::ensure!(has_seen_source_row, "the mirror never saw {ip}");
         Ok(other_rows)
     }
+}
+
+/// Returns a distinct address in 10.0.0.0/8 for each `number`, using 250 values per octet.
+fn forged_ip(number: usize) -> String {
+    let high = number / (250 * 250);
+    let middle = number / 250 % 250;
+    let low = number % 250;
+    format!("10.{high}.{middle}.{low}")
 }
 
 /// Inserts source rows for `forged` neighbours sharing one MAC, then for `legitimate` real
@@ -112,7 +120,7 @@ pub async fn flood(
     let clock = Clock::start();
     let mut agent =
         Mirroring::start(None, remotes, &group, clock, settings, |options| options).await?;
-    // Disable packet-ins in `all` mode, since otherwise no packet would have to wait for a copy.
+    // Disable packet-ins in `all` mode, so that packets have to wait for a copy of the row.
     let has_packet_ins = mode != MirrorTo::All;
     agent.set_mode(mode, has_packet_ins);
     // Pods use only the legitimate neighbours, which are in the documentation range 192.0.2.0/24.
@@ -124,17 +132,7 @@ pub async fn flood(
     };
 
     let memory_before = memory_bytes(std::process::id(), "RssAnon")?;
-    // Number the addresses in base 250.
-    let forged_ips: Vec<String> = (0..forged)
-        .map(|number| {
-            format!(
-                "10.{}.{}.{}",
-                number / 62_500,
-                number / 250 % 250,
-                number % 250
-            )
-        })
-        .collect();
+    let forged_ips: Vec<String> = (0..forged).map(forged_ip).collect();
     for ips in forged_ips.chunks(BATCH_SIZE) {
         let rows: Vec<Operation> = ips
             .iter()
@@ -170,11 +168,11 @@ pub async fn flood(
         mirror.agent.handle_next_event().await?;
     }
     let status = mirror.status()?;
+    let memory_at_end = memory_bytes(std::process::id(), "RssAnon")?;
     Ok(FloodReport {
         rows: status.rows,
         left_out: status.left_out,
-        growth: [memory_queued, memory_bytes(std::process::id(), "RssAnon")?]
-            .map(|bytes| bytes.saturating_sub(memory_before)),
+        growth: [memory_queued, memory_at_end].map(|bytes| bytes.saturating_sub(memory_before)),
         max_forged_rows_ahead,
     })
 }

@@ -10,6 +10,7 @@ use std::{
 const LF: u16 = 0x0a;
 const CR: u16 = 0x0d;
 const BYTE_ORDER_MARK: u16 = 0xfeff;
+const UTF8_BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The Windows-1252 characters in 0x80..0xa0, the only range that differs from Latin-1.
 const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
@@ -72,20 +73,27 @@ impl Encoding {
 
     /// Decodes `bytes`, stripping any byte order mark.
     fn decode(self, bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
-        let text = match (self, bytes.as_chunks()) {
-            (Self::Bytes, _) => {
-                let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-                let decode_windows_1252 = |_| bytes.iter().copied().map(windows_1252).collect();
-                str::from_utf8(bytes).map_or_else(decode_windows_1252, Cow::Borrowed)
+        let text = match self {
+            Self::Bytes => {
+                let bytes = bytes.strip_prefix(UTF8_BYTE_ORDER_MARK).unwrap_or(bytes);
+                match str::from_utf8(bytes) {
+                    Ok(text) => Cow::Borrowed(text),
+                    Err(_) => bytes.iter().copied().map(windows_1252).collect(),
+                }
             }
-            // UTF-16, with no odd byte left over.
-            (_, (units, [])) => {
-                let units = units.iter().map(|unit| self.code_unit(*unit));
-                let text = char::decode_utf16(units.skip_while(|unit| *unit == BYTE_ORDER_MARK));
-                let text: Result<_, _> = text.collect();
-                text.map_err(|_| TextError::InvalidUtf16)?
+            Self::Utf16Le | Self::Utf16Be => {
+                let (pairs, leftover) = bytes.as_chunks();
+                if !leftover.is_empty() {
+                    return Err(TextError::InvalidUtf16);
+                }
+                let units = pairs
+                    .iter()
+                    .map(|pair| self.code_unit(*pair))
+                    .skip_while(|unit| *unit == BYTE_ORDER_MARK);
+                char::decode_utf16(units)
+                    .collect::<Result<_, _>>()
+                    .map_err(|_| TextError::InvalidUtf16)?
             }
-            _ => return Err(TextError::InvalidUtf16),
         };
         if text.contains('\0') {
             Err(TextError::Binary)

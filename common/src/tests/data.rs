@@ -148,6 +148,7 @@ fn attempt_and_reply_share_unique_service_id() {
     let mut ids = std::collections::BTreeSet::new();
     for family in [Ipv4, Ipv6] {
         let (icmp, request, reply) = echo_numbers(family);
+        // The local port (200 or 201) is not part of the service ID.
         for (protocol, attempt, answer) in [
             (
                 TCP,
@@ -167,15 +168,10 @@ fn attempt_and_reply_share_unique_service_id() {
             let answer = Bytes::from(&answer[..]);
             let (_, service) = data::attempt_target(&attempt).unwrap();
             assert_eq!(data::answering_service(&answer), Some(service));
-            assert_eq!(
-                (
-                    data::answering_service(&attempt),
-                    data::attempt_destination(&answer)
-                ),
-                (None, None)
-            );
+            assert_eq!(data::answering_service(&attempt), None);
+            assert_eq!(data::attempt_destination(&answer), None);
             assert_eq!(service.is_echo, protocol == icmp);
-            assert!(ids.insert(service.id));
+            assert!(ids.insert(service.id), "duplicate service ID");
         }
     }
 }

@@ -40,7 +40,7 @@ fn target_is_extracted_only_from_requests() {
         // A reply, an announcement and a truncated request have no target.
         assert_eq!(target_of(ARP_TYPE, &arp_reply()), None);
         assert_eq!(target_of(ARP_TYPE, &arp_body(REQUEST, node, node)), None);
-        assert_eq!(target_of(ARP_TYPE, &request[..27]), None);
+        assert_eq!(target_of(ARP_TYPE, &request[..wire::ARP_BODY - 1]), None);
     }
 }
 
@@ -56,11 +56,16 @@ fn sender_matches_what_receiver_would_learn() {
         ParsedHeaders::parse(&bytes).sender(&bytes)
     };
     let reply = sender_of(&frame(UNTAGGED, ARP_TYPE, &arp_reply())).unwrap();
-    assert_eq!((reply.mac, reply.act), (SENDER, MessageRole::Answers));
+    assert_eq!(reply.mac, SENDER);
+    assert_eq!(reply.act, MessageRole::Answers);
     assert_eq!(reply.address[10..], [0xff, 0xff, 172, 18, 0, 1]);
 
     // A link-layer address option overrides the Ethernet source.
     let option_mac = [2, 0, 0, 0, 0, 9];
+    let ndp_sender = |message: &[u8]| {
+        let packet = ipv6_packet(wire::NEXT_ICMPV6, message);
+        sender_of(&frame(UNTAGGED, IPV6_TYPE, &packet))
+    };
     let with_option = |kind, length, option| {
         let mut message = icmpv6(kind, length);
         // Only NS and NA are long enough to have a target.
@@ -69,7 +74,7 @@ fn sender_matches_what_receiver_would_learn() {
         }
         message.extend_from_slice(&[option, 1]);
         message.extend_from_slice(&option_mac);
-        ipv6_packet(wire::NEXT_ICMPV6, &message)
+        message
     };
     for (kind, length, option, prefix) in [
         (RS, 8, wire::NDP_SOURCE_LINK_LAYER, SOURCE_PREFIX),
@@ -77,23 +82,10 @@ fn sender_matches_what_receiver_would_learn() {
         (NS, 24, wire::NDP_SOURCE_LINK_LAYER, SOURCE_PREFIX),
         (NA, 24, wire::NDP_TARGET_LINK_LAYER, TARGET_PREFIX),
     ] {
-        let sender = sender_of(&frame(
-            UNTAGGED,
-            IPV6_TYPE,
-            &with_option(kind, length, option),
-        ))
-        .unwrap();
-        assert_eq!(
-            (sender.address[0], sender.mac),
-            (prefix, option_mac),
-            "{kind}"
-        );
-        let sender = sender_of(&frame(
-            UNTAGGED,
-            IPV6_TYPE,
-            &with_option(kind, length, UNRELATED_OPTION),
-        ))
-        .unwrap();
+        let sender = ndp_sender(&with_option(kind, length, option)).unwrap();
+        assert_eq!(sender.address[0], prefix, "{kind}");
+        assert_eq!(sender.mac, option_mac, "{kind}");
+        let sender = ndp_sender(&with_option(kind, length, UNRELATED_OPTION)).unwrap();
         assert_eq!(sender.mac, SENDER, "{kind}");
     }
 
@@ -101,20 +93,6 @@ fn sender_matches_what_receiver_would_learn() {
     let mut mapped = icmpv6(NA, 24);
     mapped[wire::NDP_TARGET + 10] = 0xff;
     mapped[wire::NDP_TARGET + 11] = 0xff;
-    assert_eq!(
-        sender_of(&frame(
-            UNTAGGED,
-            IPV6_TYPE,
-            &ipv6_packet(wire::NEXT_ICMPV6, &mapped)
-        )),
-        None
-    );
-    assert_eq!(
-        sender_of(&frame(
-            UNTAGGED,
-            IPV6_TYPE,
-            &ipv6_packet(wire::NEXT_ICMPV6, &icmpv6(REDIRECT, 40))
-        )),
-        None
-    );
+    assert_eq!(ndp_sender(&mapped), None);
+    assert_eq!(ndp_sender(&icmpv6(REDIRECT, 40)), None);
 }

@@ -26,8 +26,13 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: 
     let _guard = CounterGuard::new(shared, |state| &mut state.connections);
     let mut changes = shared.changes.subscribe();
     // Completes when `ApiServer::drop_connections` advances the epoch.
-    let cut_signal =
-        async { while shared.state().epoch == epoch && changes.changed().await.is_ok() {} };
+    let connections_dropped = async {
+        while shared.state().epoch == epoch {
+            if changes.changed().await.is_err() {
+                break;
+            }
+        }
+    };
     let mut stream = BufReader::new(stream);
     let request_loop = async {
         while let Some(request) = Request::read(&mut stream).await? {
@@ -39,7 +44,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: 
     };
     tokio::select! {
         // Drop the stream abruptly, without a graceful shutdown.
-        () = cut_signal => {}
+        () = connections_dropped => {}
         _ = request_loop => {}
     }
 }
@@ -110,7 +115,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
             401
         } else if request.method != "GET" {
             405
-        } else if ![NODES, UPLINK_STATES].contains(&&*request.path)
+        } else if ![NODES, UPLINK_STATES].contains(&request.path.as_str())
             || !state.store.serves(&request.path)
         {
             404
@@ -207,13 +212,13 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
     shared: &Shared,
     fault: Option<Fault>,
 ) -> io::Result<Connection> {
-    let number = |name| {
+    let numeric_parameter = |name| {
         request
             .parameter(name)
             .and_then(|value| value.parse::<u64>().ok())
     };
-    let mut version = number("resourceVersion").unwrap_or(0);
-    let seconds = number("timeoutSeconds").unwrap_or(1800);
+    let mut version = numeric_parameter("resourceVersion").unwrap_or(0);
+    let seconds = numeric_parameter("timeoutSeconds").unwrap_or(1800);
     let deadline = Instant::now() + Duration::from_secs(seconds);
     let wants_bookmarks = request.parameter("allowWatchBookmarks").as_deref() == Some("true");
     let mut changes = shared.changes.subscribe();

@@ -14,6 +14,8 @@ use super::{
     http::{Connection, Request, send_error, send_json},
 };
 
+const UNKNOWN_RESOURCE: &str = "the server could not find the requested resource";
+
 type ExecHandler = dyn Fn(&str, &[&str]) -> Exec + Send + Sync;
 type PortForwardHandler = dyn Fn(&str, u16, &str) -> Option<String> + Send + Sync;
 
@@ -91,29 +93,24 @@ impl Cluster {
         stream: &mut S,
     ) -> io::Result<Connection> {
         let parts: Vec<_> = request.path.split('/').skip(1).collect();
-        let is_core = parts.first() == Some(&"api");
+        let is_core_group = parts.first() == Some(&"api");
         // Skip `api/VERSION` or `apis/GROUP/VERSION`.
-        let prefix_length = if is_core { 2 } else { 3 };
+        let prefix_length = if is_core_group { 2 } else { 3 };
         let (namespace, parts) = match parts.get(prefix_length..).unwrap_or_default() {
             ["namespaces", namespace, rest @ ..] => (Some(*namespace), rest),
             rest => (None, rest),
         };
-        let (verbs, resource) = match parts {
-            [resource] => (&["list"][..], *resource),
-            [resource, _] => (&["get"][..], *resource),
-            ["pods", _, "exec"] => (&["get", "create"][..], "pods/exec"),
-            ["pods", _, "portforward"] => (&["get", "create"][..], "pods/portforward"),
+        let (required_verbs, resource): (&[&str], _) = match parts {
+            [resource] => (&["list"], *resource),
+            [resource, _] => (&["get"], *resource),
+            ["pods", _, "exec"] => (&["get", "create"], "pods/exec"),
+            ["pods", _, "portforward"] => (&["get", "create"], "pods/portforward"),
             _ => {
-                return send_error(
-                    stream,
-                    404,
-                    "the server could not find the requested resource",
-                )
-                .await;
+                return send_error(stream, 404, UNKNOWN_RESOURCE).await;
             }
         };
 
-        if let Some(verb) = verbs
+        if let Some(verb) = required_verbs
             .iter()
             .find(|verb| !self.allows(namespace, verb, resource))
         {
@@ -137,7 +134,7 @@ impl Cluster {
                 .collect::<Vec<_>>()
         };
         match parts {
-            [_, pod, "portforward"] => {
+            ["pods", pod, "portforward"] => {
                 let forward_handler = Arc::clone(&self.ports);
                 let pod = (*pod).to_owned();
                 let port = query_values("ports")
@@ -149,7 +146,7 @@ impl Cluster {
                 })
                 .await
             }
-            [_, pod, _exec] => {
+            ["pods", pod, "exec"] => {
                 let exec_handler = Arc::clone(&self.exec_handler);
                 let pod = (*pod).to_owned();
                 let argv = query_values("command");
@@ -170,13 +167,8 @@ impl Cluster {
                 }
             }
             // A custom resource without objects stands for a CRD that is not installed.
-            _ if !is_core && !self.objects.contains_key(&request.path) => {
-                send_error(
-                    stream,
-                    404,
-                    "the server could not find the requested resource",
-                )
-                .await
+            _ if !is_core_group && !self.objects.contains_key(&request.path) => {
+                send_error(stream, 404, UNKNOWN_RESOURCE).await
             }
             _ => {
                 let number = |name| {

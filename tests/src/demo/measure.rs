@@ -241,17 +241,16 @@ pub fn wait_until_idle(lab: &Lab) -> Result<()> {
     let cpu_used =
         || -> Result<Duration> { daemons.into_iter().map(|daemon| lab.cpu(daemon)).sum() };
     // The window restarts whenever the daemons exceed their CPU allowance.
-    let mut window = (Instant::now(), cpu_used()?);
+    let mut window_start = Instant::now();
+    let mut cpu_at_start = cpu_used()?;
     wait_until(SETTLE_TIMEOUT, "the daemons to be idle", || {
-        let (window_start, cpu_at_start) = window;
         let cpu_now = cpu_used().map_err(|error| error.to_string())?;
-        if cpu_now.saturating_sub(cpu_at_start) > MAX_IDLE_CPU {
-            window = (Instant::now(), cpu_now);
-            return Err(format!(
-                "{:?} used in {:?}",
-                cpu_now.saturating_sub(cpu_at_start),
-                window_start.elapsed()
-            ));
+        let cpu_in_window = cpu_now.saturating_sub(cpu_at_start);
+        if cpu_in_window > MAX_IDLE_CPU {
+            let elapsed = window_start.elapsed();
+            window_start = Instant::now();
+            cpu_at_start = cpu_now;
+            return Err(format!("{cpu_in_window:?} used in {elapsed:?}"));
         }
         if window_start.elapsed() < IDLE_WINDOW {
             return Err("not idle for long enough".to_owned());

@@ -1,7 +1,8 @@
 //! Implements `cargo xtask demo`, which compares fan-out and steering on a single node with N UDNs.
 //!
 //! Fan-out (the legacy flows) copies each ARP or NDP frame to every network's router. Steering
-//! sends it only to the default network's, whose MAC bindings the others use: the shared lookup.
+//! sends it only to the default network's router. The other routers then look neighbours up in that
+//! router's MAC bindings, which is called the shared lookup.
 
 mod agent;
 mod measure;
@@ -24,7 +25,7 @@ pub use self::progress::{Progress, report_activity};
 pub use self::report::{FirstPing, PhaseResults, Report};
 
 /// Timeout for the agent to exit.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const AGENT_EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of progress steps reported by [`run`].
 const STEPS: u64 = 13;
 
@@ -96,7 +97,7 @@ pub fn run(
     let agent_resident_bytes = agent.resident_bytes()?;
 
     progress.step("taking the lab down");
-    agent.terminate(TIMEOUT)?;
+    agent.terminate(AGENT_EXIT_TIMEOUT)?;
     drop(lab);
     progress.end();
     Ok(Report {
@@ -136,7 +137,7 @@ fn measure_phase(
 
     progress.step(format_args!("{name}: simultaneous connections"));
     together::prepare(lab)?;
-    let together = together::measure(lab, &addresses.simultaneous_targets())?;
+    let simultaneous_connections = together::measure(lab, &addresses.simultaneous_targets())?;
 
     progress.step(format_args!("{name}: a host silently changes its MAC"));
     let outage = measure::stale_mac_outage(lab, &addresses)?;
@@ -155,7 +156,7 @@ fn measure_phase(
         neighbours_known: neighbours.known,
         routers_with_binding: neighbours.routers,
         replies_to_who_has,
-        together,
+        together: simultaneous_connections,
         stale_mac_seconds: outage.map(|time| time.as_secs_f64()),
         ping_ipv4: ping(addresses.host_ipv4.into())?,
         ping_ipv6: ping(addresses.host_ipv6.into())?,

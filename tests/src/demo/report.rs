@@ -116,8 +116,8 @@ impl Report {
         check(
             retried <= legacy_retried,
             format!(
-                "with steering, {} simultaneous connections need a retry (legacy {})",
-                retried, legacy_retried
+                "with steering, {retried} simultaneous connections need a retry \
+                 (legacy {legacy_retried})"
             ),
         );
         for (family, ping) in [("IPv4", steered.ping_ipv4), ("IPv6", steered.ping_ipv6)] {
@@ -137,24 +137,26 @@ impl Report {
         let legacy_trace = self.legacy.arp_reply;
         let steered_lookups = format_thousands(self.steered.arp_reply.lookups);
         let routers = usize::from(self.udns) + 1;
-        match routers.saturating_sub(legacy_trace.routers_that_learn) {
-            missed @ 1.. if legacy_trace.over_limit => format!(
+        let missed = routers.saturating_sub(legacy_trace.routers_that_learn);
+        if missed > 0 && legacy_trace.over_limit {
+            format!(
                 "Without the agent, {missed} of {routers} networks never get an ARP reply; \
                  with it, no network is cut off, \
                  and a reply takes {steered_lookups} resubmits instead of more than {}.",
                 format_thousands(RESUBMIT_LIMIT)
-            ),
-            _ => format!(
+            )
+        } else {
+            format!(
                 "With the agent, an ARP reply takes {steered_lookups} resubmits instead of {}, \
                  and adding networks no longer pushes it towards the limit of {}.",
                 format_thousands(legacy_trace.lookups),
                 format_thousands(RESUBMIT_LIMIT)
-            ),
+            )
         }
     }
 
     /// Returns the table rows as `[label, legacy, steered]`.
-    fn lines(&self) -> Vec<[String; 3]> {
+    fn table_rows(&self) -> Vec<[String; 3]> {
         let row = |label: &str, cell: &dyn Fn(&PhaseResults) -> String| {
             [label.to_owned(), cell(&self.legacy), cell(&self.steered)]
         };
@@ -236,7 +238,7 @@ impl Display for Report {
             "without the agent".to_owned(),
             "with the agent".to_owned(),
         ]];
-        lines.extend(self.lines());
+        lines.extend(self.table_rows());
         let width = |column: usize| {
             lines
                 .iter()

@@ -134,12 +134,11 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     });
     let [kill_recovery, hang_recovery] = result?;
     machine.run(&format!("rm -r {DROP_INS} && systemctl daemon-reload"))?;
-    let is_noticed_in_time = hang_recovery < kill_recovery + WATCHDOG * 2;
-    ensure_eq(
-        "whether a hang is noticed in time",
-        &is_noticed_in_time,
-        &true,
-    )?;
+    if hang_recovery >= kill_recovery + WATCHDOG * 2 {
+        return Err(LabError::Other(format!(
+            "recovery from a hang is too slow: {hang_recovery:?}, against {kill_recovery:?} after a kill"
+        )));
+    }
     service.wait_for_frame_count(&lab, sent)?;
 
     progress.step("1,000 frames a second: removal");
@@ -260,7 +259,7 @@ impl Service<'_> {
         ensure_eq(
             "the unit's WatchdogSec",
             &watchdog.trim(),
-            &&*format!("{WATCHDOG:?}"),
+            &format!("{WATCHDOG:?}").as_str(),
         )
     }
 
@@ -292,14 +291,17 @@ impl Service<'_> {
             TIMEOUT,
             "every frame to be counted, and the last ones steered",
             || {
-                let actual = (
-                    lab.flow_counters(&["priority=52,arp", &our_cookie]),
-                    self.steered_replies(),
-                );
-                // The counters are `(packets, flows)`: expect at least one packet on exactly one flow.
-                match &actual {
-                    (Ok((1.., 1)), Ok(steered_replies)) if *steered_replies == sent => Ok(()),
-                    _ => Err(format!("{actual:?} of {sent}")),
+                let flow_counters = lab.flow_counters(&["priority=52,arp", &our_cookie]);
+                let counted = self.steered_replies();
+                let is_flow_used =
+                    matches!(flow_counters, Ok((packets, flows)) if packets > 0 && flows == 1);
+                let are_all_counted = matches!(counted, Ok(replies) if replies == sent);
+                if is_flow_used && are_all_counted {
+                    Ok(())
+                } else {
+                    Err(format!(
+                        "counted {counted:?} of {sent}; flows: {flow_counters:?}"
+                    ))
                 }
             },
         )

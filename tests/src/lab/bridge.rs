@@ -33,8 +33,8 @@ impl Lab {
     /// lab's manager then reapplies them every 15 seconds, like `ovnkube-node`.
     ///
     /// [`FlowSet::Base`] does not touch the UDN patch ports or the static FDB entry, while the
-    /// other sets add the entry. [`FlowSet::Steering`] and the legacy flows on master also set
-    /// no-flood. This method never clears that flag.
+    /// other sets add the entry. [`FlowSet::Steering`] and the legacy flows of [`Release::Master`]
+    /// also set no-flood. This method never clears that flag.
     ///
     /// # Errors
     /// If a port is missing, or Open vSwitch rejects the flows.
@@ -237,7 +237,7 @@ impl Lab {
         let mut command = self.ofctl();
         command.arg("dump-ports-desc");
         let text = run(command.arg(self.management_remote(BRIDGE)))?;
-        let names = self.openflow_ports()?;
+        let port_numbers = self.openflow_ports()?;
         // Each port has a `NUMBER(NAME): …` line, followed by a `config:` line with its flags.
         let mut current_port = None;
         let mut no_flood_ports = Vec::new();
@@ -249,7 +249,7 @@ impl Lab {
                 current_port = Some(number);
             } else if line.starts_with("config:") && line.contains("NO_FLOOD") {
                 // Port numbers repeat across bridges, so also match the name pattern.
-                let patch = names.iter().find(|(name, number)| {
+                let patch = port_numbers.iter().find(|(name, number)| {
                     Some(**number) == current_port
                         && name.starts_with("patch-")
                         && name.ends_with("-to-br-int")
@@ -360,20 +360,22 @@ impl Lab {
 /// A lasting flow is installed as two halves that differ in bit 0x2000 of `vlan_tci`. This strips
 /// that match from the first half and returns `None` for the second.
 fn merge_lasting_flow(line: &str) -> Option<String> {
-    let field = line
+    let vlan_match = line
         .split([',', ' '])
-        .find(|field| field.starts_with("vlan_tci=0x"));
-    let tci = field.and_then(|field| field.strip_prefix("vlan_tci=0x")?.split_once('/'));
+        .find_map(|field| field.strip_prefix("vlan_tci=0x"))
+        .and_then(|value_and_mask| value_and_mask.split_once('/'));
     // A half masks either that bit alone (0x2000), or that bit and a VLAN (0x3fff).
-    let (Some(field), Some((value, "0x2000" | "0x3fff"))) = (field, tci) else {
+    let half_match = vlan_match.filter(|(_, mask)| matches!(*mask, "0x2000" | "0x3fff"));
+    let Some((value, mask)) = half_match else {
         return Some(line.to_owned());
     };
+    let field = format!("vlan_tci=0x{value}/{mask}");
     match u16::from_str_radix(value, 16).ok()? {
         // The first half, without a VLAN match.
         0 => Some(line.replace(&format!(",{field}"), "")),
         // The second half.
         0x2000.. => None,
         // The first half, with a VLAN ID in the low 12 bits.
-        tci => Some(line.replace(field, &format!("dl_vlan={}", tci & 0xfff))),
+        tci => Some(line.replace(&field, &format!("dl_vlan={}", tci & 0xfff))),
     }
 }

@@ -93,18 +93,23 @@ impl Lab {
             }
 
             let time = start.elapsed();
-            let mut ready = poll_fds
+            let readiness: Vec<bool> = poll_fds
                 .iter()
                 .map(|poll_fd| poll_fd.any() == Some(true))
-                .collect::<Vec<_>>()
-                .into_iter();
-            for socket in pending.extract_if(.., |_| ready.next() == Some(true)) {
+                .collect();
+            let polled = std::mem::take(&mut pending);
+            for (socket, is_ready) in polled.into_iter().zip(readiness) {
+                if !is_ready {
+                    pending.push(socket);
+                    continue;
+                }
                 let error = getsockopt(&socket, SocketError).map(Errno::from_raw);
                 // `UnknownErrno` is errno 0: the socket has no pending error.
                 let is_answered = matches!(error, Ok(Errno::ECONNREFUSED | Errno::UnknownErrno));
                 times.push(if is_answered { Some(time) } else { None });
             }
         }
+        // The remaining connections have timed out.
         times.resize(count, None);
         Ok(times)
     }

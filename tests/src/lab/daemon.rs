@@ -219,10 +219,10 @@ impl Process {
 
     /// Waits for the process to exit. Returns its status, or `None` if it is not our child.
     pub(crate) fn wait(&mut self, timeout: Duration, name: &str) -> Result<Option<ExitStatus>> {
-        let process = self.pid;
+        let pid = self.pid;
         wait_uninterruptibly(
             timeout,
-            format_args!("{name} ({process}) to end"),
+            format_args!("{name} ({pid}) to end"),
             || match &mut self.child {
                 Some(child) => match child.try_wait() {
                     Ok(Some(status)) => Ok(Some(status)),
@@ -230,7 +230,7 @@ impl Process {
                     Err(error) => Err(error.to_string()),
                 },
                 // Not our child, so check /proc. Use a second handle, as `self` is borrowed.
-                None if Self::adopt(process).has_exited() => Ok(None),
+                None if Self::adopt(pid).has_exited() => Ok(None),
                 None => Err("still running".to_owned()),
             },
         )
@@ -311,8 +311,8 @@ pub(crate) fn kill_members(directory: &Path) -> Result<()> {
 }
 
 fn this_process_and_ancestors() -> Vec<u32> {
-    let parent = |process: &u32| {
-        let text = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    let parent = |pid: &u32| {
+        let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         // The parenthesised name is followed by the state and then the parent PID. See proc(5).
         let (_, fields) = text.rsplit_once(')')?;
         fields.split_whitespace().nth(1)?.parse().ok()
@@ -324,8 +324,8 @@ fn this_process_and_ancestors() -> Vec<u32> {
 ///
 /// # Errors
 /// If there is no such process.
-pub fn cpu_time(process: u32) -> Result<Duration> {
-    let file = format!("/proc/{process}/stat");
+pub fn cpu_time(pid: u32) -> Result<Duration> {
+    let file = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&file).map_err(LabError::io("read", file))?;
     // Skip the parenthesised name, which can contain any character. `utime` and `stime` are fields
     // 14 and 15 in proc(5), and the first field after the name is field 3.
@@ -352,8 +352,8 @@ pub fn cpu_time(process: u32) -> Result<Duration> {
 ///
 /// # Errors
 /// If there is no such process.
-pub fn memory_bytes(process: u32, field: &str) -> Result<u64> {
-    let file = format!("/proc/{process}/status");
+pub fn memory_bytes(pid: u32, field: &str) -> Result<u64> {
+    let file = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&file).map_err(LabError::io("read", file))?;
     let kib = text.lines().find_map(|line| {
         let value = line.strip_prefix(field)?.strip_prefix(':')?;

@@ -143,7 +143,7 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
             format!("in_port={port},actions=drop"),
         );
         let mark = network.conntrack_mark();
-        for (family, source) in FAMILIES {
+        for (family, source_field) in FAMILIES {
             let (snat_ip, node_ip) = if family == "ip" {
                 (network.snat_ipv4().to_string(), NODE_IPV4.to_string())
             } else {
@@ -153,7 +153,7 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
                 (String::new(), String::new())
             } else {
                 (
-                    format!(",{source}={snat_ip}"),
+                    format!(",{source_field}={snat_ip}"),
                     format!("nat(src={node_ip}),"),
                 )
             };
@@ -188,7 +188,7 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
             HOST_MARK,
             &format!("{strip}LOCAL"),
         );
-        let inbound = match (ports.release, family) {
+        let inbound_match = match (ports.release, family) {
             (Release::V1_1, "ip") => String::new(),
             (Release::V1_1, _) => format!("in_port={uplink},"),
             _ => format!("dl_dst={mac},"),
@@ -196,7 +196,7 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
         add(
             Table(0),
             Priority(50),
-            format!("{family},{inbound}actions=ct(zone=64000,nat,table=1)"),
+            format!("{family},{inbound_match}actions=ct(zone=64000,nat,table=1)"),
         );
     }
     add_on_link_flows(&mut add, &format!("LOCAL,dl_src={mac}"), HOST_MARK);
@@ -280,8 +280,9 @@ fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
         &[&to_all, &to_host],
     );
 
-    let is_master = ports.release == Release::Master;
-    let to_no_flood_ports = if is_master { to_udns.as_str() } else { "" };
+    // Only OVN-Kubernetes' master branch sets no-flood on the UDN patch ports.
+    let uses_no_flood = ports.release == Release::Master;
+    let to_no_flood_ports = if uses_no_flood { to_udns.as_str() } else { "" };
     // Flood router advertisements (134) and neighbour advertisements (136).
     for kind in [134, 136] {
         add(
@@ -291,7 +292,7 @@ fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
             &[to_no_flood_ports, "FLOOD"],
         );
     }
-    if !is_master {
+    if !uses_no_flood {
         return;
     }
 
@@ -385,6 +386,7 @@ mod tests {
         let mut ports = ports();
         ports.patches.truncate(1);
         let flows = render(FlowSet::Legacy, &ports);
-        assert!(!flows.contains(",,") && !flows.contains("priority=11"));
+        assert!(!flows.contains(",,"));
+        assert!(!flows.contains("priority=11"));
     }
 }

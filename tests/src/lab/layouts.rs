@@ -56,13 +56,13 @@ impl Lab {
         let datapath = self.state.datapath.kind();
         let add_bridge_args =
             |name| format!("-- add-br {name} -- set bridge {name} datapath_type={datapath}");
-        let tag = match location {
+        let vlan_option = match location {
             BondOn::PhysicalBridge(Some(vlan)) => format!("tag={vlan}"),
             _ => String::new(),
         };
         self.vsctl(["del-port", &old_uplink])?;
         let mut vsctl_args = format!(
-            "{} -- add-port br-switch {old_uplink} {tag}",
+            "{} -- add-port br-switch {old_uplink} {vlan_option}",
             add_bridge_args("br-switch")
         );
         for member in MEMBERS {
@@ -76,7 +76,7 @@ impl Lab {
             BondOn::ExternalBridge => (BRIDGE, BOND),
             BondOn::PhysicalBridge(_) => {
                 vsctl_args += &format!(
-                    " {} -- add-port br-phy patch-phy-to-ex {tag} \
+                    " {} -- add-port br-phy patch-phy-to-ex {vlan_option} \
                      -- set interface patch-phy-to-ex type=patch options:peer={UPLINK_PATCH} \
                      -- add-port {BRIDGE} {UPLINK_PATCH} \
                      -- set interface {UPLINK_PATCH} type=patch options:peer=patch-phy-to-ex",
@@ -133,11 +133,12 @@ impl Lab {
         self.vsctl(vsctl_args.split_whitespace())?;
         self.node.ip(&format!("link set {EGRESS_BRIDGE} up\n"))?;
 
-        let localnet = |network: Network| format!("{EGRESS_BRIDGE}_{}{NODE}", network.prefix());
+        let localnet_port =
+            |network: Network| format!("{EGRESS_BRIDGE}_{}{NODE}", network.prefix());
         // Give each router a second external port and a switch that leads to the new bridge.
         let commands = self.networks().map(|network| {
             let router = network.gateway_router();
-            let localnet = localnet(network);
+            let localnet = localnet_port(network);
             let switch = format!("exgw-{}", network.external_switch());
             format!(
                 "-- lrp-add {router} exgw-rtoe-{router} {EGRESS_MAC} {EGRESS_IPV4}/16 {EGRESS_IPV6}/64 \
@@ -156,14 +157,13 @@ impl Lab {
         // Install the external bridge's flows, with the new bridge's ports and addresses.
         let patches = wait_until(TIMEOUT, "the routers' second patch ports", || {
             let patch_ofport =
-                |network| self.ofport(&format!("patch-{}-to-br-int", localnet(network)));
+                |network| self.ofport(&format!("patch-{}-to-br-int", localnet_port(network)));
             self.networks()
                 .map(|network| Ok((network, patch_ofport(network)?)))
                 .collect::<Result<_>>()
         })?;
-        let uplink = self.ofport(uplink)?;
         let ports = BridgePorts {
-            uplink,
+            uplink: self.ofport(uplink)?,
             patches,
             vlan: None,
             ..self.bridge_ports()?

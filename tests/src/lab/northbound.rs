@@ -96,7 +96,10 @@ pub(crate) fn add_networks(
 
 /// Removes a network's router and switches, their child rows, and its masquerade bindings.
 pub(crate) fn remove_network(northbound: &Database, network: Network) -> Result<()> {
-    let delete = |table: &str, name: String| json!({"op": "delete", "table": table, "where": [["name", "==", name]]});
+    let delete = |table: &str, name: String| {
+        let conditions = json!([["name", "==", name]]);
+        json!({"op": "delete", "table": table, "where": conditions})
+    };
     let mut operations = vec![
         delete("Logical_Router", network.gateway_router()),
         delete("Logical_Switch", network.external_switch()),
@@ -137,8 +140,9 @@ pub(crate) fn add_secondary_localnet(
     for number in 1..ports {
         let name = format!("pod{number}");
         let [high, low] = number.to_be_bytes();
-        let row = json!({"name": format!("{}{number}", names.pod_port()), "parent_name": names.pod_port(),
-            "tag_request": number, "addresses": format!("0a:58:c0:a8:{high:02x}:{low:02x}")});
+        let row = json!({"name": format!("{}{number}", names.pod_port()),
+            "parent_name": names.pod_port(), "tag_request": number,
+            "addresses": format!("0a:58:c0:a8:{high:02x}:{low:02x}")});
         operations.push(insert("Logical_Switch_Port", &name, row));
         members.push(named(&name));
     }
@@ -214,26 +218,27 @@ fn network_inserts(network: Network, options: &RouterOptions, policy: &Value) ->
             gateway: GATEWAY_IPV6.to_string(),
         });
     }
-    for (family, addresses) in families.into_iter().enumerate() {
+    for (family_index, addresses) in families.into_iter().enumerate() {
         let FamilyAddresses {
             pod_subnet,
             snat,
             default_route,
             gateway,
         } = addresses;
-        let name = format!("nat{id}_{family}");
+        let name = format!("nat{id}_{family_index}");
         nat.push(named(&name));
         let row = json!({"type": "snat", "logical_ip": pod_subnet, "external_ip": snat});
         operations.push(insert("NAT", &name, row));
-        let name = format!("route{id}_{family}");
+        let name = format!("route{id}_{family_index}");
         routes.push(named(&name));
-        let row = json!({"ip_prefix": default_route, "nexthop": gateway, "output_port": network.external_port()});
+        let row = json!({"ip_prefix": default_route, "nexthop": gateway,
+            "output_port": network.external_port()});
         operations.push(insert("Logical_Router_Static_Route", &name, row));
     }
 
     if options.masquerade {
-        for (family, subnet) in subnets(options.ipv6).enumerate() {
-            let name = format!("masquerade{id}_{family}");
+        for (family_index, subnet) in subnets(options.ipv6).enumerate() {
+            let name = format!("masquerade{id}_{family_index}");
             let port = network.external_port();
             let (next_hop, _mac) = subnet.next_hop;
             routes.push(named(&name));
@@ -363,7 +368,8 @@ fn switch_inserts(network: Network, vlan: Option<u16>) -> Vec<Value> {
         port(
             &localnet,
             json!({"name": network.localnet_port(), "type": "localnet", "addresses": "unknown",
-                "tag_request": optional_vlan_tag(vlan), "options": map([("network_name", PHYSICAL_NETWORK.to_owned())])}),
+                "tag_request": optional_vlan_tag(vlan),
+                "options": map([("network_name", PHYSICAL_NETWORK.to_owned())])}),
         ),
         port(
             &to_external,
@@ -378,7 +384,7 @@ fn switch_inserts(network: Network, vlan: Option<u16>) -> Vec<Value> {
         port(
             &pod,
             json!({"name": network.pod_port(),
-                "addresses": format!("{} {POD_IPV4} {POD_IPV6}", POD_MAC)}),
+                "addresses": format!("{POD_MAC} {POD_IPV4} {POD_IPV6}")}),
         ),
         switch(
             network.external_switch(),

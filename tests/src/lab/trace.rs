@@ -52,7 +52,7 @@ impl Trace {
             let text = line.trim_start();
             let indent = line.len() - text.len();
             if let Some(name) = bridge_heading(text) {
-                bridges.retain(|(column, _)| *column < indent);
+                bridges.retain(|(heading_indent, _)| *heading_indent < indent);
                 bridges.push((indent, name.to_owned()));
                 if name != external_bridge {
                     br_int_copies += 1;
@@ -64,7 +64,7 @@ impl Trace {
                 let enclosing_bridge = bridges
                     .iter()
                     .rev()
-                    .find(|(column, _)| *column <= indent)
+                    .find(|(heading_indent, _)| *heading_indent <= indent)
                     .or(bridges.first());
                 if let Some((_, bridge)) = enclosing_bridge
                     && bridge == external_bridge
@@ -173,10 +173,9 @@ Datapath actions: userspace(pid=0,controller(reason=1,dont_send=0)),br-ex
     #[test]
     fn parses_sample_trace() {
         let trace = Trace::parse("br-ex", SAMPLE_TRACE.to_owned());
-        assert_eq!(
-            (trace.lookups, trace.br_int_copies, trace.learned),
-            (5, 1, 1)
-        );
+        assert_eq!(trace.lookups, 5);
+        assert_eq!(trace.br_int_copies, 1);
+        assert_eq!(trace.learned, 1);
         assert!(trace.over_limit);
         assert_eq!(trace.priority(), Some(52));
         let [flow] = trace.external.as_slice() else {
@@ -184,6 +183,7 @@ Datapath actions: userspace(pid=0,controller(reason=1,dont_send=0)),br-ex
         };
         assert_eq!(flow.cookie, 0x6691);
         assert_eq!(flow.matched, "in_port=1,dl_dst=02:42:ac:12:00:03");
-        assert!(trace.outputs_to("br-ex") && !trace.outputs_to("eth1"));
+        assert!(trace.outputs_to("br-ex"));
+        assert!(!trace.outputs_to("eth1"));
     }
 }

@@ -135,14 +135,14 @@ impl Mirroring {
     /// Reports which neighbours each follower is using. In the agent, this comes from the shared
     /// lookup: flows on the switch that let followers use the source's bindings.
     fn report_used_pairs(&mut self) {
-        let mut used = Vec::new();
+        let mut used_pairs = Vec::new();
         if let Some(mirror) = self.mirrors.for_bridge(BRIDGE) {
             for ip in mirror.known_addresses().filter(|ip| (self.is_used)(*ip)) {
-                used.extend(self.followers.iter().map(|port| (Arc::clone(port), ip)));
+                used_pairs.extend(self.followers.iter().map(|port| (Arc::clone(port), ip)));
             }
         }
         self.mirrors
-            .set_shared_lookup(&[BRIDGE.into()].into(), &used);
+            .set_shared_lookup(&[BRIDGE.into()].into(), &used_pairs);
         self.next_usage_report = Instant::now() + Duration::from_millis(100);
     }
 
@@ -200,7 +200,10 @@ impl Mirroring {
 
         // Report new neighbours as used immediately, so that a fault injected by a test lands in
         // the middle of the resulting writes.
-        let has_new_neighbour = matches!(&loop_event, LoopEvent::Changes(batch) if batch.changes.iter().any(is_new_neighbour));
+        let has_new_neighbour = match &loop_event {
+            LoopEvent::Changes(batch) => batch.changes.iter().any(is_new_neighbour),
+            _ => false,
+        };
         if has_new_neighbour || self.next_usage_report <= Instant::now() {
             self.report_used_pairs();
         }

@@ -126,35 +126,30 @@ fn skip_extension_headers<'a>(
                     }
                 }
             }
-            AUTHENTICATION => match (
-                IpAuthHeaderSlice::from_slice(rest),
-                rest.get(..MIN_EXTENSION_LEN),
-            ) {
-                (Ok(header), _) => {
+            AUTHENTICATION => {
+                if let Ok(header) = IpAuthHeaderSlice::from_slice(rest) {
                     next = header.next_header().0;
                     header.slice().len()
-                }
-                // etherparse rejects an AH whose length is too short for its fixed fields, but Open
-                // vSwitch trusts the length field.
-                (Err(_), Some([next_header, 0, ..])) => {
+                } else if let Some([next_header, 0, ..]) = rest.get(..MIN_EXTENSION_LEN) {
+                    // etherparse rejects a length field of 0, which leaves no room for the fixed
+                    // fields, but Open vSwitch accepts it.
                     next = *next_header;
                     MIN_EXTENSION_LEN
-                }
-                (Err(_), _) => {
+                } else {
                     next = next_header_of_truncated(rest)?;
                     rest.len()
                 }
-            },
+            }
             FRAGMENT => {
                 // Report truncation if not even the first two bytes are present.
                 next_header_of_truncated(rest)?;
                 // In an atomic fragment, the offset, reserved bits and "more fragments" flag are
                 // all zero.
-                let atomic = rest.get(2..4) == Some(&[0, 0]);
+                let is_atomic = rest.get(2..4) == Some(&[0, 0]);
                 let Ok(header) = Ipv6FragmentHeaderSlice::from_slice(rest) else {
                     return Err(WalkEnd::AtFragment(None));
                 };
-                if datapath == Datapath::Kernel || !atomic {
+                if datapath == Datapath::Kernel || !is_atomic {
                     return Err(WalkEnd::AtFragment(icmp_after_fragment(
                         &header,
                         rest,

@@ -87,8 +87,8 @@ pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
         let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
         root.fill(&BACKGROUND.light)?;
         for (table, area) in tables.iter().zip(root.split_evenly((rows, columns))) {
-            let (top, plot) = area.split_vertically(HEADER_HEIGHT);
-            draw_header(&top, table)?;
+            let (header, plot) = area.split_vertically(HEADER_HEIGHT);
+            draw_header(&header, table)?;
             if table.chart.is_bar_chart {
                 draw_bars(&plot, table)?;
             } else {
@@ -154,27 +154,28 @@ fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
     let candidates: Vec<_> = (-6..12)
         .flat_map(|power| steps.iter().map(move |step| step * 10_f64.powi(power)))
         .collect();
-    // Go from the last tick at or below `min` to the first at or above `max`, with at least two.
+    // Go from the last tick at or below `min` to the first at or above `max`.
+    // Always return at least two ticks.
     let first = candidates
         .iter()
         .rposition(|tick| *tick <= min)
         .unwrap_or(0);
-    let count = candidates[first..]
+    let ticks_below_max = candidates[first..]
         .iter()
         .take_while(|tick| **tick < max)
         .count();
     candidates
         .into_iter()
         .skip(first)
-        .take(count.max(1) + 1)
+        .take(ticks_below_max.max(1) + 1)
         .collect()
 }
 
 /// Draws a log-log line chart of the medians, with error bars for the ranges. A cross at the top
 /// marks an event that never happened.
 fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
-    let size = |x: &super::X| f64::from(x.size().unwrap_or(1).max(1));
-    let sizes: Vec<_> = table.columns.iter().map(|x| size(x)).collect();
+    let x_position = |x: &super::X| f64::from(x.size().unwrap_or(1).max(1));
+    let sizes: Vec<_> = table.columns.iter().map(|x| x_position(x)).collect();
     let ticks = log_ticks(
         table
             .figures
@@ -185,9 +186,9 @@ fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let bottom = ticks[0];
     let top = ticks[ticks.len() - 1];
     // Pad the x axis by 20 % on each side.
-    let x = (sizes[0] / 1.2..sizes[sizes.len() - 1] * 1.2).log_scale();
-    let y = (bottom..top).log_scale().with_key_points(ticks);
-    let mut chart = builder(area).build_cartesian_2d(x.with_key_points(sizes), y)?;
+    let x_axis = (sizes[0] / 1.2..sizes[sizes.len() - 1] * 1.2).log_scale();
+    let y_axis = (bottom..top).log_scale().with_key_points(ticks);
+    let mut chart = builder(area).build_cartesian_2d(x_axis.with_key_points(sizes), y_axis)?;
     chart
         .configure_mesh()
         .bold_line_style(GRID.light)
@@ -203,7 +204,7 @@ fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         let (colour, marker) = style(name);
         let figures = table.columns.iter().filter_map(|x| table.get(name, x));
         // Zero cannot be shown on a log scale, so clamp it to the bottom of the axis.
-        let point = |figure: &Figure, y: f64| (size(&figure.x), y.max(bottom));
+        let point = |figure: &Figure, y: f64| (x_position(&figure.x), y.max(bottom));
         let medians = figures
             .clone()
             .filter_map(|figure| Some(point(figure, figure.median?)));
@@ -235,10 +236,10 @@ fn draw_bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let centres: Vec<_> = (0..groups)
         .map(|group| group * GROUP_WIDTH + GROUP_WIDTH / 2)
         .collect();
-    let x = (0..groups * GROUP_WIDTH).with_key_points(centres);
+    let x_axis = (0..groups * GROUP_WIDTH).with_key_points(centres);
     let top = if max > 0.0 { max * 1.05 } else { 1.0 };
-    let y = 0.0..top;
-    let mut chart = builder(area).build_cartesian_2d(x, y)?;
+    let y_axis = 0.0..top;
+    let mut chart = builder(area).build_cartesian_2d(x_axis, y_axis)?;
     let label = |x: &i32| {
         usize::try_from(x / GROUP_WIDTH)
             .ok()

@@ -50,25 +50,39 @@ impl Run {
     /// Fills in each figure's ratio to the baseline of its chart.
     #[must_use]
     pub fn with_ratios(mut self) -> Self {
-        let ratio = |figure: &Figure| {
-            let same_chart = || {
-                self.figures
-                    .iter()
-                    .filter(|other| other.scenario == figure.scenario)
-            };
-            let mut baselines = variant::baselines(&figure.scenario);
-            let baseline_name =
-                baselines.find(|name| same_chart().any(|other| other.variant == *name))?;
-            let baseline =
-                same_chart().find(|other| other.variant == baseline_name && other.x == figure.x)?;
-            let ratio = figure.median? / baseline.median?;
-            (figure.variant != baseline_name && ratio.is_finite()).then(|| round_significant(ratio))
-        };
-        let ratios: Vec<_> = self.figures.iter().map(ratio).collect();
+        let ratios: Vec<_> = self
+            .figures
+            .iter()
+            .map(|figure| self.ratio_to_baseline(figure))
+            .collect();
         for (figure, ratio) in self.figures.iter_mut().zip(ratios) {
             figure.ratio = ratio;
         }
         self
+    }
+
+    /// Divides a figure's median by the baseline's median at the same x value. Returns `None` for
+    /// the baseline itself.
+    fn ratio_to_baseline(&self, figure: &Figure) -> Option<f64> {
+        let same_chart = || {
+            self.figures
+                .iter()
+                .filter(|other| other.scenario == figure.scenario)
+        };
+        // The baseline is the first candidate that was measured for this chart.
+        let baseline_name = variant::baselines(&figure.scenario)
+            .find(|name| same_chart().any(|other| other.variant == *name))?;
+        if figure.variant == baseline_name {
+            return None;
+        }
+        let baseline =
+            same_chart().find(|other| other.variant == baseline_name && other.x == figure.x)?;
+        let ratio = figure.median? / baseline.median?;
+        if ratio.is_finite() {
+            Some(round_significant(ratio))
+        } else {
+            None
+        }
     }
 
     /// Carries over results from `previous` for any scenario that this run did not attempt.
@@ -156,8 +170,8 @@ impl Run {
     /// Returns `(label, value)` pairs describing the machine and the run.
     fn metadata(&self) -> [(&'static str, String); 9] {
         let machine = &self.machine;
-        let minutes =
-            format_number(f64::from(u32::try_from(self.seconds).unwrap_or(u32::MAX)) / 60.0);
+        let seconds = u32::try_from(self.seconds).unwrap_or(u32::MAX);
+        let minutes = format_number(f64::from(seconds) / 60.0);
         let quick_suffix = if self.quick { " with --quick" } else { "" };
         [
             (

@@ -67,7 +67,7 @@ pub struct Report {
     pub alarms: Vec<String>,
 }
 
-/// Runs a soak test for `time`, calling `on_alarm` as soon as each alarm is raised.
+/// Runs a soak test for `duration`, calling `on_alarm` as soon as each alarm is raised.
 ///
 /// # Errors
 /// If the lab, the agent or Prometheus fails.
@@ -75,7 +75,7 @@ pub fn run(
     version: OvnVersion,
     ovnkube: Release,
     steers: bool,
-    time: Duration,
+    duration: Duration,
     on_alarm: impl Fn(&str),
 ) -> Result<Report> {
     let udns = if steers {
@@ -97,7 +97,7 @@ pub fn run(
     }
 
     let flags = if steers { &STEERING_FLAGS[..] } else { &[] };
-    let command = |name: &str| {
+    let build_command = |name: &str| {
         let mut command = lab.neighsteer(&[name])?;
         command.envs(lab.shell_environment());
         if ["agent", "doctor"].contains(&name) {
@@ -105,11 +105,11 @@ pub fn run(
         }
         anyhow::Ok(command)
     };
-    let mut agent = command("agent")?;
+    let mut agent = build_command("agent")?;
     agent.args(["--http", HTTP_ADDRESS]);
     let _agent = lab.start_agent(agent)?;
     let mut commands = COMMANDS
-        .map(command)
+        .map(build_command)
         .into_iter()
         .collect::<Result<Vec<_>>>()?;
     let prometheus = Prometheus::start(&lab, HTTP_ADDRESS)?;
@@ -121,7 +121,7 @@ pub fn run(
     })?;
 
     let start = Instant::now();
-    let is_running = || start.elapsed() < time && check_interrupted().is_ok();
+    let is_running = || start.elapsed() < duration && check_interrupted().is_ok();
     let has_traffic = AtomicBool::new(true);
     let mut report = Report::default();
     thread::scope(|scope| {
@@ -203,7 +203,9 @@ fn keep_busy(
         let mut frames = vec![who_has(mac, ip, GATEWAY_IPV4)];
         // Fail the virtual address over to the other host.
         if event % FAILOVER_CYCLE == 0 {
-            let new_owner = u8::from(event % (2 * FAILOVER_CYCLE) == 0);
+            let failovers_so_far = event / FAILOVER_CYCLE;
+            // Hosts 1 and 0 take turns.
+            let new_owner = u8::from(failovers_so_far.is_multiple_of(2));
             let mac = Mac([2, 0, 0, 0, 5, new_owner]);
             frames.extend(vec![arp_announcement(mac, VIRTUAL_IP); 3]);
         }

@@ -35,11 +35,12 @@ impl Node {
     /// which the agent should write static bindings.
     pub(super) fn agent_step(&mut self, step: AgentStep, has_peer: bool) -> Result<()> {
         self.check_agent()?;
-        let before = self.agent_state;
-        self.agent_state = before.after(step);
+        let previous_state = self.agent_state;
+        self.agent_state = previous_state.after(step);
         let steers = self.mode != Mode::Observe;
-        match (before, step) {
+        match (previous_state, step) {
             (Agent::Dead, AgentStep::Expire) => self.wait_for_expiry()?,
+            // The baseline lab waits for the expiry too, but skips every other step.
             _ if self.mode == Mode::NoAgent => {}
             (Agent::Running, AgentStep::Pause) => {
                 self.has_observed = true;
@@ -75,10 +76,7 @@ impl Node {
                 | AgentStep::Expire,
             ) => {}
             (_, AgentStep::Start) => self.start_agent(steers, has_peer)?,
-            (_, AgentStep::SteerOff) => {
-                let steers = false;
-                self.start_agent(steers, has_peer)?;
-            }
+            (_, AgentStep::SteerOff) => self.start_agent(/* steers */ false, has_peer)?,
             (_, AgentStep::Stop) => self.stop_agent()?,
             (_, AgentStep::Cleanup) => {
                 self.stop_agent()?;
@@ -143,7 +141,9 @@ impl Node {
         command.envs(self.lab.shell_environment());
         command.env("NEIGHSTEER_OVN_SB", self.restore_southbound()?);
         command.arg(format!("--steer={steers}"));
-        self.has_observed |= !steers;
+        if !steers {
+            self.has_observed = true;
+        }
         if self.mode != Mode::Observe {
             command.arg(format!("--mirror={}", self.mode));
         }
@@ -232,7 +232,9 @@ impl Node {
             check(&self.lab, &status)?;
             Ok(Ok(()))
         })??;
-        self.has_steered |= steers;
+        if steers {
+            self.has_steered = true;
+        }
         Ok(())
     }
 

@@ -1,6 +1,8 @@
 //! Checks that the agent's diagnoses are accurate. Plays a history and compares the output of `why`
 //! and `incidents` with actual pod connectivity and the injected faults.
 //!
+//! A *history* is a scripted sequence of network events, and a *row* is a router's MAC binding.
+//!
 //! `why` sends probes, so it could itself cause a loss. A *control run* checks for that by
 //! repeating the history without the suspected `why` call.
 
@@ -13,9 +15,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::faults::{Fault, Faults};
-use super::history::{
-    Address, AgentStep, DEFAULT_THRESHOLD, DEFAULT_UDNS, History, Networks, Step,
-};
+use super::history::{Address, AgentStep, DEFAULT_UDNS, History, Networks, Step};
 use super::node::Node;
 use crate::lab::Network;
 
@@ -138,7 +138,7 @@ fn play(
     let mut run = DiagnosisRun {
         control,
         suspects: Vec::new(),
-        has_timers: history.threshold < DEFAULT_THRESHOLD,
+        has_timers: history.has_timers(),
         initial_meter_drops: node.fan_out_drops()?,
         node,
         addresses: history.addresses().into_iter().collect(),
@@ -177,6 +177,7 @@ fn play(
 /// The state of one pass through a history.
 struct DiagnosisRun<'a> {
     node: &'a mut Node,
+    /// In a control run, the loss whose `why` call is skipped.
     control: Option<&'a SuspectedLoss>,
     suspects: Vec<SuspectedLoss>,
     /// Whether routers refresh their rows during the history.
@@ -187,6 +188,7 @@ struct DiagnosisRun<'a> {
     /// the maps.
     responsive_addresses: Vec<Address>,
     initial_meter_drops: u64,
+    /// Index of the step being played.
     index: usize,
     result: Diagnoses,
 }
@@ -234,12 +236,16 @@ impl DiagnosisRun<'_> {
     /// The order alternates because each affects the other: the probe sent by `why` may heal a
     /// loss, and a ping creates the rows that `why` reads.
     fn check_why_against_ping(&mut self, address: Address, networks: &Networks) -> Result<()> {
-        let mut lost = Networks::new();
+        let mut lost_before = Networks::new();
         let is_ping_before_why = self.index.is_multiple_of(2);
         if is_ping_before_why {
-            lost = self.ping_until_reported(address, networks)?;
+            lost_before = self.ping_until_reported(address, networks)?;
         }
-        let network = *lost.first().or(networks.last()).context("no network")?;
+        // Prefer a network that has just lost a ping.
+        let network = *lost_before
+            .first()
+            .or(networks.last())
+            .context("no network")?;
         let destination = self.node.numbering().destination(address).to_string();
         let start = Instant::now();
         let (why_output, code) = match self.control.filter(|suspect| suspect.index == self.index) {
@@ -256,15 +262,16 @@ impl DiagnosisRun<'_> {
         let why_duration = start.elapsed();
         let lost_after = self.ping_until_reported(address, networks)?;
         if is_ping_before_why {
-            self.record_persistent_loss(address, &lost_after - &lost, why_duration)?;
+            self.record_persistent_loss(address, &lost_after - &lost_before, why_duration)?;
         }
 
         let is_lost = lost_after.contains(&network);
-        *self
+        let runs_with_code = self
             .result
             .answers
             .get_mut(code)
-            .context("an exit code above 2")? += 1;
+            .context("an exit code above 2")?;
+        *runs_with_code += 1;
         let is_correct = match code {
             EXIT_OK => !is_lost,
             EXIT_FAULT => {
@@ -273,7 +280,7 @@ impl DiagnosisRun<'_> {
                 let reports_real_fault =
                     self.faults.has(address, reported_faults(&why_output)) && !is_repaired;
                 is_lost
-                    || lost.contains(&network)
+                    || lost_before.contains(&network)
                     || reports_real_fault
                     || (reports_rate_limit(&why_output) && self.is_rate_limited()?)
             }
@@ -307,11 +314,10 @@ impl DiagnosisRun<'_> {
                 let has_owner = !self.faults.is_unowned(address);
                 // `has_peer` only affects agent steps.
                 let has_peer = false;
-                let has_rows = !self
+                let observation = self
                     .node
-                    .step(&Step::Talk(address, lost.clone(), ONE_SECOND), has_peer)?
-                    .rows
-                    .is_empty();
+                    .step(&Step::Talk(address, lost.clone(), ONE_SECOND), has_peer)?;
+                let has_rows = !observation.rows.is_empty();
                 // If a dead next hop still has rows and was never seen responding, it is
                 // indistinguishable from blocked egress.
                 if address.is_gateway()
@@ -361,11 +367,11 @@ impl DiagnosisRun<'_> {
         let destination = self.node.numbering().destination(address).to_string();
         let name = Network(network.into()).name();
         let (why_output, code) = self.node.json(&["why", &name, &destination, "--passive"])?;
-        if code == EXIT_OK
-            && !self
-                .play_step(&Step::Ping(address, [network].into(), ONE_CONNECTION))?
-                .is_empty()
-        {
+        if code != EXIT_OK {
+            return Ok(());
+        }
+        let still_lost = self.play_step(&Step::Ping(address, [network].into(), ONE_CONNECTION))?;
+        if !still_lost.is_empty() {
             self.report_false_diagnosis(format!(
                 "why --passive exited with 0 for network {network}, \
                  despite an open incident: {why_output}"

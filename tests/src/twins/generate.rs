@@ -70,10 +70,10 @@ pub fn generate(seed: u64) -> History {
     }
 
     let is_slow = has_timers || is_large || has_block || crowd;
-    for nth in 0..generator.rng.u8(if is_slow { 4..=5 } else { 6..=10 }) {
+    for episode in 0..generator.rng.u8(if is_slow { 4..=5 } else { 6..=10 }) {
         let address = generator.one_of(&addresses);
         generator.add_episode(address);
-        if has_timers && nth % 2 == 1 {
+        if has_timers && episode % 2 == 1 {
             generator.pass_time(address);
         }
         if generator.percent_chance(40) {
@@ -249,28 +249,29 @@ impl Generator {
         let address = self.one_of(&unused(&[A4, B4, A6, B6, Gateway4, Gateway6]));
         let first = address.initial_owner().unwrap_or(Host(3));
         let network = self.rng.u8(..=self.udns);
-        match (self.rng.u8(..6), unused(&[Peer4, Peer6]).as_slice()) {
+        let unused_peers = unused(&[Peer4, Peer6]);
+        match self.rng.u8(..6) {
             // A firewall that filters TCP.
-            (0 | 1, _) => {
+            0 | 1 => {
                 self.assign_and_ping(address, Owner::plain(first));
                 self.push(Step::Connect(address, [network].into(), CONNECT_SECONDS));
                 self.ping(address);
             }
             // Two load-balancing routers.
-            (2, _) => {
+            2 => {
                 self.assign_and_ping(address, Owner::plain(first));
                 self.push(Step::Balance(address, Host(4)));
                 self.resolve_repeatedly(address);
             }
             // A redundant pair of switches.
-            (3, _) => {
+            3 => {
                 self.assign_and_ping(address, Owner::switch(Host(3)));
                 self.push(Step::Share(address, Owner::switch(Host(4))));
                 self.resolve_repeatedly(address);
             }
             // A peer node that is drained.
-            (4, peers @ [_, ..]) => {
-                let peer = self.one_of(peers);
+            4 if !unused_peers.is_empty() => {
+                let peer = self.one_of(&unused_peers);
                 self.ping(peer);
                 self.push(Step::Drain(peer));
                 self.push(Step::Wait(CONNECT_SECONDS));
@@ -278,11 +279,8 @@ impl Generator {
             // A UDN's pod connects to a service address that no host announces.
             _ => {
                 let service = self.one_of(&[Service4, Service6]);
-                self.push(Step::Connect(
-                    service,
-                    [network.max(1)].into(),
-                    CONNECT_SECONDS,
-                ));
+                let udn = network.max(1);
+                self.push(Step::Connect(service, [udn].into(), CONNECT_SECONDS));
             }
         }
     }
@@ -536,6 +534,7 @@ impl Generator {
         }
     }
 
+    /// Spends one to three age thresholds idle or sending traffic, so that OVN's timers fire.
     fn pass_time(&mut self, address: Address) {
         let networks = self.random_networks();
         // A row that was in use lasts for two thresholds, and for three if OVN probes it.
@@ -581,12 +580,12 @@ mod tests {
     #[test]
     fn histories_end_with_unexcused_ping_from_all_networks() {
         for history in (0..200).map(generate) {
-            let agent = history
+            let last_agent_step = history
                 .steps
                 .iter()
                 .rfind(|step| matches!(step, Step::Agent(_)));
             assert!(!matches!(
-                agent,
+                last_agent_step,
                 None | Some(Step::Agent(
                     AgentStep::Kill | AgentStep::Freeze | AgentStep::Stop
                 ))

@@ -213,8 +213,8 @@ impl Node {
         let mut command = self.lab.neighsteer(arguments)?;
         command.envs(self.lab.shell_environment());
         let output = command.args(["--output", "json"]).output()?;
-        let error = |_| String::from_utf8_lossy(&output.stderr).into();
-        let value = serde_json::from_slice(&output.stdout).unwrap_or_else(error);
+        let error_text = |_| String::from_utf8_lossy(&output.stderr).into();
+        let value = serde_json::from_slice(&output.stdout).unwrap_or_else(error_text);
         let code = output
             .status
             .code()
@@ -474,32 +474,30 @@ impl Node {
             return Ok(());
         };
         let mac = owner.mac_for(address).to_string();
-        // Retry, because the transaction fails if the agent inserts one of these rows concurrently.
-        Ok(wait_until(
-            TIMEOUT,
-            format_args!("rows for {address}"),
-            || {
-                let rows = self.rows()?;
-                self.lab.with_database(Daemon::Southbound, |southbound| {
-                    let mut inserts = Vec::new();
-                    for port in external_ports(networks) {
-                        let filter = json!([["logical_port", "==", port]]);
-                        for binding in southbound.select("Port_Binding", filter, &["datapath"])? {
-                            let missing = ips
-                                .iter()
-                                .filter(|ip| !rows.contains_key(&(port.clone(), (*ip).clone())));
-                            inserts.extend(missing.map(|ip| {
+        let insert_missing = || {
+            let rows = self.rows()?;
+            self.lab.with_database(Daemon::Southbound, |southbound| {
+                let mut inserts = Vec::new();
+                for port in external_ports(networks) {
+                    let filter = json!([["logical_port", "==", port]]);
+                    for binding in southbound.select("Port_Binding", filter, &["datapath"])? {
+                        let missing = ips
+                            .iter()
+                            .filter(|ip| !rows.contains_key(&(port.clone(), (*ip).clone())));
+                        inserts.extend(missing.map(|ip| {
                             let row = json!({"logical_port": port, "datapath": binding["datapath"],
                                 "ip": ip, "mac": mac, "timestamp": now()});
                             json!({"op": "insert", "table": "MAC_Binding", "row": row})
                         }));
-                        }
                     }
-                    southbound.transact(inserts)
-                })?;
-                anyhow::Ok(self.lab.sync()?)
-            },
-        )?)
+                }
+                southbound.transact(inserts)
+            })?;
+            anyhow::Ok(self.lab.sync()?)
+        };
+        // Retry, because the transaction fails if the agent inserts one of these rows concurrently.
+        wait_until(TIMEOUT, format_args!("rows for {address}"), insert_missing)?;
+        Ok(())
     }
 
     fn send(&self, address: Address, host: Host, form: Form) -> Result<()> {
@@ -524,11 +522,12 @@ impl Node {
             return Ok(());
         };
         let claimants = [Owner::plain(other), owner].repeat(2 * usize::from(seconds));
-        for (remaining, claimant) in (0..claimants.len()).rev().zip(claimants) {
+        for (index, &claimant) in claimants.iter().enumerate() {
             thread::sleep(DISPUTE_INTERVAL);
             // OVN ignores an announcement that matches its current flows, even if an update to them
             // is pending.
-            if remaining == 0 {
+            let is_last = index + 1 == claimants.len();
+            if is_last {
                 self.settle()?;
             }
             let claimant = self.wire.state().hosts.visible(claimant);

@@ -14,8 +14,8 @@ use super::text::word;
 use crate::lab::{OvnVersion, Release};
 use crate::vm;
 
-/// A campaign tolerates one run with an unconfirmed difference, plus one more for every this many
-/// histories.
+/// A campaign tolerates one run with an unconfirmed difference. Each batch of this many histories
+/// allows one more.
 const HISTORIES_PER_UNCONFIRMED: usize = 20;
 
 /// Returns the command for replaying histories in the current environment (VM or host).
@@ -152,22 +152,24 @@ impl fmt::Display for Summary {
                 .iter()
                 .filter(|outcome| outcome.finding.is_some())
                 .count();
-            let mut limits: BTreeMap<Limit, usize> = BTreeMap::new();
-            for limit in outcomes.iter().flat_map(|outcome| &outcome.limits) {
-                *limits.entry(*limit).or_default() += 1;
-            }
-            let limits = limits
+            let unconfirmed = with_difference - confirmed;
+            let histories = outcomes.len();
+            let redirected_steps: usize = outcomes
                 .iter()
-                .map(|(limit, n)| format!("{} {n}", word(limit)));
+                .map(|outcome| outcome.redirected_steps)
+                .sum();
+
+            let mut limit_counts: BTreeMap<Limit, usize> = BTreeMap::new();
+            for limit in outcomes.iter().flat_map(|outcome| &outcome.limits) {
+                *limit_counts.entry(*limit).or_default() += 1;
+            }
+            let limits = limit_counts
+                .iter()
+                .map(|(limit, count)| format!("{} {count}", word(limit)));
             writeln!(
                 f,
-                "{version:5}  {mode:8}  {:9}  {confirmed:11}  {:13}  {:16}  {}",
-                outcomes.len(),
-                with_difference - confirmed,
-                outcomes
-                    .iter()
-                    .map(|outcome| outcome.redirected_steps)
-                    .sum::<usize>(),
+                "{version:5}  {mode:8}  {histories:9}  {confirmed:11}  {unconfirmed:13}  \
+                 {redirected_steps:16}  {}",
                 limits.collect::<Vec<_>>().join(", ")
             )?;
         }

@@ -9,6 +9,7 @@ use neighsteer_tests::lab::wait_until;
 
 use crate::veth::*;
 
+/// The last name has a dot, which must be escaped in bpffs paths.
 const NAMES: [&str; 3] = ["p0", "p1", "p.2"];
 
 /// Returns the hooks that use BPF links. After a rename, the link identifies the program's
@@ -166,9 +167,11 @@ fn detach_works_directly_after_cyclic_renames() {
         create_pairs(&NAMES);
         attach_and_count(&bpffs, &NAMES, *hook);
         rotate_names(&NAMES);
-        for (remaining, name) in (0..NAMES.len()).rev().zip(NAMES) {
+        let mut remaining = NAMES.len();
+        for name in NAMES {
             assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
             assert_nothing_attached(&[name]);
+            remaining -= 1;
             assert_eq!(entry_count(&pair.version_dir()), remaining);
         }
         assert!(pair.is_clean());
@@ -316,14 +319,14 @@ fn three_capabilities_are_enough_after_cyclic_renames() {
     }
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
-    let names: Vec<_> = link_based_hooks()
+    let names_by_hook: Vec<_> = link_based_hooks()
         .iter()
         .map(|hook| NAMES.map(|name| format!("{name}-{hook}")))
         .collect();
-    let interfaces: Vec<&str> = names.iter().flatten().map(String::as_str).collect();
+    let interfaces: Vec<&str> = names_by_hook.iter().flatten().map(String::as_str).collect();
     create_pairs(&interfaces);
 
-    for (hook, names) in link_based_hooks().iter().zip(&names) {
+    for (hook, names) in link_based_hooks().iter().zip(&names_by_hook) {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         for name in &names {
             attach(&bpffs, name, *hook);

@@ -106,6 +106,7 @@ fn verdict_programs() -> Vec<Programs> {
         .collect()
 }
 
+/// Returns the verdicts of the tc and XDP programs, in that order.
 fn kernel_verdicts(programs: &Programs, frame: &[u8]) -> [Option<Verdict>; 2] {
     [
         programs.run_tc("tc_verdict", frame).unwrap().verdict(),
@@ -225,7 +226,8 @@ fn shipped_programs_count_and_pass_frames() {
             continue;
         }
         let tc = programs.run_tc("tc_ingress", &frame).unwrap();
-        assert_eq!((tc.returned, tc.mark), (NEXT_ON_TC, 0), "{}", entry.name);
+        assert_eq!(tc.returned, NEXT_ON_TC, "{}", entry.name);
+        assert_eq!(tc.mark, 0, "{}", entry.name);
         let xdp = programs.run_xdp("xdp_ingress", &frame).unwrap();
         assert_eq!(xdp.returned, NEXT_ON_XDP, "{}", entry.name);
         let verdict = native_verdict(&frame, None, policy.as_ref());
@@ -247,11 +249,8 @@ fn shipped_programs_count_and_pass_frames() {
                 reserved,
                 ..
             } = *key;
-            assert_eq!(
-                (direction, reserved),
-                (Direction::Ingress as u8, 0),
-                "{key:?}"
-            );
+            assert_eq!(direction, Direction::Ingress as u8, "{key:?}");
+            assert_eq!(reserved, 0, "{key:?}");
             assert!(value.last_seen_ns > 0, "{key:?}");
             ((key.kind, key.decision), (value.packets, value.bytes))
         })
@@ -339,21 +338,17 @@ fn validation_drops_and_counters_match_native() {
             }
             let verdict = native_verdict(frame, None, policy.as_ref());
             let is_dropped = validate == Validate::Drop && verdict.is_invalid();
-            let expected_actions = if is_dropped {
+            let (expected_tc, expected_xdp) = if is_dropped {
                 (DROPPED_ON_TC, DROPPED_ON_XDP)
             } else {
                 (NEXT_ON_TC, NEXT_ON_XDP)
             };
             let tc = programs.run_tc("tc_ingress", frame).unwrap().returned;
             let xdp = programs.run_xdp("xdp_ingress", frame).unwrap().returned;
-            assert_eq!(
-                (tc, xdp),
-                expected_actions,
-                "{validate}: {name} {}",
-                hex(frame)
-            );
+            assert_eq!(tc, expected_tc, "{validate}: {name} {}", hex(frame));
+            assert_eq!(xdp, expected_xdp, "{validate}: {name} {}", hex(frame));
             // Both programs update the same counters.
-            for _ in [tc, xdp] {
+            for _program in 0..2 {
                 if validate != Validate::Off {
                     expected.count(verdict.notes, is_dropped);
                 }

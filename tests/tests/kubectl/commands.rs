@@ -1,7 +1,8 @@
 //! Tests how `status`, `neighbors`, `why` and `check` merge the output from multiple nodes.
 //!
 //! `cluster` mocks the agents with a closure that takes the node's number and the command's
-//! arguments. `recorded` loads the saved output of a real agent.
+//! arguments. `recorded` loads the saved output of a real agent. Expected table rows are written
+//! with runs of spaces collapsed.
 
 use neighsteer_tests::apiserver::{Exec, NODES};
 use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
@@ -20,20 +21,19 @@ fn status_lists_nodes_and_groups_shared_problems() {
         } else {
             "status-steered"
         });
-        match (number, args) {
-            (_, ["status"]) => {
-                let text = "agent 0.1.0\nproblem: database OVN_Southbound is disconnected\n\
+        // Without an output flag, the agent prints text.
+        if args == ["status"] {
+            let text = "agent 0.1.0\nproblem: database OVN_Southbound is disconnected\n\
                             problem: no reply; pods lose packets; to do: find the host\n";
-                return Exec::Exits(text.into(), String::new(), EXIT_FAULT);
-            }
-            (1, _) => status["ovn_version"] = json!("26.03.1"),
-            (2, _) => status["paused"] = json!(true),
-            (3.., _) => {
-                status["incidents"] = json!([incident("no-answer", "172.18.0.1", "no reply")])
-            }
+            return Exec::Exits(text.into(), String::new(), EXIT_FAULT);
+        }
+        match number {
+            1 => status["ovn_version"] = json!("26.03.1"),
+            2 => status["paused"] = json!(true),
+            3.. => status["incidents"] = json!([incident("no-answer", "172.18.0.1", "no reply")]),
             _ => {}
         }
-        let exit_code = i32::from(number >= 3);
+        let exit_code = if number >= 3 { EXIT_FAULT } else { EXIT_OK };
         json_reply(&status, exit_code)
     });
     cluster.add(NODES, json!({"metadata": {"name": "windows-1"}}));
@@ -54,7 +54,7 @@ fn status_lists_nodes_and_groups_shared_problems() {
     assert_eq!(yaml, json);
 }
 
-/// Builds an entry for 172.18.0.9 whose last frame and bindings have this MAC.
+/// Builds an entry for 172.18.0.9 that is bound to `mac` and was last seen `seconds_ago`.
 fn neighbor(mac: &str, seconds_ago: i64) -> Value {
     let mut entry = recorded("neighbors")[0].take();
     entry["address"] = json!("172.18.0.9");
@@ -70,13 +70,15 @@ fn neighbor(mac: &str, seconds_ago: i64) -> Value {
 fn neighbors_reports_owner_and_mac_mismatches() {
     let mut cluster = cluster(5, |number, args| {
         let entry = match number {
-            0 | 1 => neighbor(FIRST_MAC, 600 * (number as i64 + 1)),
+            0 => neighbor(FIRST_MAC, 600),
+            1 => neighbor(FIRST_MAC, 1_200),
             2 => neighbor(SECOND_MAC, 3_600),
             // This node's clock is a day ahead.
             3 => neighbor(SECOND_MAC, -86_400),
             _ => return json_reply(&json!([]), EXIT_OK),
         };
-        let is_match = entry["address"] == args[1] || entry["source"] == args[1];
+        let query = args[1];
+        let is_match = entry["address"] == query || entry["source"] == query;
         let entries = if is_match { json!([entry]) } else { json!([]) };
         json_reply(&entries, EXIT_OK)
     });

@@ -47,6 +47,7 @@ fn node_failures_are_reported_alongside_other_results() {
         28 => incidents_reply(vec![disputed_incident(0); 1_001]),
         29 => error_reply("no agent answers on /run/neighsteer/agent.sock"),
         30 => Exec::Exits(Vec::new(), String::new(), 137),
+        // This node is throttled twice, and answers the third request.
         31 if throttled.fetch_add(1, Ordering::Relaxed) < 2 => Exec::Refused(429, "later".into()),
         32..42 => Exec::After(
             Duration::from_secs(2),
@@ -103,14 +104,8 @@ fn overall_timeout_applies_when_nodes_hang() {
     let plugin = Plugin::new(cluster(50, |_, _| Exec::Hangs));
     let output = plugin.run("status --parallel 2 --request-timeout 1h --timeout 500ms");
     let expected = "no node answered; node-000, node-001, node-002, node-003, node-004 and 45 more: no answer before the deadline";
-    assert_eq!(
-        output
-            .expect(EXIT_ERROR, &[expected])
-            .stderr
-            .lines()
-            .count(),
-        1
-    );
+    let output = output.expect(EXIT_ERROR, &[expected]);
+    assert_eq!(output.stderr.lines().count(), 1);
 }
 
 #[test]
@@ -159,20 +154,20 @@ fn control_characters_from_nodes_are_escaped() {
             _ => {}
         }
     }
-    let mut cluster = cluster(3, |number, args| {
-        match (number, args[0], old_agent_reply(args)) {
-            (1, ..) => error_reply(CONTROL_TEXT),
-            (2, ..) => Exec::Refused(500, CONTROL_TEXT.into()),
-            (_, "incidents", _) => {
-                incidents_reply([incident(CONTROL_TEXT, CONTROL_TEXT, CONTROL_TEXT)])
-            }
-            (_, _, Exec::Exits(stdout, _, code @ 0..=1)) => {
+    let mut cluster = cluster(3, |number, args| match number {
+        1 => error_reply(CONTROL_TEXT),
+        2 => Exec::Refused(500, CONTROL_TEXT.into()),
+        _ if args[0] == "incidents" => {
+            incidents_reply([incident(CONTROL_TEXT, CONTROL_TEXT, CONTROL_TEXT)])
+        }
+        _ => match old_agent_reply(args) {
+            Exec::Exits(stdout, _, code @ (EXIT_OK | EXIT_FAULT)) => {
                 let mut answer = serde_json::from_slice(&stdout).unwrap();
                 append_control_text(&mut answer);
                 json_reply(&answer, code)
             }
-            (.., other) => other,
-        }
+            other => other,
+        },
     });
     cluster.add_agent(CONTROL_TEXT, |_| {});
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
@@ -191,7 +186,7 @@ fn control_characters_from_nodes_are_escaped() {
             let output = output.stdout + &output.stderr;
             assert!(output.contains(r"u{1b}]0;x"), "{command}: {output}");
             let is_unsafe = |character: char| {
-                character != '\n' && character.is_control() || character == '\u{202e}'
+                (character != '\n' && character.is_control()) || character == '\u{202e}'
             };
             assert!(!output.contains(is_unsafe), "{command}: {output:?}");
         }
@@ -225,11 +220,11 @@ fn peak_memory_kb(nodes: usize) -> u64 {
     let mut report = vec![0];
     stdout.read_exact(&mut report).unwrap();
     let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
-    let peak = status
+    let peak_text = status
         .lines()
         .find_map(|line| line.strip_prefix("VmHWM:"))
         .unwrap();
-    let peak = peak.trim_end_matches("kB").trim().parse().unwrap();
+    let peak = peak_text.trim_end_matches("kB").trim().parse().unwrap();
     let stat = fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap();
 
     // Fields 14 and 15 are the user and system time, in ticks of 10 ms.

@@ -1,5 +1,8 @@
 //! Tests the plugin commands used during a rollout, such as `doctor`, `audit`, `pause` and
 //! `resume`. Also covers per-node caveats, namespace selection and shell completion.
+//!
+//! `cluster` mocks the agents with a closure that takes the node's number and the command's
+//! arguments. Expected table rows are written with runs of spaces collapsed.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -16,9 +19,9 @@ use crate::{
 fn doctor_and_audit_group_findings_and_keep_node_verdicts() {
     let plugin = Plugin::new(cluster(4, |number, args| match (number, args[0]) {
         (0 | 1, "doctor") => {
-            let verdict = ["warning", "error"][number];
+            let verdict = if number == 0 { "warning" } else { "error" };
             let check = json!({"check": "ovn-northd", "verdict": verdict, "found": "it is slow", "advice": "wait"});
-            let exit_code = [EXIT_OK, EXIT_FAULT][number];
+            let exit_code = if number == 0 { EXIT_OK } else { EXIT_FAULT };
             json_reply(&json!([check]), exit_code)
         }
         (0 | 1, "audit") => {
@@ -55,7 +58,7 @@ fn bindings_reads_oldest_format_and_keeps_node_verdicts() {
         let total = json!({"right": 5, "missing": 1, "stale": 0, "wrong": number, "expiring": 0, "other_datapath": 0});
         let bridge = json!({"bridge": "br-ex", "bindings": vec![json!({}); 5_000], "followers": [{}, {}], "total": total});
         // Only node 1 has a wrong row.
-        let exit_code = [EXIT_OK, EXIT_FAULT][number];
+        let exit_code = if number == 0 { EXIT_OK } else { EXIT_FAULT };
         json_reply(&json!([bridge]), exit_code)
     }));
     let lines = [
@@ -86,7 +89,7 @@ fn pause_and_resume_report_progress_on_selected_nodes() {
             4 => return error_reply("it was not selected"),
             _ => {}
         }
-        let exit_code = i32::from(number == 2);
+        let exit_code = if number == 2 { EXIT_FAULT } else { EXIT_OK };
         json_reply(&answer, exit_code)
     }));
     plugin
@@ -230,7 +233,8 @@ fn check_counts_rows_at_scale_for_old_and_new_agents() {
         match (number, args[1]) {
             // Node 0 runs an old agent, which lists every row instead of a count.
             (0, "--dry-run") => {
-                let row = format!(r#"{{"ip": "172.18.0.9",{:80}"port": "rtoe-GR_blue"}}"#, "");
+                let padding = " ".repeat(80);
+                let row = format!(r#"{{"ip": "172.18.0.9",{padding}"port": "rtoe-GR_blue"}}"#);
                 let rows = format!("[{}]", vec![row; ROWS].join(","));
                 let run = run.to_string().replace(&ROWS.to_string(), &rows);
                 Exec::Exits(run.into(), String::new(), EXIT_OK)
@@ -242,7 +246,7 @@ fn check_counts_rows_at_scale_for_old_and_new_agents() {
         }
     }));
     let report = plugin.run("check -o json --request-timeout 10m");
-    assert_eq!(report.code, Some(0), "{}", report.stderr);
+    assert_eq!(report.code, Some(EXIT_OK), "{}", report.stderr);
 
     let report = report.json();
     for number in 0..500 {
@@ -302,7 +306,8 @@ fn namespace_flag_resolves_to_pod_or_agent_namespace() {
     ] {
         let output = plugin_with_pods(namespaces).run(&format!("why {flags} 172.18.0.1 -o json"));
         let report: Value = output.json();
-        assert_eq!([&report["pod"], &report["router"]], [pod, agent], "{flags}");
+        assert_eq!(report["pod"], pod, "{flags}");
+        assert_eq!(report["router"], agent, "{flags}");
     }
 }
 

@@ -189,7 +189,7 @@ fn alternative_spellings_and_encodings_are_equivalent() {
             .into_bytes(),
         plain
             .replace('-', "_")
-            .replace("bours", "bors")
+            .replace("neighbours", "neighbors")
             .into_bytes(),
         format!("\u{feff}{}", plain.replace('\n', "\r\n")).into_bytes(),
         utf16.collect(),
@@ -238,10 +238,12 @@ fn invalid_file_or_variable_produces_one_line_error() {
         ("NEIGHSTEER_LOG=kube=loud", "", "loud is not a log level"),
     ] {
         let (settings, error) = config_show("", variables, file);
-        assert_eq!((settings, error.lines().count()), (None, 1), "{error}");
+        assert_eq!(settings, None, "{error}");
+        assert_eq!(error.lines().count(), 1, "{error}");
+        assert!(error.contains(cause), "{error}");
+        // The error must not contain escaped control characters or leak the file's secret.
         assert!(
-            // The error must not contain escaped control characters or leak the file's secret.
-            error.contains(cause) && !error.contains("\\u00") && !error.contains("s3cret"),
+            !error.contains("\\u00") && !error.contains("s3cret"),
             "{error}"
         );
     }
@@ -274,11 +276,8 @@ fn ignored_variables_warn_unless_set_by_kubernetes_or_lab() {
         ("NEIGHSTEER_LOG=verbose", "", "verbose is not a log level"),
     ] {
         let (listing, error) = config_show("", variables, "");
-        assert_eq!(
-            (listing.as_deref(), error.lines().count()),
-            (Some(settings), 1),
-            "{error}"
-        );
+        assert_eq!(listing.as_deref(), Some(settings), "{error}");
+        assert_eq!(error.lines().count(), 1, "{error}");
         assert!(error.contains(warning), "{error}");
     }
     let unrelated_variables = "NEIGHSTEER_SERVICE_HOST=10.96.0.9 NEIGHSTEER_PORT=tcp://10.96.0.9:9478 \

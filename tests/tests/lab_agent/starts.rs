@@ -1,5 +1,7 @@
 //! Tests agent startup in adverse conditions: leftover state, missing capabilities, a full file
 //! system, or databases that are not up yet.
+//!
+//! The *datapath* is the agent's eBPF program. Steering and mirroring work without it.
 
 use std::{
     fs::{self, File},
@@ -50,14 +52,11 @@ fn pins_from_other_versions_are_adopted_with_their_counters() {
     for (version, neighbour) in [("v2", "172.18.7.2"), ("v9", "172.18.7.9")] {
         let other_pins = versions.join(version);
         fs::rename(&current_pins, &other_pins).unwrap();
-        if other_pins.ends_with("v2") {
-            fs::remove_file(other_pins.join(&uplink).join("checks")).unwrap()
+        let checks_map = other_pins.join(&uplink).join("checks");
+        if version == "v2" {
+            fs::remove_file(&checks_map).unwrap()
         } else {
-            fs::rename(
-                other_pins.join(&uplink).join("checks"),
-                other_pins.join(&uplink).join("later"),
-            )
-            .unwrap()
+            fs::rename(&checks_map, checks_map.with_file_name("later")).unwrap()
         }
         let mut agent = rig.agent(&STEER);
         wait_for_steering_and_mirroring(&rig, neighbour);
@@ -348,8 +347,8 @@ fn pause_works_on_full_file_system() {
     );
     assert!(agent.terminate(TIMEOUT).unwrap().success());
     let _agent = rig.agent(&STEER);
-    let paused = |status: &serde_json::Value| status["paused"].as_bool();
-    assert!(rig.wait_for_status("a status response", paused));
+    let is_paused = rig.wait_for_status("a status response", |status| status["paused"].as_bool());
+    assert!(is_paused);
 }
 
 #[test]
@@ -407,12 +406,14 @@ fn agent_waits_for_missing_database_socket() {
 #[test]
 fn agent_exits_on_sigterm_while_waiting_for_database() {
     let rig = Rig::with_udns(1);
-    let flags = ["--startup-timeout", "3600", "--state-dir"];
+
     let state = rig.lab.state_directory().display().to_string();
     let missing_socket = ["--ovs-db", "unix:/nonexistent/db.sock"];
     let mut command = rig.lab.neighsteer(&["agent"]).unwrap();
     let log = rig.lab.directory().join("waiting.log");
-    command.args(flags).arg(state).args(missing_socket);
+    command
+        .args(["--startup-timeout", "3600", "--state-dir", &state])
+        .args(missing_socket);
     command.stdout(File::create(&log).unwrap());
     command.stderr(File::options().append(true).open(&log).unwrap());
     let mut agent = command.spawn().unwrap();

@@ -1,5 +1,8 @@
 //! Tests `neighsteer topology`, `audit` and `trace` against a lab node with OVN-Kubernetes' stock
 //! fan-out flows, with steering, and after the steering state has been tampered with.
+//!
+//! The *source* is the default network's gateway router, and the *followers* are the UDNs' routers.
+//! The JSON output calls resubmits `lookups`.
 
 use neighsteer_tests::{
     exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK},
@@ -27,15 +30,12 @@ fn findings(rig: &Rig) -> Vec<Value> {
     let (audits, code) = rig.json_and_code(&["audit"]);
     assert_eq!(audits[0]["bridge"], BRIDGE, "{audits}");
     let findings = audits[0]["findings"].as_array().unwrap().clone();
-    assert_eq!(
-        code,
-        Some(if findings.is_empty() {
-            EXIT_OK
-        } else {
-            EXIT_FAULT
-        }),
-        "{audits}"
-    );
+    let expected_code = if findings.is_empty() {
+        EXIT_OK
+    } else {
+        EXIT_FAULT
+    };
+    assert_eq!(code, Some(expected_code), "{audits}");
     findings
 }
 
@@ -252,7 +252,7 @@ fn released_flows_report_flood_fan_out_and_stray_no_flood() {
         let state = rig.lab.state_directory().display().to_string();
         let audit = ["audit", "--state-dir", &state];
         let gateway = GATEWAY_IPV6.to_string();
-        for no_flood in [true, false] {
+        for (no_flood, expected_code) in [(true, EXIT_FAULT), (false, EXIT_OK)] {
             rig.lab.set_no_flood(Network(2), no_flood).unwrap();
             for command in [&audit[..], &["doctor"], &["why", "tenant-2", &gateway]] {
                 eventually(
@@ -261,9 +261,8 @@ fn released_flows_report_flood_fan_out_and_stray_no_flood() {
                         let output = rig.run(command);
                         let has_advice = String::from_utf8_lossy(&output.stdout)
                             .contains("mod-port br-ex PORT flood");
-                        let is_expected = has_advice == no_flood
-                            && output.status.code()
-                                == Some(if no_flood { EXIT_FAULT } else { EXIT_OK });
+                        let is_expected =
+                            has_advice == no_flood && output.status.code() == Some(expected_code);
                         if is_expected {
                             Ok(())
                         } else {
@@ -411,8 +410,8 @@ fn assert_stock_flows_fan_out(rig: &Rig) {
 
 /// Asserts that the source is the only router to receive steered frames.
 ///
-/// `copies` is how many times it should receive a broadcast. The flows from OVN-Kubernetes master
-/// deliver two copies, with or without steering.
+/// `copies` is how many times it should receive a broadcast. The flows from OVN-Kubernetes' master
+/// branch deliver two copies, with or without steering.
 fn assert_frames_reach_only_source(rig: &Rig, secondary: &str, copies: usize) {
     let source = Network::DEFAULT.gateway_router();
     let from_v6 = format!("{GATEWAY_IPV6}/{GATEWAY_MAC}");
@@ -484,11 +483,8 @@ fn assert_tampering_is_detected(rig: &Rig) {
     assert!(finding["flow"]["match"].as_str().unwrap().contains("arp"));
     ofctl(rig, "add-flow", arp);
 
-    ofctl(
-        rig,
-        "add-flow",
-        &arp.replace(",output:", ",output:1,output:"),
-    );
+    let with_extra_output = arp.replace(",output:", ",output:1,output:");
+    ofctl(rig, "add-flow", &with_extra_output);
     assert_eq!(only_finding(rig)["finding"], "wrong-source");
     ofctl(rig, "add-flow", arp);
 
@@ -528,6 +524,7 @@ fn assert_tampering_is_detected(rig: &Rig) {
 }
 
 fn assert_invalid_trace_input_is_rejected(rig: &Rig) {
+    let ethernet_header = "0242ac1200030242ac1200010806";
     for (arguments, expected_text) in [
         (&["trace", "--hex", "zz"][..], "--hex is not a frame in hex"),
         (&["trace", "--hex", "0242ac12000g"], "column 12"),
@@ -543,23 +540,11 @@ fn assert_invalid_trace_input_is_rejected(rig: &Rig) {
             "expected IP/MAC",
         ),
         (
-            &[
-                "trace",
-                "--in-port",
-                "nowhere",
-                "--hex",
-                "0242ac1200030242ac1200010806",
-            ],
+            &["trace", "--in-port", "nowhere", "--hex", ethernet_header],
             "no such port",
         ),
         (
-            &[
-                "trace",
-                "--bridge",
-                "br-none",
-                "--hex",
-                "0242ac1200030242ac1200010806",
-            ],
+            &["trace", "--bridge", "br-none", "--hex", ethernet_header],
             "br-none",
         ),
     ] {

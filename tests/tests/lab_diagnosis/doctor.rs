@@ -43,6 +43,7 @@ fn northd_check_falls_back_to_heartbeat_without_pid_file() {
     assert_eq!(verdict, "error", "{found}");
     assert!(found.contains("e2e_timestamp"), "{found}");
 
+    // Once northd has copied the heartbeat, the check passes even without a PID file.
     rig.lab.start_daemon(Daemon::Northd).unwrap();
     rig.lab.sync_northd().unwrap();
     let hidden = rig.lab.directory().join("hidden.pid");
@@ -100,7 +101,10 @@ fn neighbour_table_check_reports_limit_and_busiest_interface() {
     ip("link add busy0 type veth peer name busy1".to_owned());
     let enable_ipv6 = || std::fs::write("/proc/sys/net/ipv6/conf/busy0/disable_ipv6", "0");
     rig.lab.node_netns().enter(enable_ipv6).unwrap().unwrap();
-    for (family, prefix) in [("ipv4", "192.0.2."), ("ipv6", "2001:db8::")] {
+    for (family, name, prefix) in [
+        ("ipv4", "IPv4 neighbour table", "192.0.2."),
+        ("ipv6", "IPv6 neighbour table", "2001:db8::"),
+    ] {
         // Permanent entries do not count towards the limit.
         let kinds = [
             (1..=30, "lladdr 02:00:00:00:00:01 nud reachable"),
@@ -112,13 +116,13 @@ fn neighbour_table_check_reports_limit_and_busiest_interface() {
                 ip(format!("neigh add {prefix}{host} dev busy0 {state}"));
             }
         }
-        let name = format!("{} neighbour table", family.replace("ip", "IP"));
-        let (_, found) = doctor_check(&rig, &[], &name).unwrap();
+
+        let (_, found) = doctor_check(&rig, &[], name).unwrap();
         let limit =
             std::fs::read_to_string(format!("/proc/sys/net/{family}/neigh/default/gc_thresh3"));
         // This sysctl only exists in the initial network namespace.
-        let limit = format!("{} entries (gc_thresh3)", limit.unwrap_or_default().trim());
-        assert!(found.contains(&limit), "{found}");
+        let expected = format!("{} entries (gc_thresh3)", limit.unwrap_or_default().trim());
+        assert!(found.contains(&expected), "{found}");
         assert!(
             found
                 .contains("the interface with the most entries is busy0: 35, 5 of them unresolved"),
@@ -132,14 +136,13 @@ fn bridge_table_checks_report_usage_and_warn_without_ageing() {
     let rig = Rig::with_udns(1);
     rig.source_learns("172.18.7.7");
     let (verdict, found) = doctor_check(&rig, &[], "FDB of br-ex").unwrap();
-    assert!(
-        verdict == "ok" && found.contains(" of 8192 entries"),
-        "{found}"
-    );
+    assert_eq!(verdict, "ok", "{found}");
+    assert!(found.contains(" of 8192 entries"), "{found}");
 
     let (verdict, found) = doctor_check(&rig, &[], "MAC bindings on br-ex").unwrap();
+    assert_eq!(verdict, "ok", "{found}");
     assert!(
-        verdict == "ok" && found.contains("the router with the most rows is GR_"),
+        found.contains("the router with the most rows is GR_"),
         "{found}"
     );
 

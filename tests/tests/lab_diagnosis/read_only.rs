@@ -138,8 +138,8 @@ fn list_pins(dir: &Path) -> Vec<String> {
         let mut command = Command::new("bpftool");
         command.args(["map", "show", "pinned"]).arg(&path);
         let output_bytes = command.output().unwrap().stdout;
-        let map_id = String::from_utf8_lossy(&output_bytes);
-        let map_id = map_id.split(':').next().unwrap_or_default().to_owned();
+        let description = String::from_utf8_lossy(&output_bytes);
+        let map_id = description.split(':').next().unwrap_or_default().to_owned();
         found.push(format!("{} {map_id}", path.display()));
     }
     found
@@ -230,12 +230,12 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
         // The bridge treats such an announcement as an ARP request, and learns flows for the node's
         // address and the routers' masquerade addresses.
         // These flows match only the low 10 bits of the address.
-        let is_announced = |last: u8| line.contains(&format!("arp_spa=0.0.0.{last}/0.0.3.255"));
+        let is_announced = |octet: u8| line.contains(&format!("arp_spa=0.0.0.{octet}/0.0.3.255"));
         let last_octets = [0, 1, 2, 3].map(|id| Network(id).snat_ipv4().octets()[3]);
         let is_learned_flow = line.starts_with("br-ex: cookie=0x6e656967")
             && line.contains("table=52")
             && last_octets.into_iter().any(is_announced);
-        line.contains(&marker_mac) || is_learned_flow || is_binding && line.contains(&router_mac)
+        line.contains(&marker_mac) || is_learned_flow || (is_binding && line.contains(&router_mac))
     };
 
     before

@@ -3,7 +3,7 @@
 //!
 //! Two limits decide the verdict: Open vSwitch's 4096 resubmits per frame, and the OVN meter that
 //! limits how many ARP and NDP packets a second reach ovn-controller. Fan-out copies each frame to
-//! every router, and every copy counts against both.
+//! every router, and every copy counts against both. A *row* is a router's MAC binding.
 
 use std::{
     net::Ipv4Addr,
@@ -41,11 +41,20 @@ fn verdict(rig: &Rig) -> Value {
     audits[0]["verdict"].clone()
 }
 
-/// Returns the verdict's `limit` (below, near or over) and `room` (how many more networks fit),
-/// based on the frames that routers must receive.
-fn resubmit_limit(rig: &Rig) -> (String, u16) {
+/// How close the frames that routers must receive come to the resubmit limit.
+struct Headroom {
+    /// Whether the node is `below`, `near` or `over` the limit.
+    level: String,
+    /// How many more networks fit.
+    networks: u16,
+}
+
+fn predicted_headroom(rig: &Rig) -> Headroom {
     let verdict = verdict(rig);
-    serde_json::from_value(serde_json::json!([verdict["limit"], verdict["room"]])).unwrap()
+    Headroom {
+        level: verdict["limit"].as_str().unwrap().to_owned(),
+        networks: u16::try_from(verdict["room"].as_u64().unwrap()).unwrap(),
+    }
 }
 
 fn wait_for_audit_prefix(rig: &Rig, expected_text: &str) {
@@ -59,31 +68,38 @@ fn wait_for_audit_prefix(rig: &Rig, expected_text: &str) {
     });
 }
 
+/// Fills a node with as many UDNs as `audit` predicts will fit, then adds one more.
 fn assert_predicted_headroom(release: Release) {
     let add_udn = |rig: &mut Rig, id| {
         rig.lab.add_udn(id).unwrap();
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
     };
     let mut rig = start_node_with_udns(release, 0);
-    let (limit, initial_headroom) = resubmit_limit(&rig);
-    assert_eq!(limit, "below");
+    let initial = predicted_headroom(&rig);
+    assert_eq!(initial.level, "below");
 
     add_udn(&mut rig, 1);
-    let (_, headroom) = resubmit_limit(&rig);
+    let headroom = predicted_headroom(&rig);
     let expected_text =
         "verdict: br-ex does not need steering: it has room for about 23 more networks";
     wait_for_audit_prefix(&rig, expected_text);
-    let max_udns = 1 + headroom;
+    let max_udns = 1 + headroom.networks;
     assert!(
-        initial_headroom.abs_diff(max_udns) <= 1,
-        "{initial_headroom}, {max_udns}"
+        initial.networks.abs_diff(max_udns) <= 1,
+        "{}, {max_udns}",
+        initial.networks
     );
     drop(rig);
 
     let mut rig = start_node_with_udns(release, max_udns);
-    assert_eq!(resubmit_limit(&rig), ("near".to_owned(), 0));
+    let full = predicted_headroom(&rig);
+    assert_eq!(full.level, "near");
+    assert_eq!(full.networks, 0);
+
     add_udn(&mut rig, max_udns + 1);
-    assert_eq!(resubmit_limit(&rig), ("over".to_owned(), 0));
+    let overfull = predicted_headroom(&rig);
+    assert_eq!(overfull.level, "over");
+    assert_eq!(overfull.networks, 0);
     wait_for_audit_prefix(&rig, "verdict: br-ex needs steering\n");
     let _agent = rig.steering_agent();
     wait_for_audit_prefix(&rig, "verdict: br-ex is steered\n");
@@ -147,21 +163,31 @@ fn announce_new_mac(lab: &Lab, address_count: u8, rate: u64) -> Result<u64, &'st
     let elapsed_ms = u64::try_from(start_time.elapsed().as_millis()).unwrap();
     let refill = (rate * elapsed_ms).div_ceil(1_000);
     let copies = (lab.networks().count() * frames.len()) as u64;
+    // The meter passes `rate` copies at once. If sending took so long that the refill could cover
+    // the rest, the announcements were not simultaneous.
+    let depends_on_refill = (rate..=rate + refill).contains(&copies);
 
     // After v1.3, the default network's router gets a second copy.
     if metered_packets(lab) > before + copies + u64::from(address_count) {
         // New routers announce themselves for half a minute.
         Err("other frames have used the meter")
-    } else if address_count > 1 && (rate..=rate + refill).contains(&copies) {
+    } else if address_count > 1 && depends_on_refill {
         Err("the machine stalled between announcements")
     } else {
         Ok(refill)
     }
 }
 
-/// Moves `address_count` IPs to a new MAC, and compares the updated rows with the verdict. Returns
-/// whether all were updated. `need` is the part of the verdict on whether steering is needed.
-fn all_rows_update(lab: &Lab, address_count: u8, need: &Value) -> bool {
+/// How many rows have the new MAC after a move.
+#[derive(Debug, PartialEq)]
+enum Updated {
+    All,
+    Partly,
+}
+
+/// Moves `address_count` IPs to a new MAC, and compares the updated rows with the verdict.
+/// `need` is the part of the verdict on whether steering is needed.
+fn move_addresses(lab: &Lab, address_count: u8, need: &Value) -> Updated {
     let routers = need["routers"].as_u64().unwrap();
     let rate = need["meter_rate"].as_u64().unwrap();
     let at_once = need["addresses_at_once"].as_u64().unwrap();
@@ -191,12 +217,13 @@ fn all_rows_update(lab: &Lab, address_count: u8, need: &Value) -> bool {
         (rate.min(rows)..=rate + refill).contains(&updated),
         "{result}"
     );
-    assert_eq!(
-        updated == rows,
-        u64::from(address_count) <= at_once,
-        "{result}"
-    );
-    updated == rows
+    if u64::from(address_count) <= at_once {
+        assert_eq!(updated, rows, "{result}");
+        Updated::All
+    } else {
+        assert_ne!(updated, rows, "{result}");
+        Updated::Partly
+    }
 }
 
 #[test]
@@ -205,14 +232,14 @@ fn verdict_predicts_simultaneous_moves_and_updates_after_loss() {
     let rig = start_node_with_udns(Release::V1_3, 17);
     let need = verdict(&rig)["need"].clone();
     assert_eq!(need["step"], "heal", "{need}");
-    assert!(all_rows_update(&rig.lab, 1, &need));
-    assert!(!all_rows_update(&rig.lab, 2, &need));
+    assert_eq!(move_addresses(&rig.lab, 1, &need), Updated::All);
+    assert_eq!(move_addresses(&rig.lab, 2, &need), Updated::Partly);
 
     let agent = rig.agent(&[]);
     let wait_for_steering_need =
         |answer| rig.wait_until_status(answer, |status| status["need"][BRIDGE]["answer"] == answer);
     wait_for_steering_need("no");
-    assert!(!all_rows_update(&rig.lab, 16, &need));
+    assert_eq!(move_addresses(&rig.lab, 16, &need), Updated::Partly);
     wait_for_steering_need("yes");
 
     for name in ["audit", "doctor"] {
@@ -226,13 +253,8 @@ fn verdict_predicts_simultaneous_moves_and_updates_after_loss() {
     }
 
     let log = agent.log();
-    assert!(
-        log.lines()
-            .next()
-            .unwrap()
-            .contains(env!("CARGO_PKG_VERSION")),
-        "{log}"
-    );
+    let first_line = log.lines().next().unwrap();
+    assert!(first_line.contains(env!("CARGO_PKG_VERSION")), "{log}");
 }
 
 fn send(lab: &Lab, frames: &[Vec<u8>]) {
@@ -245,6 +267,7 @@ fn send(lab: &Lab, frames: &[Vec<u8>]) {
 /// logged that it hit the resubmit limit.
 fn logs_limit_after_requests(lab: &Lab) -> bool {
     let broadcast = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
+    // The same request, with the node's MAC as its destination.
     let unicast = [&BRIDGE_MAC.0, &broadcast[6..]].concat();
     let solicitation = neighbor_solicitation(GATEWAY_MAC, GATEWAY_IPV6, NODE_IPV6);
     send(lab, &[broadcast, unicast, solicitation]);
@@ -262,11 +285,13 @@ fn assert_verdict_matches_measurement(release: Release, default_sizes: &str) {
         let verdict = verdict(&rig);
         let need = &verdict["need"];
         let text = verdict["description"].as_str().unwrap();
-        assert_eq!(
-            need["answer"] == "yes",
-            !all_rows_update(&rig.lab, 1, need),
-            "{text}"
-        );
+        let needs_steering = need["answer"] == "yes";
+        let predicted = if needs_steering {
+            Updated::Partly
+        } else {
+            Updated::All
+        };
+        assert_eq!(move_addresses(&rig.lab, 1, need), predicted, "{text}");
         let is_logged = logs_limit_after_requests(&rig.lab);
         assert_eq!(text.contains(RESUBMIT_WARNING), is_logged, "{text}");
     }
@@ -289,7 +314,10 @@ fn all_commands_agree_on_verdict_for_configured_meter_rate() {
     control_plane::set_rate_limit(&rig.lab, meter_rate).unwrap();
     let verdict = verdict(&rig);
     assert_eq!(verdict["need"]["answer"], "yes", "{verdict}");
-    assert!(!all_rows_update(&rig.lab, 1, &verdict["need"]));
+    assert_eq!(
+        move_addresses(&rig.lab, 1, &verdict["need"]),
+        Updated::Partly
+    );
     let expected_text = verdict["description"].as_str().unwrap();
     assert!(
         expected_text.contains("only 4 of 6 gateway routers"),
@@ -335,16 +363,20 @@ fn status_discards_stale_verdict_when_steering_starts() {
         let answer = status["need"][BRIDGE]["answer"].as_str()?;
         Some(answer == "steered")
     };
-    assert!(rig.wait_for_status("the first verdict", is_steered));
+    let starts_steered = rig.wait_for_status("the first verdict", is_steered);
+    assert!(starts_steered);
+
     assert!(rig.query(&["pause"]).status().unwrap().success());
     rig.wait_until_status("a bridge that is not steered", |status| {
         is_steered(status) == Some(false)
     });
     assert!(rig.query(&["resume"]).status().unwrap().success());
-    let used = rig.wait_for_status("the next verdict", |status| {
-        assert!(is_steered(status)?, "{status}");
+    let resubmits = rig.wait_for_status("the next verdict", |status| {
+        // Keep waiting while there is no verdict. The first to appear must be up to date.
+        let reports_steered = is_steered(status)?;
+        assert!(reports_steered, "{status}");
         Some(status["resubmits"][BRIDGE]["used"].clone())
     });
     let (audits, _) = rig.json_and_code(&["audit"]);
-    assert_eq!(used, audits[0]["verdict"]["resubmits"]);
+    assert_eq!(resubmits, audits[0]["verdict"]["resubmits"]);
 }

@@ -51,11 +51,8 @@ const PROMETHEUS: &str = "127.0.0.1:9490";
 fn open_incidents(rig: &Rig) -> Vec<String> {
     let (report, code) = rig.query_json(&["incidents"]);
     let open = report["open"].as_array().cloned().unwrap_or_default();
-    assert_eq!(
-        code,
-        Some(if open.is_empty() { EXIT_OK } else { EXIT_FAULT }),
-        "{report}"
-    );
+    let expected_code = if open.is_empty() { EXIT_OK } else { EXIT_FAULT };
+    assert_eq!(code, Some(expected_code), "{report}");
 
     let text = |incident: &Value, key: &str| incident[key].as_str().unwrap_or_default().to_owned();
     open.iter()
@@ -84,15 +81,12 @@ fn failing_step(rig: &Rig, arguments: &[&str]) -> Option<String> {
     let (report, code) = rig.json_and_code(&[&["why"], arguments].concat());
     let steps = report["steps"].as_array().unwrap();
     let failed_step = steps.iter().find(|step| step["is_right"] == false);
-    assert_eq!(
-        code,
-        Some(if failed_step.is_some() {
-            EXIT_FAULT
-        } else {
-            EXIT_OK
-        }),
-        "{report}"
-    );
+    let expected_code = if failed_step.is_some() {
+        EXIT_FAULT
+    } else {
+        EXIT_OK
+    };
+    assert_eq!(code, Some(expected_code), "{report}");
     println!("{failed_step:?}");
     failed_step.map(|step| step["part"].as_str().unwrap().to_owned())
 }
@@ -175,12 +169,8 @@ fn insert_follower_rows(rig: &Rig) {
 fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
     let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
-    assert!(
-        rig.lab
-            .ping(Network(1), GATEWAY_IPV4.into(), PING)
-            .unwrap()
-            .is_some()
-    );
+    let reply = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING).unwrap();
+    assert!(reply.is_some());
     assert_eq!(open_incidents(&rig), Vec::<String>::new());
 
     let expected = [
@@ -433,6 +423,7 @@ fn scans_and_floods_are_reported() {
 
 #[test]
 fn hostile_network_name_is_escaped_in_all_output() {
+    // Markup, a terminal colour code, a newline and a right-to-left override.
     const NAME: &str = "<b>\u{1b}[31m\n\u{202e}evil";
     let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
     let key = "k8s.ovn.org/network";
@@ -467,7 +458,7 @@ fn hostile_network_name_is_escaped_in_all_output() {
         .chain(command_outputs)
         .map(|bytes| String::from_utf8(bytes).unwrap());
     for text in outputs.chain([agent.log()]) {
-        let is_harmless = |c: char| !c.is_control() && c != '\u{202e}' || c == '\n';
+        let is_harmless = |c: char| (!c.is_control() && c != '\u{202e}') || c == '\n';
         assert!(
             !text.is_empty() && text.chars().all(is_harmless),
             "{text:?}"

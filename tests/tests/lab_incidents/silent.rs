@@ -100,6 +100,7 @@ fn check_changed_mac_incidents(mode: Mode) {
     // Use a high age threshold, or OVN's refresh probes would repair the stale bindings.
     let (rig, mut agent) = start_node(Lab::builder().age_threshold(3_600), mode);
     let _agent = if mode == Mode::Steering {
+        // Restart the agent without healing, which would repair the bindings too.
         agent.terminate(TIMEOUT).unwrap();
         rig.steering_agent_with(&["--steer", "--heal=false"])
     } else {
@@ -128,15 +129,11 @@ fn check_changed_mac_incidents(mode: Mode) {
     }
     assert_eq!(incident_addresses(&rig), [ipv4, ipv6].into());
 
-    let mut ip = rig.lab.external_netns().command("ip");
-    ip.args([
-        "link",
-        "set",
-        EXTERNAL_INTERFACE,
-        "address",
-        &MAC_A.to_string(),
-    ]);
-    assert!(ip.status().unwrap().success());
+    // Now change the gateway's MAC as well.
+    run_ip(
+        rig.lab.external_netns(),
+        &format!("link set {EXTERNAL_INTERFACE} address {MAC_A}"),
+    );
 
     let expected = [(format!("silent-host {GATEWAY_IPV4}"), "the next hop")];
     let [incident] = provoke_incidents(&rig, expected, || ping_each(&rig, &[remote]));
@@ -260,7 +257,8 @@ fn dead_host_incident_stays_open_until_host_replies() {
         format!("no-answer {unresolved}"),
         format!("silent-host {silent}"),
     ];
-    provoke_incidents(&rig, keys.clone().map(|key| (key, "")), || {
+    let with_any_text = keys.clone().map(|key| (key, ""));
+    provoke_incidents(&rig, with_any_text, || {
         ping_each(&rig, &[unresolved, silent])
     });
     wait_until(
@@ -269,9 +267,10 @@ fn dead_host_incident_stays_open_until_host_replies() {
         || {
             let (report, _) = rig.query_json(&["incidents"]);
             let is_still_open = |index: usize| {
-                let since_ms = report["open"][index]["since_ms"].as_i64();
-                let changed_ms = report["open"][index]["changed_ms"].as_i64();
-                let last_ms = report["open"][index]["last_ms"].as_i64();
+                let incident = &report["open"][index];
+                let since_ms = incident["since_ms"].as_i64();
+                let changed_ms = incident["changed_ms"].as_i64();
+                let last_ms = incident["last_ms"].as_i64();
                 // All are `None` if the incident is not open, which makes the comparison false.
                 last_ms > changed_ms.or(since_ms).map(|at| at + 30_000)
             };
@@ -286,12 +285,12 @@ fn dead_host_incident_stays_open_until_host_replies() {
     assert_eq!(open_incidents(&rig), keys);
 
     for host in &hosts {
-        let passive_why = ["why", "tenant-1", &host.ipv4().to_string(), "--passive"];
+        let address = host.ipv4().to_string();
+        let passive_why = ["why", "tenant-1", &address, "--passive"];
         assert_eq!(rig.run(&passive_why).status.code(), Some(EXIT_FAULT));
         run_ip(host.namespace(), "link set eth0 up");
         eventually("a probe that finds the repair", || {
-            let without_passive = &passive_why[..3];
-            let why = rig.run(without_passive);
+            let why = rig.run(&["why", "tenant-1", &address]);
             if why.status.success() {
                 Ok(())
             } else {

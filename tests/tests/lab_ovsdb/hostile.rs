@@ -195,20 +195,15 @@ async fn bad_messages_disconnect_with_specific_errors() {
         }),
     ];
 
+    let mut expects_resume = false;
     for (round, (message, is_expected_error)) in cases.into_iter().enumerate() {
         let ((mut connection, params), ()) = tokio::join!(
             server.accept_monitor(snapshot()),
             peer.wait_until(|peer| peer.sync_count > round)
         );
-        // After a bad update or a cancelled monitor (rounds 3 to 5), the cache may be wrong, so the
-        // client requests a full snapshot in the next round.
-        let cache_is_valid = !matches!(round, 4..=6);
         let last_transaction = params[LAST_TRANSACTION_PARAM].as_str().unwrap();
-        assert_eq!(
-            last_transaction == TRANSACTION,
-            round > 0 && cache_is_valid,
-            "round {round}: {last_transaction}"
-        );
+        let resumes = last_transaction == TRANSACTION;
+        assert_eq!(resumes, expects_resume, "round {round}: {last_transaction}");
         connection.send(message).await;
         connection.stream.shutdown().await.unwrap();
         peer.wait_until(|peer| peer.errors.len() > round).await;
@@ -218,6 +213,12 @@ async fn bad_messages_disconnect_with_specific_errors() {
             peer.errors[round]
         );
         assert_eq!(peer.rows.len(), 1);
+        // After a bad update or a cancelled monitor, the cache may be wrong, so the client must
+        // request a full snapshot in the next round.
+        expects_resume = !matches!(
+            *peer.errors[round],
+            SessionError::Update { .. } | SessionError::MonitorCanceled
+        );
     }
 }
 
@@ -276,8 +277,8 @@ async fn malformed_reply_is_not_treated_as_commit() {
         server.accept_monitor(snapshot()),
         peer.wait_until(|peer| peer.sync_count > 0)
     );
-    for (result, may_have_committed) in [("5", true), ("[{\"count\":\"x\"}]", true), ("[]", false)]
-    {
+    // An unparseable result leaves the outcome unknown.
+    for (result, changed_nothing) in [("5", false), ("[{\"count\":\"x\"}]", false), ("[]", true)] {
         let client = peer.client.clone();
         let answer = tokio::spawn(async move {
             let delete = Operation::delete("T");
@@ -288,7 +289,7 @@ async fn malformed_reply_is_not_treated_as_commit() {
         let error = answer.await.unwrap().unwrap_err();
         assert_eq!(
             error.changed_nothing(),
-            !may_have_committed,
+            changed_nothing,
             "{result}: {error:?}"
         );
     }

@@ -78,7 +78,7 @@ async fn select_and_wait_operate_on_matching_rows() {
     let peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
     let uuids = peer.insert_bindings(datapath, &["a", "b"]).await;
-    let newer = Clause::new("timestamp", Function::GreaterOrEqual, 1);
+    let has_timestamp = Clause::new("timestamp", Function::GreaterOrEqual, 1);
     let results = peer
         .client
         .transact(&[
@@ -87,7 +87,7 @@ async fn select_and_wait_operate_on_matching_rows() {
                 .row([("logical_port", "b".into())])
                 .into(),
             Operation::select("MAC_Binding", ["_uuid", "ip", "timestamp"])
-                .filter(newer)
+                .filter(has_timestamp)
                 .filter(Clause::equal("logical_port", "b"))
                 .into(),
         ])
@@ -114,7 +114,8 @@ async fn select_and_wait_operate_on_matching_rows() {
         panic!("{error:?}");
     };
     let (position, cause) = aborted.cause().unwrap();
-    assert_eq!((position, cause.kind), (Some(0), ErrorKind::TimedOut));
+    assert_eq!(position, Some(0));
+    assert_eq!(cause.kind, ErrorKind::TimedOut);
     assert_eq!(aborted.operations[1], Outcome::Skipped);
 }
 
@@ -141,13 +142,13 @@ async fn index_violation_rolls_back_and_reports_both_rows() {
         Outcome::Undone(OperationResult::Inserted(good))
     );
     let (position, cause) = aborted.cause().unwrap();
-    assert_eq!(
-        (position, cause.kind),
-        (None, ErrorKind::ConstraintViolation)
-    );
+    assert_eq!(position, None);
+    assert_eq!(cause.kind, ErrorKind::ConstraintViolation);
     let details = cause.details.as_deref().unwrap();
-    let is_mentioned = [existing, bad, good].map(|row| details.contains(&row.to_string()));
-    assert_eq!(is_mentioned, [true, true, false], "{details}");
+    let is_mentioned = |row: Uuid| details.contains(&row.to_string());
+    assert!(is_mentioned(existing), "{details}");
+    assert!(is_mentioned(bad), "{details}");
+    assert!(!is_mentioned(good), "{details}");
     peer.wait_until(|peer| !peer.rows.is_empty()).await;
     assert_eq!(peer.joined_values("logical_port"), "rtoe-GR_a");
 }

@@ -17,7 +17,7 @@ const SHAPES: [(&str, u64, Option<u64>); 4] = [
     ("one", 1, Some(1)),
     ("optional", 0, Some(1)),
     ("set", 0, None),
-    ("some", 1, Some(8)),
+    ("nonempty", 1, Some(8)),
 ];
 
 /// Builds a schema with a column for every atomic type and shape, plus an optional pair and a map
@@ -60,31 +60,30 @@ fn random_atom(kind: &str, random: &mut fastrand::Rng) -> neighsteer::ovsdb::Ato
         "real" => [0.0, 1.0, -2.5, 1e300, 0.1][random.usize(..5)].into(),
         "boolean" => random.bool().into(),
         "string" => ["", "a", "ä\"\\\n\u{1}", "z", "}]"][random.usize(..5)].into(),
-        _ => Uuid(uuid(random.u128(..4))).into(),
+        _ => Uuid(uuid::Uuid::from_u128(random.u128(..4))).into(),
     }
-}
-
-fn uuid(number: u128) -> uuid::Uuid {
-    uuid::Uuid::from_u128(number)
 }
 
 /// Picks a value for a column. Its name gives its type: `<key>_<shape>` or `<key>_<value>_<shape>`.
 fn random_datum(column: &str, random: &mut fastrand::Rng) -> Datum {
-    let mut parts = column.split('_');
-    let key = parts.next().unwrap();
-    let shape_or_value = parts.next().unwrap();
-    match (shape_or_value, parts.next()) {
-        ("one", None) => Datum::Scalar(random_atom(key, random)),
-        ("optional", None) => Datum::set((0..random.usize(..2)).map(|_| random_atom(key, random))),
-        ("set", None) => Datum::set((0..random.usize(..4)).map(|_| random_atom(key, random))),
-        (_, None) => Datum::set((0..random.usize(1..4)).map(|_| random_atom(key, random))),
-        (value, Some(shape)) => {
-            let bound = if shape == "pair" { 2 } else { 4 };
-            Datum::map(
-                (0..random.usize(..bound))
-                    .map(|_| (random_atom(key, random), random_atom(value, random))),
-            )
+    let parts: Vec<_> = column.split('_').collect();
+    match parts[..] {
+        [key, "one"] => Datum::Scalar(random_atom(key, random)),
+        [key, shape] => {
+            let size = match shape {
+                "optional" => random.usize(..2),
+                "set" => random.usize(..4),
+                "nonempty" => random.usize(1..4),
+                _ => panic!("unknown shape: {shape}"),
+            };
+            Datum::set((0..size).map(|_| random_atom(key, random)))
         }
+        [key, value, shape] => {
+            let max_size = if shape == "pair" { 1 } else { 3 };
+            let size = random.usize(..=max_size);
+            Datum::map((0..size).map(|_| (random_atom(key, random), random_atom(value, random))))
+        }
+        _ => panic!("malformed column name: {column}"),
     }
 }
 
@@ -105,6 +104,7 @@ async fn cache_matches_database_after_random_changes() {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut things: Vec<Uuid> = Vec::new();
     for round in 0..60 {
+        // Restart the server once, so that the cache also has to survive a resync.
         if round == 40 {
             server.kill().unwrap();
             server.start_again().unwrap();

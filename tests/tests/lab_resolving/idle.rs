@@ -61,13 +61,13 @@ fn measure<T: Send, const N: usize>(
     work: impl Fn(&Rig, bool) -> T + Sync,
 ) -> [(OvnVersion, [T; N]); 2] {
     let versions = [OvnVersion::V25_03, OvnVersion::newest()];
-    let nodes = versions.map(|version| {
+    let nodes_by_version = versions.map(|version| {
         (
             version,
             in_parallel(modes, |mode| start_node(version, udns, mode)),
         )
     });
-    in_parallel(nodes.each_ref(), |(version, nodes)| {
+    in_parallel(nodes_by_version.each_ref(), |(version, nodes)| {
         let results = in_parallel(nodes.each_ref(), |(agent, rig)| work(rig, agent.is_some()));
         (*version, results)
     })
@@ -87,12 +87,12 @@ fn start_node(version: OvnVersion, udns: u16, mode: Mode) -> (Option<AgentProces
 /// Sends one frame from each host, then leaves the hosts idle for three age thresholds. Returns how
 /// many requests the node sent for them, as `[ARP, NS]`.
 fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
-    let families = Family::ALL.map(|family| {
+    let hosts_by_family = Family::ALL.map(|family| {
         (1..=HOSTS_PER_FAMILY)
             .map(|number| add_host(rig, family, number))
             .collect::<Vec<_>>()
     });
-    let hosts = families.concat();
+    let hosts = hosts_by_family.concat();
     let frames: Vec<_> = hosts
         .iter()
         .map(|host| match *host {
@@ -114,9 +114,11 @@ fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
     thread::sleep((3 * age_threshold()).saturating_sub(start.elapsed()));
     if has_agent {
         let (incidents, _) = rig.query_json(&["incidents", "--all"]);
-        assert_eq!([&incidents["open"], &incidents["over"]], [&json!([]); 2]);
+        assert_eq!(incidents["open"], json!([]));
+        assert_eq!(incidents["over"], json!([]));
     }
-    families.map(|hosts| capture.count(|frame| hosts.iter().any(|host| is_request(frame, *host))))
+    hosts_by_family
+        .map(|hosts| capture.count(|frame| hosts.iter().any(|host| is_request(frame, *host))))
 }
 
 #[test]
@@ -126,15 +128,13 @@ fn idle_neighbours_cause_no_extra_requests() {
     let udns = 20;
     let counts = measure(modes, udns, idle_requests);
     println!("ARP requests and NS with {modes:?}: {counts:?}");
-    for (version, [baseline, with_agent @ ..]) in counts {
+    for (version, [baseline, with_agent]) in counts {
         // Without the agent, OVN 25.03 probes each host at most once, depending on when its timer
         // fires. Always allow one probe per host.
         let [max_arp, max_ns] = baseline.map(|requests| requests.max(HOSTS_PER_FAMILY.into()));
-        let is_quiet = with_agent
-            .iter()
-            .all(|&[arp, ns]| arp <= max_arp && ns <= max_ns);
+        let [arp, ns] = with_agent;
         assert!(
-            is_quiet,
+            arp <= max_arp && ns <= max_ns,
             "OVN {version}: {with_agent:?}, and {baseline:?} without the agent"
         );
     }
@@ -224,11 +224,11 @@ fn agent_does_not_delay_recovery_from_dead_or_moved_hosts() {
     let dead_lag = age_threshold() / 2;
     let moved_lag = Duration::ZERO;
 
-    for (version, [baseline, auto, all]) in times {
+    for (version, [baseline, default_agent, mirror_all]) in times {
         let limits = baseline.map(|time| (time + tolerance).max(latest_probe));
         for (with_agent, lags) in [
-            (auto, [Duration::ZERO; 4]),
-            (all, [dead_lag, dead_lag, moved_lag, moved_lag]),
+            (default_agent, [Duration::ZERO; 4]),
+            (mirror_all, [dead_lag, dead_lag, moved_lag, moved_lag]),
         ] {
             let within_limits = (0..4).all(|host| with_agent[host] <= limits[host] + lags[host]);
             assert!(
@@ -244,15 +244,15 @@ fn default_mode_does_not_warn_about_probes() {
     let rig = Rig::new(Lab::builder().version(OvnVersion::newest()).udns(3));
     let _agent = rig.steering_agent();
     let mode = &rig.status()["mirror"]["br-ex"]["mode"];
+    assert_eq!(mode["setting"], "auto");
     // "asked" means that bindings are mirrored on demand.
-    assert_eq!([&mode["setting"], &mode["in_use"]], ["auto", "asked"]);
+    assert_eq!(mode["in_use"], "asked");
     let status = rig.query(&["status", "--details"]).output().unwrap().stdout;
     let doctor = rig.run(&[&["doctor"], &STEER[..]].concat()).stdout;
-    for (text, line) in [(status, "mirror br-ex: "), (doctor, "mirror on br-ex: ")] {
-        let text = String::from_utf8(text).unwrap();
-        assert!(
-            text.contains(line) && !text.contains("expect up to"),
-            "{text}"
-        );
+    for (output, mirror_heading) in [(status, "mirror br-ex: "), (doctor, "mirror on br-ex: ")] {
+        let text = String::from_utf8(output).unwrap();
+        assert!(text.contains(mirror_heading), "{text}");
+        let probe_warning = "expect up to";
+        assert!(!text.contains(probe_warning), "{text}");
     }
 }

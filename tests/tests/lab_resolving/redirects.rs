@@ -18,7 +18,7 @@ use neighsteer_tests::{
     },
     redirects::{Failovers, REMOTE, flows},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
     rig::{LONG_GRACE, Rig, STEER, eventually},
@@ -125,24 +125,22 @@ pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
     let status = node.command("ip").args(neighbour.split(' ')).status();
     assert!(status.unwrap().success());
 
-    let [pod, host] = eventually("a redirected pod frame and a host frame", || {
+    let (pod_frame, host_frame) = eventually("a redirected pod frame and a host frame", || {
         failovers.announce(&moved)?;
-        let host = failovers.frame(node, IpAddr::V4(GATEWAY_IPV4))?;
-        let pod = failovers.frame(&rig.lab.pod_netns(POD_NETWORK), REMOTE[0])?;
-        anyhow::ensure!(pod[DESTINATION_MAC] == MAC_A.0);
-        Ok([pod, host])
+        let host_frame = failovers.frame(node, IpAddr::V4(GATEWAY_IPV4))?;
+        let pod_frame = failovers.frame(&rig.lab.pod_netns(POD_NETWORK), REMOTE[0])?;
+        anyhow::ensure!(pod_frame[DESTINATION_MAC] == MAC_A.0);
+        Ok((pod_frame, host_frame))
     });
     assert_eq!(
-        host[DESTINATION_MAC], GATEWAY_MAC.0,
+        host_frame[DESTINATION_MAC], GATEWAY_MAC.0,
         "the host should use its own neighbour table"
     );
 
-    // Check the source MAC and IP: the manager's flow must still translate the network's masquerade
-    // address.
-    assert_eq!(
-        (&pod[SOURCE_MAC], &pod[SOURCE_IPV4]),
-        (&BRIDGE_MAC.0[..], &NODE_IPV4.octets()[..])
-    );
+    // Check the source MAC and IP: ovnkube-node's flow must still translate the network's
+    // masquerade address.
+    assert_eq!(pod_frame[SOURCE_MAC], BRIDGE_MAC.0);
+    assert_eq!(pod_frame[SOURCE_IPV4], NODE_IPV4.octets());
 
     failovers.resume_controller().unwrap();
     let end_event =
@@ -153,6 +151,25 @@ pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
     failovers.expect(&moved, POD_NETWORK, &expected).unwrap();
     failovers.expect_no_flows().unwrap();
     failovers.expect(&[], POD_NETWORK, &expected).unwrap();
+}
+
+/// The two lines of a trace that describe the resulting datapath flow.
+#[derive(Debug)]
+struct DatapathFlow {
+    megaflow: String,
+    actions: String,
+}
+
+impl DatapathFlow {
+    fn from_trace(trace: &str) -> Self {
+        let mut lines = trace
+            .lines()
+            .filter(|line| line.starts_with("Megaflow:") || line.starts_with("Datapath "));
+        Self {
+            megaflow: lines.next().unwrap().to_owned(),
+            actions: lines.next().unwrap().to_owned(),
+        }
+    }
 }
 
 pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
@@ -177,25 +194,18 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
         format!("udp6,ipv6_src={NODE_IPV6},ipv6_dst={}", REMOTE[1]),
     ];
     let ports = ["LOCAL".to_owned(), rig.lab.uplink()];
-    let geneve = ports.iter().flat_map(|port| {
+    let geneve_packets = ports.iter().flat_map(|port| {
         let ethernet = format!("in_port={port},dl_src={BRIDGE_MAC},dl_dst={GATEWAY_MAC}");
         families
             .iter()
             .map(move |ip| format!("{ethernet},{ip},udp_dst=6081"))
     });
-    let trace = |packet: &str| {
+    let trace_packet = |packet: &str| {
         let arguments = ["ofproto/trace", BRIDGE, packet];
         rig.lab.appctl(Daemon::Vswitchd, &arguments).unwrap()
     };
-    // Extracts the megaflow line, followed by the datapath actions.
-    let datapath_flow = |trace: &str| {
-        let lines = trace.lines().map(str::to_owned);
-        let is_result =
-            |line: &String| line.starts_with("Megaflow:") || line.starts_with("Datapath ");
-        lines.filter(is_result).collect::<Vec<_>>()
-    };
-    let baselines: Vec<_> = geneve
-        .map(|frame| (datapath_flow(&trace(&frame)), frame))
+    let baselines: Vec<_> = geneve_packets
+        .map(|packet| (DatapathFlow::from_trace(&trace_packet(&packet)), packet))
         .collect();
 
     let moved = with_mac(&GATEWAYS, MAC_A);
@@ -205,19 +215,16 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
     for (before, packet) in baselines {
         let during = eventually("a trace through a redirect's flow", || {
             failovers.announce(&moved)?;
-            let trace = trace(&packet);
+            let trace = trace_packet(&packet);
             anyhow::ensure!(trace.contains(&COOKIE.to_string()), "{trace}");
             Ok(trace)
         });
-        let has_destination = |flow: &[String]| {
-            ["nw_dst", "ipv6_dst"]
-                .iter()
-                .any(|field| flow[0].contains(field))
-        };
-        let flow = datapath_flow(&during);
-        assert!(!has_destination(&before), "{before:?}");
-        assert!(!has_destination(&flow), "{during}");
-        assert_eq!(flow[1], before[1], "{during}");
+        let matches_destination =
+            |megaflow: &str| megaflow.contains("nw_dst") || megaflow.contains("ipv6_dst");
+        let flow = DatapathFlow::from_trace(&during);
+        assert!(!matches_destination(&before.megaflow), "{before:?}");
+        assert!(!matches_destination(&flow.megaflow), "{during}");
+        assert_eq!(flow.actions, before.actions, "{during}");
     }
 }
 
@@ -391,7 +398,7 @@ pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVe
     failovers.expect(&moved, POD_NETWORK, &before).unwrap();
     run_until_success(&rig, "resume");
 
-    // Pause the manager, so that it does not delete the dead agent's flows.
+    // Pause the simulated ovnkube-node, so that it does not delete the dead agent's flows.
     rig.lab.pause_manager().unwrap();
     failovers
         .expect(&[(OTHER_HOST, MAC_C)], POD_NETWORK, &[(OTHER_HOST, MAC_C)])
@@ -441,5 +448,5 @@ pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
         .expect(&moved, POD_NETWORK, &[(HOSTS[0], MAC_B)])
         .unwrap();
     let redirects = rig.wait_for_status("an answer", |status| status.get("redirects").cloned());
-    assert_eq!(redirects, Value::from(serde_json::Map::new()));
+    assert_eq!(redirects, json!({}));
 }

@@ -66,37 +66,38 @@ pub fn concurrent_connections_share_one_request_without_retries(version: OvnVers
     let announcements = || capture.count(|frame| is_request(frame, NODE_IPV4.into()));
     for (network_count, connections_per_network) in [(20, 1), (12, 2), (7, 2), (6, 4)] {
         let networks: Vec<_> = (1..=network_count).map(Network).collect();
-        // Try IPv4 and then IPv6, moving on only after an undisturbed attempt.
-        let mut families = [IpAddr::is_ipv4, IpAddr::is_ipv6].into_iter().peekable();
-        while let Some(is_in_family) = families.peek() {
-            let host = hosts.find(is_in_family).unwrap();
-            rig.lab.add_external_host(host).unwrap();
-            let announcements_before = announcements();
-            wait_for_meters();
-            rig.wait_for_lease();
-            let times = rig
-                .lab
-                .connect_together(&networks, connections_per_network, host, PING)
-                .unwrap();
-            // On OVN 25.03, each new router sends five gratuitous ARP requests, which can exhaust
-            // OVN's meter even without the agent. Retry if that happened.
-            if announcements() > announcements_before {
-                continue;
-            }
-            let connected_first_try =
-                |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
-            assert!(times.iter().all(connected_first_try), "{host}: {times:?}");
-            let requests = capture.count(|frame| is_request(frame, host));
-            // The request is retransmitted after 100 ms without a reply, which can happen on a busy
-            // machine. Retry in that case too.
-            let slowest = times.iter().flatten().max().unwrap().as_millis();
-            assert!(
-                requests as u128 <= 1 + slowest / 100,
-                "{host}: {requests}, {times:?}, {}",
-                rig.status()["resolver"]
-            );
-            if requests == 1 {
-                families.next();
+        for is_in_family in [IpAddr::is_ipv4, IpAddr::is_ipv6] {
+            // Retry with a new host until an attempt is undisturbed.
+            loop {
+                let host = hosts.find(is_in_family).unwrap();
+                rig.lab.add_external_host(host).unwrap();
+                let announcements_before = announcements();
+                wait_for_meters();
+                rig.wait_for_lease();
+                let times = rig
+                    .lab
+                    .connect_together(&networks, connections_per_network, host, PING)
+                    .unwrap();
+                // On OVN 25.03, each new router sends five gratuitous ARP requests, which can
+                // exhaust OVN's meter even without the agent. Retry if that happened.
+                if announcements() > announcements_before {
+                    continue;
+                }
+                let connected_first_try =
+                    |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
+                assert!(times.iter().all(connected_first_try), "{host}: {times:?}");
+                let requests = capture.count(|frame| is_request(frame, host));
+                // The request is retransmitted after 100 ms without a reply, which can happen on a
+                // busy machine. Retry in that case too.
+                let slowest_ms = times.iter().flatten().max().unwrap().as_millis();
+                assert!(
+                    requests as u128 <= 1 + slowest_ms / 100,
+                    "{host}: {requests}, {times:?}, {}",
+                    rig.status()["resolver"]
+                );
+                if requests == 1 {
+                    break;
+                }
             }
         }
     }
@@ -236,6 +237,7 @@ fn assert_followers_survive_agent_failure(rig: &Rig, flags: &[&str]) {
             host_ipv6(number.into()).into(),
         ] {
             rig.lab.add_external_host(host).unwrap();
+            // Alternate between the two followers.
             rig.ping(Network(1 + u16::from(number % 2)), host);
         }
     };
@@ -430,16 +432,16 @@ fn move_a_thousand_addresses(
     version: OvnVersion,
     scenario: impl Fn(&Rig, &AgentProcess, &dyn Fn()),
 ) {
-    const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
+    const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
     let rig = Rig::new(Lab::builder().version(version).udns(2));
     let addresses = (0..1_000)
         .map(|number| Ipv4Addr::from_bits(Ipv4Addr::new(172, 18, 16, 0).to_bits() + number));
 
     // Every third address has a row on one follower but not on the source.
-    let rows = addresses
-        .clone()
-        .zip([&[0, 1, 2][..], &[0, 1], &[2]].into_iter().cycle());
-    for (ip, networks) in rows {
+    let networks_with_row: [&[u16]; 3] = [&[0, 1, 2], &[0, 1], &[2]];
+    let mut row_count = 0;
+    for (ip, networks) in addresses.clone().zip(networks_with_row.into_iter().cycle()) {
+        row_count += networks.len();
         for network in networks {
             let ip = ip.to_string();
             let old = "02:aa:00:00:00:01";
@@ -455,7 +457,7 @@ fn move_a_thousand_addresses(
         let resolver = &status["resolver"]["br-ex"];
         resolver["lease"] == true && resolver["broadcast_packet_ins"] == false
     });
-    let announcements: Vec<_> = addresses.map(|ip| arp_announcement(NEW, ip)).collect();
+    let announcements: Vec<_> = addresses.map(|ip| arp_announcement(NEW_MAC, ip)).collect();
     scenario(&rig, &agent, &|| {
         rig.lab
             .send_from_outside(&announcements, Duration::ZERO)
@@ -463,12 +465,14 @@ fn move_a_thousand_addresses(
     });
     eventually("the new MAC in all rows", || {
         let rows = rig.lab.all_mac_bindings().unwrap();
-        let new = rows.iter().filter(|row| row.mac == NEW.to_string()).count();
-        // The addresses cycle through three, two and one rows each.
-        if new == 334 * 3 + 333 * 2 + 333 {
+        let updated = rows
+            .iter()
+            .filter(|row| row.mac == NEW_MAC.to_string())
+            .count();
+        if updated == row_count {
             Ok(())
         } else {
-            Err(new)
+            Err(updated)
         }
     });
 }

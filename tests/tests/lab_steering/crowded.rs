@@ -31,7 +31,7 @@ fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
     frame
 }
 
-/// Traces each kind of frame from the uplink, untagged and in [`LOCALNET_VLAN`].
+/// Traces each kind of frame from the uplink, first in [`LOCALNET_VLAN`] and then untagged.
 fn traces(lab: &Lab) -> Vec<Trace> {
     let frames = [
         who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
@@ -60,7 +60,7 @@ fn receivers(lab: &Lab, trace: &Trace) -> Receivers {
     let peer = format!("patch-br-int-to-{}", Network::DEFAULT.localnet_port());
     let in_port = format!("in_port={},", lab.ofport(&peer).unwrap());
     // Each copy that enters br-int has its own section, whose first lookup names the port.
-    let source = trace
+    let source_completes = trace
         .raw
         .split("bridge(\"br-int\")")
         .skip(1)
@@ -71,7 +71,7 @@ fn receivers(lab: &Lab, trace: &Trace) -> Receivers {
         });
     Receivers {
         host: trace.outputs_to(BRIDGE),
-        source: source && trace.datapath_actions != "drop",
+        source: source_completes && trace.datapath_actions != "drop",
     }
 }
 
@@ -89,7 +89,7 @@ fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
         rig.lab.sync().unwrap();
         for release in Release::ALL {
             rig.lab.set_release(release).unwrap();
-            let baseline = eventually(
+            let baseline_traces = eventually(
                 "a flood beyond the limit, and flows for the source's port",
                 || {
                     let traces = traces(&rig.lab);
@@ -108,11 +108,9 @@ fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
             );
             let mut agent = start_event_driven_agent(&rig);
             let assert_no_receiver_lost = |when: &str| {
-                for (index, (baseline, with_agent)) in
-                    baseline.iter().zip(traces(&rig.lab)).enumerate()
-                {
-                    let baseline = receivers(&rig.lab, baseline);
-                    let with_agent = receivers(&rig.lab, &with_agent);
+                for (index, trace) in traces(&rig.lab).iter().enumerate() {
+                    let baseline = receivers(&rig.lab, &baseline_traces[index]);
+                    let with_agent = receivers(&rig.lab, trace);
                     let lost_host = baseline.host && !with_agent.host;
                     let lost_source = baseline.source && !with_agent.source;
                     assert!(
@@ -139,18 +137,13 @@ fn host_receives_steered_frames_untagged_on_gateway_vlan() {
             .trace(&rig.lab.uplink(), &tagged(gateway_reply(), 100))
             .unwrap();
         let steering_priority = 52;
-        assert_eq!(
-            (trace.priority(), trace.br_int_copies),
-            (Some(steering_priority), 1),
-            "{release}"
-        );
+        assert_eq!(trace.priority(), Some(steering_priority), "{release}");
+        assert_eq!(trace.br_int_copies, 1, "{release}");
         let actions = trace.datapath_actions.replace('"', "");
         let is_untagged = actions
             .rsplit_once("pop_vlan")
             .is_some_and(|(_, after_pop)| !after_pop.contains("push_vlan"));
-        assert!(
-            is_untagged && actions.ends_with(BRIDGE),
-            "{release}: {actions}"
-        );
+        assert!(is_untagged, "{release}: {actions}");
+        assert!(actions.ends_with(BRIDGE), "{release}: {actions}");
     }
 }

@@ -6,7 +6,7 @@ use std::{net::IpAddr, time::Duration};
 use neighsteer::plan::{FALLBACK_COOKIE, OVERRIDE_COOKIE};
 use neighsteer_tests::{
     frames::{Mac, arp_announcement, unsolicited_advertisement},
-    lab::{BRIDGE, Builder, Daemon, Family, Lab, Network, Release, wait_until},
+    lab::{AgentProcess, BRIDGE, Builder, Daemon, Family, Lab, Network, Release, wait_until},
     tools::stdout,
 };
 
@@ -80,6 +80,40 @@ fn run_observer(rig: &Rig) {
     observer.terminate(TIMEOUT).unwrap();
 }
 
+fn wait_for_flows_to_expire(rig: &Rig) {
+    wait_until(2 * TIMEOUT, "our flows to expire", || {
+        let steers = has_cookie(rig, COOKIE) || has_cookie(rig, &OVERRIDE_COOKIE.to_string());
+        if steers { Err("some are left") } else { Ok(()) }
+    })
+    .unwrap();
+}
+
+/// Ends steering by the given method.
+fn shut_down(rig: &Rig, agent: &mut AgentProcess, method: &str) {
+    match method {
+        "pause" => {
+            stdout(&mut rig.query(&["pause"]));
+        }
+        "steer=false" => {
+            assert!(agent.terminate(TIMEOUT).unwrap().success());
+            run_observer(rig);
+        }
+        "cleanup" => {
+            assert!(agent.terminate(TIMEOUT).unwrap().success());
+            stdout(&mut rig.command(&["cleanup"]));
+        }
+        "stop" => {
+            assert!(agent.terminate(TIMEOUT).unwrap().success());
+            wait_for_flows_to_expire(rig);
+        }
+        "kill" => {
+            agent.kill().unwrap();
+            wait_for_flows_to_expire(rig);
+        }
+        _ => panic!("unknown shutdown method: {method}"),
+    }
+}
+
 fn check_shutdown_methods(builder: Builder) {
     let rig = start_rig(builder);
     let state = || {
@@ -92,33 +126,13 @@ fn check_shutdown_methods(builder: Builder) {
         // In the iteration after "pause", this also checks that `cleanup` cleared the paused state.
         let mut agent = rig.steering_agent();
         stdout(&mut rig.command(&["audit"]));
-        // `stdout` asserts that the command succeeds; the output itself is not needed.
-        match method {
-            "pause" => drop(stdout(&mut rig.query(&["pause"]))),
-            "kill" => agent.kill().unwrap(),
-            _ => assert!(agent.terminate(TIMEOUT).unwrap().success()),
-        }
-        match method {
-            "steer=false" => run_observer(&rig),
-            "cleanup" => drop(stdout(&mut rig.command(&["cleanup"]))),
-            _ => {}
-        }
-        if matches!(method, "stop" | "kill") {
-            wait_until(2 * TIMEOUT, "our flows to expire", || {
-                let steers =
-                    has_cookie(&rig, COOKIE) || has_cookie(&rig, &OVERRIDE_COOKIE.to_string());
-                if steers { Err("some are left") } else { Ok(()) }
-            })
-            .unwrap();
-        }
+        shut_down(&rig, &mut agent, method);
         if method == "kill" {
             // `doctor` must report fallback flows exactly when the killed agent left state behind.
             let printed = String::from_utf8(rig.run(&["doctor"]).stdout).unwrap();
-            assert_eq!(
-                printed.contains("fallback flows"),
-                state() != initial_state,
-                "{printed}"
-            );
+            let reports_fallback = printed.contains("fallback flows");
+            let left_state_behind = state() != initial_state;
+            assert_eq!(reports_fallback, left_state_behind, "{printed}");
         } else {
             assert_eq!(state(), initial_state, "after {method}");
         }
@@ -159,12 +173,14 @@ fn no_flood_ownership_tracks_ovnkube_upgrade_and_rollback() {
     let mut rig = start_rig(Lab::builder().release(Release::V1_3));
     let _agent = start_event_driven_agent(&rig);
 
-    // Master sets no-flood on both UDN ports itself. On v1.3, the flags belong to the agent.
-    for (release, manager_flag_count) in [(Release::Master, 2), (Release::V1_3, 0)] {
+    // OVN-Kubernetes' master branch sets no-flood on both UDN ports itself. On v1.3, the flags
+    // belong to the agent.
+    for (release, ovnkube_flag_count) in [(Release::Master, 2), (Release::V1_3, 0)] {
         rig.lab.set_release(release).unwrap();
         eventually("fallback flows only for our own flags", || {
             let has_fallback = has_cookie(&rig, &FALLBACK_COOKIE.to_string());
-            if has_fallback == (manager_flag_count == 0) {
+            let agent_owns_flags = ovnkube_flag_count == 0;
+            if has_fallback == agent_owns_flags {
                 Ok(())
             } else {
                 Err(release)
@@ -173,7 +189,7 @@ fn no_flood_ownership_tracks_ovnkube_upgrade_and_rollback() {
         stdout(&mut rig.query(&["pause"]));
         assert_eq!(
             rig.lab.no_flood_ports().unwrap().len(),
-            manager_flag_count,
+            ovnkube_flag_count,
             "{release}"
         );
         assert_udns_work(&rig, "pause");

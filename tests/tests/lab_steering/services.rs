@@ -49,6 +49,7 @@ fn replace_flows(lab: &Lab, extra_flows: &str) {
     lab.manager(flows, NEVER).unwrap().stop().unwrap();
 }
 
+/// Runs the ovs-ofctl `command` on br-ex once for each line of `flows`.
 fn ofctl(lab: &Lab, command: &str, flows: &str) {
     for flow in flows.lines() {
         lab.ofctl_on("br-ex", &[command], &[flow]).unwrap();
@@ -90,11 +91,11 @@ fn wait_for_service_flows(rig: &Rig, ServiceCounts { addresses, flows }: Service
         let status = rig.status();
         let address_count =
             bridge(&status, "br-ex").map(|bridge| bridge["service_addresses"].clone());
-        let found = (address_count, our_service_flows(rig).len());
-        if found == (Some(addresses.into()), flows) {
+        let flow_count = our_service_flows(rig).len();
+        if address_count == Some(addresses.into()) && flow_count == flows {
             Ok(())
         } else {
-            Err(format!("{found:?}"))
+            Err(format!("{address_count:?} addresses, {flow_count} flows"))
         }
     })
     .unwrap();
@@ -152,12 +153,13 @@ fn assert_host_answers(lab: &Lab, requests: &[Vec<u8>]) {
         icmp_type == Some(&NEIGHBOR_ADVERTISEMENT) && target == Some(&SERVICE_IPV6.octets())
     };
     wait_until(4 * TIMEOUT, "the host's ARP reply and NA", || {
-        let counts = [capture.count(is_reply), capture.count(is_advertisement)];
-        if !counts.contains(&0) {
+        let replies = capture.count(is_reply);
+        let advertisements = capture.count(is_advertisement);
+        if replies > 0 && advertisements > 0 {
             return Ok(());
         }
         lab.send_from_outside(requests, Duration::ZERO).unwrap();
-        Err(format!("{counts:?}"))
+        Err(format!("{replies} ARP replies, {advertisements} NAs"))
     })
     .unwrap();
 }
@@ -177,15 +179,14 @@ fn flow_and_resubmit_counts_do_not_grow_with_networks() {
         );
         let before = trace(&rig.lab, &requests()[BROADCAST_ARP]);
         assert!(before.br_int_copies >= 5, "{}", before.br_int_copies);
+        // Without the agent, only the large lab exceeds the resubmit limit.
         assert_eq!(before.over_limit, udns == many);
         let _agent = rig.agent(&[&STEER[..], &["--mirror=asked"]].concat());
         wait_for_service_flows(&rig, DUAL_STACK);
         let resubmits = requests().map(|request| {
             let trace = trace(&rig.lab, &request);
-            assert_eq!(
-                (trace.priority(), trace.br_int_copies),
-                (Some(REQUEST_PRIORITY), 1)
-            );
+            assert_eq!(trace.priority(), Some(REQUEST_PRIORITY));
+            assert_eq!(trace.br_int_copies, 1);
             trace.lookups
         });
         assert_host_answers(&rig.lab, &requests()[FLOODED_REQUESTS]);
@@ -342,10 +343,8 @@ fn host_receives_request_untagged_on_gateway_vlan() {
     let requests = requests().map(add_vlan_tag);
     for request in &requests {
         let trace = trace(lab, request);
-        assert_eq!(
-            (trace.priority(), trace.lookups),
-            (Some(REQUEST_PRIORITY), 1)
-        );
+        assert_eq!(trace.priority(), Some(REQUEST_PRIORITY));
+        assert_eq!(trace.lookups, 1);
     }
     assert_host_answers(lab, &requests[FLOODED_REQUESTS]);
 
@@ -353,10 +352,8 @@ fn host_receives_request_untagged_on_gateway_vlan() {
         lab,
         &add_vlan_tag(arp_announcement(GATEWAY_MAC, SERVICE_IPV4)),
     );
-    assert_eq!(
-        (announcement.priority(), announcement.br_int_copies),
-        (Some(ANNOUNCEMENT_PRIORITY), 1)
-    );
+    assert_eq!(announcement.priority(), Some(ANNOUNCEMENT_PRIORITY));
+    assert_eq!(announcement.br_int_copies, 1);
     assert!(
         announcement.lookups > 10,
         "the source must process the announcement: {}",
@@ -466,10 +463,8 @@ fn request_from_bond_reaches_host_but_not_routers() {
     wait_for_service_flows(&rig, DUAL_STACK);
     for request in requests() {
         let trace = lab.trace(UPLINK_PATCH, &request).unwrap();
-        assert_eq!(
-            (trace.priority(), trace.br_int_copies),
-            (Some(REQUEST_PRIORITY), 0)
-        );
+        assert_eq!(trace.priority(), Some(REQUEST_PRIORITY));
+        assert_eq!(trace.br_int_copies, 0);
     }
     assert_host_answers(lab, &requests()[FLOODED_REQUESTS]);
 }

@@ -109,21 +109,15 @@ async fn monitor_conditions_exclude_pods_and_unrelated_ports() {
         .start()
         .unwrap();
     let rows = fetch_rows(&lab).await;
-    let kinds = rows.switch_ports.values().map(|port| &*port.kind);
-    assert!(
-        kinds
-            .clone()
-            .all(|kind| matches!(kind, "router" | "localnet"))
-    );
-    assert!(kinds.count() > 0);
+    assert!(!rows.switch_ports.is_empty());
+    for port in rows.switch_ports.values() {
+        assert!(matches!(&*port.kind, "router" | "localnet"));
+    }
     // Expect the external and join ports on the three routers, plus their peer switch ports.
-    let bindings = rows.port_bindings.values();
-    assert!(
-        bindings
-            .clone()
-            .all(|binding| &*binding.kind == "l3gateway")
-    );
-    assert!(bindings.count() >= 3);
+    assert!(rows.port_bindings.len() >= 3);
+    for binding in rows.port_bindings.values() {
+        assert_eq!(&*binding.kind, "l3gateway");
+    }
     assert_eq!(rows.routers.len(), 3);
     assert!(rows.unreadable.is_empty(), "{:?}", rows.unreadable);
 }
@@ -154,21 +148,16 @@ async fn applied_plan_steers_replies_only_to_source() {
 
     // Without the FDB entry, NORMAL would flood a second copy of the reply to the source.
     let entry = plan.static_fdb.as_ref().unwrap();
-    assert_eq!(
-        (&*entry.port, entry.vlan, entry.mac),
-        (BRIDGE, 0, BRIDGE_MAC)
-    );
+    assert_eq!(&*entry.port, BRIDGE);
+    assert_eq!(entry.vlan, 0);
+    assert_eq!(entry.mac, BRIDGE_MAC);
     lab.add_static_fdb_entry().unwrap();
 
     let reply = gateway_reply();
     let trace = lab.trace(&lab.uplink(), &reply).unwrap();
     let steering_priority = 52;
-    assert_eq!(
-        (trace.priority(), trace.br_int_copies),
-        (Some(steering_priority), 1),
-        "{}",
-        trace.raw
-    );
+    assert_eq!(trace.priority(), Some(steering_priority), "{}", trace.raw);
+    assert_eq!(trace.br_int_copies, 1, "{}", trace.raw);
     let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
     let trace = lab.trace(&lab.uplink(), &request).unwrap();
     assert_eq!(trace.br_int_copies, 1, "{}", trace.raw);

@@ -152,23 +152,15 @@ fn manager_removes_foreign_flows() {
 fn unicast_reply_fans_out_only_with_legacy_flows() {
     let lab = Lab::builder().udns(3).start().unwrap();
     let legacy = lab.trace(&lab.uplink(), &gateway_reply()).unwrap();
-    assert_eq!(
-        (legacy.priority(), legacy.br_int_copies),
-        (Some(FAN_OUT_PRIORITY), 4),
-        "{}",
-        legacy.raw
-    );
+    assert_eq!(legacy.priority(), Some(FAN_OUT_PRIORITY), "{}", legacy.raw);
+    assert_eq!(legacy.br_int_copies, 4, "{}", legacy.raw);
     assert_eq!(lab.no_flood_ports().unwrap().len(), 3);
     assert!(lab.has_static_fdb_entry().unwrap());
 
     lab.set_flows(FlowSet::Base).unwrap();
     let base = lab.trace(&lab.uplink(), &gateway_reply()).unwrap();
-    assert_eq!(
-        (base.priority(), base.br_int_copies),
-        (Some(DEFAULT_FLOW_PRIORITY), 0),
-        "{}",
-        base.raw
-    );
+    assert_eq!(base.priority(), Some(DEFAULT_FLOW_PRIORITY), "{}", base.raw);
+    assert_eq!(base.br_int_copies, 0, "{}", base.raw);
     assert!(base.outputs_to("br-ex"), "{}", base.datapath_actions);
 }
 
@@ -228,28 +220,28 @@ fn signal_while_starting(signal: Signal) -> (ExitStatus, String, PathBuf, u32) {
     });
     kill(Pid::from_raw(owner.id().try_into().unwrap()), signal).unwrap();
     let status = owner.wait().unwrap();
-    let (id, directory, vswitchd) = started.unwrap();
-    (status, id, directory, vswitchd)
+    let (id, directory, vswitchd_pid) = started.unwrap();
+    (status, id, directory, vswitchd_pid)
 }
 
 #[test]
 fn down_removes_orphaned_lab() {
-    let (_, id, directory, vswitchd) = signal_while_starting(Signal::SIGKILL);
+    let (_, id, directory, vswitchd_pid) = signal_while_starting(Signal::SIGKILL);
     assert!(directory.exists());
     let down = Command::new(TOOL).args(["down", &id]).output().unwrap();
     assert!(down.status.success(), "{down:?}");
     assert_eq!(
-        leftovers(&id, &directory, &[vswitchd]),
+        leftovers(&id, &directory, &[vswitchd_pid]),
         Vec::<String>::new()
     );
 }
 
 #[test]
 fn lab_is_cleaned_up_on_sigint() {
-    let (status, id, directory, vswitchd) = signal_while_starting(Signal::SIGINT);
+    let (status, id, directory, vswitchd_pid) = signal_while_starting(Signal::SIGINT);
     assert_eq!(status.code(), Some(1));
     assert_eq!(
-        leftovers(&id, &directory, &[vswitchd]),
+        leftovers(&id, &directory, &[vswitchd_pid]),
         Vec::<String>::new()
     );
 }

@@ -1,5 +1,7 @@
 //! Tests the lab's ovnkube simulation, including per-release behaviour, gateway VLANs, flow churn
 //! and localnets with hundreds of ports.
+//!
+//! "master" means the master branch of OVN-Kubernetes, which the lab simulates by default.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -28,11 +30,8 @@ fn neighbours_are_reachable_on_every_release_and_vlan_setup() {
                 let connections = lab
                     .first_connections(&[Network(0), Network(1)], family, connection_count)
                     .unwrap();
-                assert_eq!(
-                    (connections.retried, connections.times.len()),
-                    (vec![], 2),
-                    "{release}, {vlan:?}"
-                );
+                assert_eq!(connections.retried, vec![], "{release}, {vlan:?}");
+                assert_eq!(connections.times.len(), 2, "{release}, {vlan:?}");
             }
             let output = lab
                 .node_netns()
@@ -52,6 +51,8 @@ fn leftover_no_flood_flag_breaks_ipv6_on_released_ovnkube() {
         .pods_on_networks([1, 2])
         .start()
         .unwrap();
+    // The lab starts as master, which sets no-flood on both UDN ports. v1.3 leaves the flags alone.
+    // Clear the first network's flag, so that only the second has a leftover.
     lab.set_release(Release::V1_3).unwrap();
     lab.set_no_flood(Network(1), false).unwrap();
     lab.sync_datapath().unwrap();
@@ -103,32 +104,31 @@ fn churn_changes_one_flow_at_a_time_and_restores_bridge() {
         }
     })
     .unwrap();
-    assert!(churn.stop().unwrap() >= 3);
+    let change_count = churn.stop().unwrap();
+    assert!(change_count >= 3);
     assert_eq!(lab.bridge_state().unwrap(), before);
 }
 
 #[test]
 fn broadcast_exceeds_resubmit_limit_only_on_crowded_vlan() {
     let request = Arp::request(GATEWAY_MAC, GATEWAY_IPV4, Ipv4Addr::new(172, 18, 0, 77));
-    let frames = [
-        request.frame(BROADCAST),
-        request.frame(BROADCAST).tagged(Tag::customer(200)),
-    ];
-    for (version, vlan) in [
+    let untagged = request.frame(BROADCAST);
+    let tagged = request.frame(BROADCAST).tagged(Tag::customer(200));
+    for (version, crowded_vlan) in [
         (OvnVersion::default(), None),
         (OvnVersion::newest(), Some(200)),
     ] {
         let mut lab = Lab::builder().version(version).udns(1).start().unwrap();
         let localnet_ports = 300;
-        lab.crowd_localnet(localnet_ports, vlan).unwrap();
-        let traces = frames
-            .each_ref()
-            .map(|frame| lab.trace(&lab.uplink(), &frame.to_bytes()).unwrap());
-        let lookups = traces.each_ref().map(|trace| trace.lookups);
-        assert_eq!(
-            traces.map(|trace| trace.over_limit),
-            [vlan.is_none(), vlan.is_some()],
-            "{lookups:?}"
-        );
+        lab.crowd_localnet(localnet_ports, crowded_vlan).unwrap();
+        for (frame, frame_vlan) in [(&untagged, None), (&tagged, Some(200))] {
+            let trace = lab.trace(&lab.uplink(), &frame.to_bytes()).unwrap();
+            let is_on_crowded_vlan = frame_vlan == crowded_vlan;
+            assert_eq!(
+                trace.over_limit, is_on_crowded_vlan,
+                "VLAN {frame_vlan:?}: {:?} lookups",
+                trace.lookups
+            );
+        }
     }
 }

@@ -89,11 +89,8 @@ async fn watch_resumes_after_timeout_without_relist() {
     server.put(NODES, node("b", "10.0.0.2", MAC));
     wait_for_nodes(&mut feed, &["a", "b"]).await;
     let status = feed.status();
-    assert_eq!(
-        (status.nodes.lists, status.nodes.failures),
-        (1, 0),
-        "{status:?}"
-    );
+    assert_eq!(status.nodes.lists, 1, "{status:?}");
+    assert_eq!(status.nodes.failures, 0, "{status:?}");
     assert_only_lists_and_watches(&server);
 }
 
@@ -128,9 +125,8 @@ async fn bookmark_avoids_relist() {
     server.put(NODES, node("b", "10.0.0.2", MAC));
     wait_for_nodes(&mut feed, &["a", "b"]).await;
     let status = feed.status();
-    let expired = status.nodes.expired;
-    let lists = status.nodes.lists;
-    assert_eq!((expired, lists), (0, 1), "{status:?}");
+    assert_eq!(status.nodes.expired, 0, "{status:?}");
+    assert_eq!(status.nodes.lists, 1, "{status:?}");
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use std::{
 };
 
 use neighsteer_tests::lab::binary;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 fn fixture() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/bundles/format-1.tar.gz")
@@ -59,18 +59,15 @@ fn every_command_reads_format_1() {
         "address-disputed"
     );
 
-    // Each case expects the overall verdict, then the part and outcome of the last step.
-    for (line, expected) in [
-        ("why tenant-1 8.8.8.8", json!(["unknown", "answer", "ok"])),
-        (
-            "why tenant-1 172.18.0.9",
-            json!(["wrong", "incident", "wrong"]),
-        ),
+    for (line, verdict, last_part, last_outcome) in [
+        ("why tenant-1 8.8.8.8", "unknown", "answer", "ok"),
+        ("why tenant-1 172.18.0.9", "wrong", "incident", "wrong"),
     ] {
         let why = run_json(line);
         let last = why["steps"].as_array().unwrap().last().unwrap();
-        let found = json!([why["verdict"], last["part"], last["outcome"]]);
-        assert_eq!(found, expected, "{why}");
+        assert_eq!(why["verdict"], verdict, "{why}");
+        assert_eq!(last["part"], last_part, "{why}");
+        assert_eq!(last["outcome"], last_outcome, "{why}");
     }
 }
 
@@ -85,6 +82,7 @@ fn bundle_can_be_read_from_stdin() {
 #[test]
 fn repackaged_bundle_produces_same_output() {
     let directory = tempfile::tempdir().unwrap();
+    // `$0` is the fixture. Unpack it, gzip it a second time, and nest it in another archive.
     let script = "mkdir unpacked case-1234 && cp \"$0\" case-1234/node.tar.gz && tar xzf \"$0\" --no-same-owner -C unpacked \
                   && gzip <\"$0\" >twice.tar.gz.gz && tar czf case-1234.tgz case-1234";
     let status = Command::new("sh")
@@ -211,7 +209,8 @@ fn newer_or_damaged_bundle_is_rejected_with_reason() {
         let output = run_on_modified_bundle("audit", part, from, to);
         let error = String::from_utf8(output.stderr).unwrap();
         assert!(error.contains(expected), "{error}");
-        assert_eq!((output.status.code(), &*output.stdout), (Some(2), &[][..]));
+        assert_eq!(output.status.code(), Some(2));
+        assert!(output.stdout.is_empty());
     }
 }
 

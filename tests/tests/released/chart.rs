@@ -62,9 +62,11 @@ fn released_values_take_effect_or_warn() {
         let Some((daemon_set, warnings)) = render(values, case.upgrade) else {
             return;
         };
-        let warnings_match =
-            warnings.contains(&case.warns) && warnings.is_empty() == case.warns.is_empty();
-        assert!(warnings_match, "{values}: {warnings}");
+        if case.warns.is_empty() {
+            assert_eq!(warnings, "", "{values}");
+        } else {
+            assert!(warnings.contains(&case.warns), "{values}: {warnings}");
+        }
         for (field, expected) in &case.gives {
             let found = daemon_set.pointer(field).unwrap_or(&Value::Null);
             assert_eq!(found, expected, "{values}: {field}");
@@ -109,16 +111,17 @@ fn schema_keeps_released_keys_types_and_choices() {
     let read = |text: &str| serde_json::from_str::<Value>(text).unwrap();
     let enforced = schema("values.schema.json");
     let known = schema("known-values.json");
-    let is_choice = |path: &str| {
+    let is_type_or_enum = |path: &str| {
         [".enum[]", ".type", ".type[]"]
             .iter()
             .any(|suffix| path.ends_with(suffix))
     };
     for old in fixtures::read("values.schema.json") {
-        let unknown = missing_or_changed_paths(&read(&old), &known, is_choice);
-        let mut missing = missing_or_changed_paths(&read(&old), &enforced, is_choice);
+        // A path is only lost if neither schema has it.
+        let missing_from_known = missing_or_changed_paths(&read(&old), &known, is_type_or_enum);
+        let mut missing = missing_or_changed_paths(&read(&old), &enforced, is_type_or_enum);
         // Dropping a `const` only allows more values, so it is not a breaking change.
-        missing.retain(|key| unknown.contains(key) && !key.contains("Override.const"));
+        missing.retain(|key| missing_from_known.contains(key) && !key.contains("Override.const"));
         assert_eq!(missing, Vec::<String>::new());
     }
 }

@@ -25,15 +25,15 @@ fn start_tls_server() -> (MockNetwork, u16) {
     (network, port)
 }
 
-/// Asserts that both the plugin and the agent send the expected requests, print `text` exactly once
-/// and do not leak secrets, which contain the word "invented" in these tests.
+/// Asserts that both the plugin and the agent send the expected requests, print `warning` exactly
+/// once and do not leak secrets, which contain the word "invented" in these tests.
 ///
 /// `expected` is the mock network's log, where [`SERVED`] is a request with the kubeconfig's token.
 #[track_caller]
-fn assert_requests_and_warning(network: &MockNetwork, expected: &[&str], text: &str) {
+fn assert_requests_and_warning(network: &MockNetwork, expected: &[&str], warning: &str) {
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
         let stderr = network.run(client, NO_ENV, expected);
-        assert_eq!(stderr.matches(text).count(), 1, "{text}: {stderr}");
+        assert_eq!(stderr.matches(warning).count(), 1, "{warning}: {stderr}");
         assert!(!stderr.contains("invented"), "{stderr}");
     }
 }
@@ -75,7 +75,7 @@ fn conflicting_settings_keep_0_1_0_precedence() {
     let certificate = encode("ca.crt");
     let key = encode("ca.key");
     let pem = fs::read_to_string(network.folder().join("ca.crt")).unwrap();
-    network.write("marked.crt", &format!("\u{feff}{pem}"));
+    network.write("bom.crt", &format!("\u{feff}{pem}"));
     network.write("indented.crt", &format!("\n{pem}").replace('\n', "\r\n  "));
     network.write("header.crt", &pem.replacen('\n', "\nComment: a\n\n", 1));
     let inline_ca = &*format!("certificate-authority-data: {certificate}");
@@ -95,7 +95,7 @@ fn conflicting_settings_keep_0_1_0_precedence() {
             "is not verified",
         ),
         ("insecure-skip-tls-verify: 'true'", "", "in quotes"),
-        ("certificate-authority: marked.crt", "", "byte order mark"),
+        ("certificate-authority: bom.crt", "", "byte order mark"),
         ("certificate-authority: indented.crt", "", "other text"),
         ("certificate-authority: header.crt", "", "header line"),
         (inline_and_file_ca, "", "certificate-authority-data"),
@@ -183,7 +183,7 @@ fn in_cluster_client_connects_directly_when_proxy_fails() {
     let unresponsive_proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let mount_service_account = "mount -t tmpfs none /var/run && mkdir -p /var/run/secrets/kubernetes.io && \
                    ln -s \"$PWD\" /var/run/secrets/kubernetes.io/serviceaccount && exec \"$@\"";
-    for (scheme, proxy, expected) in [
+    for (scheme, proxy_port, expected) in [
         (
             "http",
             network.http_proxy(port),
@@ -205,13 +205,13 @@ fn in_cluster_client_connects_directly_when_proxy_fails() {
             // 0.0.0.0 connects to 127.0.0.1 but is not treated as a loopback address.
             ("KUBERNETES_SERVICE_HOST", "0.0.0.0"),
             ("KUBERNETES_SERVICE_PORT", &port.to_string()),
-            ("HTTPS_PROXY", &format!("{scheme}://127.0.0.1:{proxy}")),
+            ("HTTPS_PROXY", &format!("{scheme}://127.0.0.1:{proxy_port}")),
         ];
         let stderr = network.run(pod, &variables, expected);
-        assert!(
-            expected != [SERVED] || stderr.contains("HTTPS_PROXY"),
-            "{stderr}"
-        );
+        let bypasses_proxy = expected == [SERVED];
+        if bypasses_proxy {
+            assert!(stderr.contains("HTTPS_PROXY"), "{stderr}");
+        }
     }
 }
 

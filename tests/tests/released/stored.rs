@@ -29,7 +29,8 @@ fn released_state_file_round_trips() {
     if fixtures::recording_dir().is_some() {
         return;
     }
-    // There is one state file per release. `|_| true` below compares the value at every path.
+    let every_path = |_: &str| true;
+    // There is one state file per release.
     for text in &fixtures::read("state.json") {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.json");
@@ -39,14 +40,14 @@ fn released_state_file_round_trips() {
         assert_eq!(file.damage(), None);
         let read = serde_json::to_value(file.state()).unwrap();
         assert_eq!(
-            fixtures::missing_or_changed_paths(&released, &read, |_| true),
+            fixtures::missing_or_changed_paths(&released, &read, every_path),
             Vec::<String>::new()
         );
 
         file.set_paused(true).unwrap();
         let written: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         assert_eq!(
-            fixtures::missing_or_changed_paths(&released, &written, |_| true),
+            fixtures::missing_or_changed_paths(&released, &written, every_path),
             [".paused = false"]
         );
         // We must not write new fields, because an older release would reject them after a
@@ -55,7 +56,9 @@ fn released_state_file_round_trips() {
             .iter()
             .map(|text| serde_json::from_str(text).unwrap())
             .collect();
-        let unknown = fixtures::missing_paths(&vec![written].into(), &all_releases.into());
+        // Compare as arrays, so that a field counts as known if any release has it.
+        let unknown =
+            fixtures::missing_paths(&Value::Array(vec![written]), &Value::Array(all_releases));
         assert_eq!(unknown, Vec::<String>::new());
     }
 }
@@ -164,8 +167,9 @@ fn released_maps_keep_their_layout_and_counters() {
         for pin in entries(&attachment.interface_dir) {
             let Some(layout) = layout(&pin) else { continue };
             // Remove the matching line, so that only changed or missing maps remain in `released`.
-            let was_released = released.extract_if(.., |line| *line == layout).count() > 0;
-            if !was_released {
+            if released.contains(&layout.as_str()) {
+                released.retain(|line| *line != layout);
+            } else {
                 fs::remove_file(pin).unwrap();
             }
         }

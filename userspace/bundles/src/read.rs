@@ -66,11 +66,7 @@ impl Input {
             let bundle = usage.bundle;
             if let Some(error) = usage.rejection {
                 on_part(bundle, Err(error));
-            } else if !bundle
-                .parts
-                .iter()
-                .all(|part_hash| usage.name_hashes.contains(part_hash))
-            {
+            } else if !usage.has_all_listed_parts() {
                 on_part(bundle, Err(Error::Incomplete));
             } else if usage.name_hashes.contains(&fingerprint(name)) {
                 unread.insert(join(&bundle.place, name), bundle);
@@ -132,6 +128,14 @@ impl<'a> BundleUsage<'a> {
         }
     }
 
+    /// Whether every file that the manifest lists has been seen.
+    fn has_all_listed_parts(&self) -> bool {
+        self.bundle
+            .parts
+            .iter()
+            .all(|part_hash| self.name_hashes.contains(part_hash))
+    }
+
     /// Adds an entry to the totals, unless the bundle has already been rejected. Sets `rejection`
     /// if a limit is exceeded, a file name is duplicated, or the entry is not a file or directory.
     fn count_entry(&mut self, entry_path: &str, kind: EntryKind) {
@@ -140,8 +144,11 @@ impl<'a> BundleUsage<'a> {
         }
         let name = relative_to(entry_path, &self.bundle.place).unwrap_or(entry_path);
         self.entries += 1;
+        if self.entries > MAX_ENTRIES {
+            self.rejection = Some(Error::ManyEntries);
+            return;
+        }
         self.rejection = match kind {
-            _ if self.entries > MAX_ENTRIES => Some(Error::ManyEntries),
             EntryKind::Directory => None,
             EntryKind::LongPath => Some(Error::LongPath),
             EntryKind::ExternalLink | EntryKind::BrokenLink | EntryKind::Other => {
@@ -178,10 +185,12 @@ impl Visitor for BundleReader<'_> {
             return VisitAction::Skip;
         }
         self.usage.count_entry(entry_path, kind);
-        match kind {
-            _ if self.is_done() => VisitAction::Skip,
-            EntryKind::Directory => VisitAction::Enter,
-            _ => VisitAction::Read,
+        if self.is_done() {
+            VisitAction::Skip
+        } else if kind == EntryKind::Directory {
+            VisitAction::Enter
+        } else {
+            VisitAction::Read
         }
     }
 
@@ -210,9 +219,9 @@ impl Visitor for BundleReader<'_> {
     }
 }
 
-/// A visitor that checks several bundles against the limits without reading any files. Keyed by
-/// bundle path.
+/// A visitor that checks several bundles against the limits without reading any files.
 struct LimitCheck<'a> {
+    /// Keyed by bundle path.
     usages: BTreeMap<String, BundleUsage<'a>>,
 }
 
@@ -226,10 +235,11 @@ impl<'a> LimitCheck<'a> {
 
 impl Visitor for LimitCheck<'_> {
     fn visit(&mut self, entry_path: &str, kind: EntryKind) -> VisitAction {
-        let is_in_valid_bundle = self.enclosing_usage(entry_path).is_some_and(|usage| {
+        let mut is_in_valid_bundle = false;
+        if let Some(usage) = self.enclosing_usage(entry_path) {
             usage.count_entry(entry_path, kind);
-            usage.rejection.is_none()
-        });
+            is_in_valid_bundle = usage.rejection.is_none();
+        }
         if (is_in_valid_bundle && kind == EntryKind::Directory)
             || has_key_at_or_below(entry_path, &self.usages)
         {

@@ -24,6 +24,8 @@ pub(super) struct PinDirectory {
     /// The current name of the interface that the pinned link is attached to, if it is in our
     /// network namespace.
     pub(super) attached_to: Option<String>,
+    /// Whether the attachment could not be confirmed. Never set for a temporary directory.
+    is_unconfirmed: bool,
 }
 
 impl PinDirectory {
@@ -50,8 +52,6 @@ pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<Pi
     parsed_names.sort();
 
     let mut directories = Vec::new();
-    // Whether each entry of `directories` is unconfirmed.
-    let mut unconfirmed = Vec::new();
     let mut linked_indexes = BTreeSet::new();
     for (is_temporary, name) in parsed_names {
         let pins = if is_temporary {
@@ -66,20 +66,20 @@ pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<Pi
             attached_to = Some(interface.name);
             is_unconfirmed = !is_temporary && !interface.is_confirmed;
         }
-        unconfirmed.push(is_unconfirmed);
         directories.push(PinDirectory {
             pins,
             name,
             is_temporary,
             attached_to,
+            is_unconfirmed,
         });
     }
 
-    for (directory, is_unconfirmed) in directories.iter_mut().zip(unconfirmed) {
+    for directory in &mut directories {
         // If the attachment is unconfirmed, assume that the pins belong to the interface matching
         // the directory name, provided it exists. The exception is when a pinned link is attached
         // to that interface, which means the name was reassigned.
-        if is_unconfirmed
+        if directory.is_unconfirmed
             && if_nametoindex(&*directory.name).is_ok_and(|index| !linked_indexes.contains(&index))
         {
             directory.attached_to = None;
@@ -102,17 +102,17 @@ fn linked_interface(pins: &Pins) -> Option<LinkedInterface> {
     let link = links::open_ingress(pins)?;
     let index = link.interface_index?;
     let name = links::interface_name(index)?;
-    // `None` means that we lack the permission to check.
-    let is_running = link.runs_on(index);
-    if is_running != Some(false) {
-        Some(LinkedInterface {
-            index,
-            name,
-            is_confirmed: is_running.is_some(),
-        })
-    } else {
-        None
-    }
+    let is_confirmed = match link.runs_on(index) {
+        Some(true) => true,
+        Some(false) => return None,
+        // We lack the permission to check.
+        None => false,
+    };
+    Some(LinkedInterface {
+        index,
+        name,
+        is_confirmed,
+    })
 }
 
 /// Finds the pins owned by `interface`, regardless of directory name, in the ABI versions selected

@@ -121,23 +121,27 @@ impl Pins {
     /// and the first error is returned.
     pub(crate) fn remove_all(&self) -> Result<bool, DatapathError> {
         let directory = &self.directory;
-        let names =
-            list_entry_names(directory).map_err(cannot(format!("list {}", directory.display())));
-        let (names, mut result) = match names {
-            Ok(names) => (names, Ok(false)),
-            Err(error) => (Vec::new(), Err(error)),
-        };
+        let mut errors = Vec::new();
+        let names = list_entry_names(directory).unwrap_or_else(|error| {
+            errors.push(cannot(format!("list {}", directory.display()))(error));
+            Vec::new()
+        });
         let listed_pins = names.iter().map(|name| directory.join(name));
         let links = TC_HOOKS
             .into_iter()
             .map(|attach_type| self.link(attach_type));
+        let mut removed_any = false;
         for pin in links.chain([self.temporary_link()]).chain(listed_pins) {
-            let removed = remove(&pin).map_err(cannot(format!("remove the pin {}", pin.display())));
-            // Keep the first error, or else record whether any pin existed.
-            result = result.and_then(|removed_any| Ok(removed_any | removed?));
+            match remove(&pin).map_err(cannot(format!("remove the pin {}", pin.display()))) {
+                Ok(existed) => removed_any |= existed,
+                Err(error) => errors.push(error),
+            }
         }
         self.remove_empty_directories();
-        result
+        match errors.into_iter().next() {
+            Some(first_error) => Err(first_error),
+            None => Ok(removed_any),
+        }
     }
 
     /// Removes the pin directory and its two parents if they are empty.

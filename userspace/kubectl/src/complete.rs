@@ -32,25 +32,26 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn run(words: &[String]) {
     let mut root = Args::command();
     root.build();
-    let (word, preceding_words) = words
-        .split_last()
-        .map_or(("", words), |(word, preceding_words)| {
-            (&**word, preceding_words)
-        });
+    let (word, preceding_words) = match words.split_last() {
+        Some((last, preceding)) => (last.as_str(), preceding),
+        None => ("", words),
+    };
     let line = CommandLine::scan(&root, preceding_words);
 
     // Work out which argument the word is a value for, if any, and how much of it has been typed.
-    let pending_argument = match (line.pending_flag, line.parse_flag(word)) {
+    let pending_argument = if let Some(flag) = line.pending_flag {
         // `--flag val`
-        (Some(flag), _) => Some((flag, word)),
+        Some((flag, word))
+    } else if let Some((flag, Some(value))) = line.parse_flag(word) {
         // `--flag=val`
-        (None, Some((flag, Some(value)))) => Some((flag, value)),
-        _ if word.starts_with('-') => None,
-        _ => line
-            .command
+        Some((flag, value))
+    } else if word.starts_with('-') {
+        None
+    } else {
+        line.command
             .get_positionals()
             .nth(line.positional_count)
-            .map(|argument| (argument, word)),
+            .map(|argument| (argument, word))
     };
     let (candidates, partial_word) = match pending_argument {
         Some((argument, partial_word)) => {
@@ -59,9 +60,11 @@ pub(crate) async fn run(words: &[String]) {
                 value_candidates(argument, partial_word, &line.globals),
             )
             .await;
+            // Offer nothing if the lookup timed out or failed.
             (values.ok().flatten().unwrap_or_default(), partial_word)
         }
-        None => (name_candidates(line.command, word.starts_with('-')), word),
+        None if word.starts_with('-') => (flag_candidates(line.command), word),
+        None => (subcommand_candidates(line.command), word),
     };
 
     let value_names = pending_argument.and_then(|(argument, _)| argument.get_value_names());
@@ -80,22 +83,24 @@ pub(crate) async fn run(words: &[String]) {
     let _ = io::stdout().write_all(lines.join("\n").as_bytes());
 }
 
-/// Returns flag or subcommand candidates, each followed by a tab and its help text.
-fn name_candidates(command: &Command, wants_flags: bool) -> Vec<String> {
-    if wants_flags {
-        return command
-            .get_arguments()
-            .filter(|flag| !flag.is_hide_set())
-            .filter_map(|flag| {
-                let help = flag.get_help().map(ToString::to_string);
-                Some(format!(
-                    "--{}\t{}",
-                    flag.get_long()?,
-                    help.unwrap_or_default()
-                ))
-            })
-            .collect();
-    }
+/// Returns the visible flags, each followed by a tab and its help text.
+fn flag_candidates(command: &Command) -> Vec<String> {
+    command
+        .get_arguments()
+        .filter(|flag| !flag.is_hide_set())
+        .filter_map(|flag| {
+            let help = flag.get_help().map(ToString::to_string);
+            Some(format!(
+                "--{}\t{}",
+                flag.get_long()?,
+                help.unwrap_or_default()
+            ))
+        })
+        .collect()
+}
+
+/// Returns the subcommands, each followed by a tab and its help text.
+fn subcommand_candidates(command: &Command) -> Vec<String> {
     command
         .get_subcommands()
         .map(|subcommand| {

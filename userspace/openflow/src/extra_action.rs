@@ -5,6 +5,9 @@ use std::fmt;
 
 use crate::{Action, Cookie};
 
+/// The bit of `vlan_vid` that is set if the frame has a tag.
+const TAG_PRESENT: u16 = 0x1000;
+
 /// An action kept out of [`Action`] because adding a variant would be a breaking change.
 ///
 /// It is stored in [`Action::Other`] as a string in ovs-ofctl syntax. Use `into` and
@@ -35,7 +38,7 @@ impl ExtraAction {
     /// Returns the actions that add a VLAN tag to an untagged frame.
     #[must_use]
     pub fn tag(vlan: u16) -> [Action; 2] {
-        [Self::PushVlan, Self::SetVlanVid(0x1000 | vlan)].map(Action::from)
+        [Self::PushVlan, Self::SetVlanVid(TAG_PRESENT | vlan)].map(Action::from)
     }
 
     /// Extracts the extra action stored in `action`, if any.
@@ -49,7 +52,7 @@ impl ExtraAction {
 
     /// Parses the [`Display`](fmt::Display) format. Returns `None` for anything else.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let between = |start, end| text.strip_prefix::<&str>(start)?.strip_suffix::<&str>(end);
+        let between = |start: &str, end: &str| text.strip_prefix(start)?.strip_suffix(end);
         if let Some(vid) = between("set_field:", "->vlan_vid") {
             return vid.parse().ok().map(Self::SetVlanVid);
         }

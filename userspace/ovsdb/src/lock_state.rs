@@ -64,8 +64,11 @@ impl WantedLocks {
     pub(crate) fn set_state(&self, name: &str, state: LockState) {
         if let Some(wanted) = self.by_name.get(name) {
             // Wake the handles only if the state differs from the previous one.
-            let replace = |current: &mut LockState| std::mem::replace(current, state) != state;
-            wanted.state.send_if_modified(replace);
+            wanted.state.send_if_modified(|current| {
+                let has_changed = *current != state;
+                *current = state;
+                has_changed
+            });
         }
     }
 
@@ -76,10 +79,10 @@ impl WantedLocks {
     }
 }
 
-/// The OVSDB locks requested on a connection, whether granted or not. The value holds the request
-/// ID and send time while the reply is pending.
+/// The OVSDB locks requested on a connection, whether granted or not.
 #[derive(Debug, Default)]
 pub(crate) struct RequestedLocks {
+    /// Each lock's pending request, or `None` once the server has replied.
     by_name: BTreeMap<Arc<str>, Option<PendingRequest>>,
 }
 
@@ -179,10 +182,8 @@ mod tests {
         let first = wanted.add(&name);
         let second = wanted.add(&name);
         wanted.set_state("a", LockState::Held);
-        assert_eq!(
-            (*first.borrow(), *second.borrow()),
-            (LockState::Held, LockState::Held)
-        );
+        assert_eq!(*first.borrow(), LockState::Held);
+        assert_eq!(*second.borrow(), LockState::Held);
         wanted.remove("a");
         assert_eq!(wanted.names(), [name]);
         wanted.reset_states();

@@ -39,38 +39,45 @@ const LOCAL_OPTIONS: [&str; 5] = [
 
 impl Prerequisites {
     pub(crate) fn for_command(arguments: &[&str]) -> Self {
+        // Treat `--option=value` like `--option value`.
         let words: Vec<_> = arguments
             .iter()
             .flat_map(|word| word.splitn(2, '='))
             .collect();
-        let has = |options: &[&str]| words.iter().any(|word| options.contains(word));
-        let wants_help = has(&["--help", "-h"]);
+        let has_any = |options: &[&str]| words.iter().any(|word| options.contains(word));
+        let wants_help = has_any(&["--help", "-h"]);
 
         let (requires_root, debian) = match words.as_slice() {
             // Even `--help` needs Debian here, because the lab binary prints it.
             ["demo" | "twins", ..] => (!wants_help, Debian::Required),
             _ if wants_help => (false, Debian::NotNeeded),
             ["test", ..] => {
-                let is_required = has(&["--plain", "--all-tiers"]) || has_root_tier(&words);
-                (is_required, Debian::Required)
+                let requires_root = has_any(&["--plain", "--all-tiers"]) || has_root_tier(&words);
+                (requires_root, Debian::Required)
             }
             ["setup" | "vm", ..] => (false, Debian::Required),
-            ["package", ..] if has(&LOCAL_OPTIONS) => (has(&["--install"]), Debian::NotNeeded),
+            ["package", ..] if has_any(&LOCAL_OPTIONS) => {
+                (has_any(&["--install"]), Debian::NotNeeded)
+            }
             ["package", ..] => (false, Debian::Preferred),
             ["lab" | "cluster", "up" | "soak" | "test", ..] | ["fresh", ..] => {
                 (true, Debian::NotNeeded)
             }
             _ => (false, Debian::NotNeeded),
         };
-        let root = match words.as_slice() {
-            _ if requires_root => Root::Required,
-            ["test", ..] if !wants_help && !has(&["--tier"]) => Root::Preferred,
-            _ => Root::NotNeeded,
+        let is_test = words.first() == Some(&"test");
+        let root = if requires_root {
+            Root::Required
+        } else if is_test && !wants_help && !has_any(&["--tier"]) {
+            Root::Preferred
+        } else {
+            Root::NotNeeded
         };
         Self { root, debian }
     }
 }
 
+/// Whether a `--tier` option selects a tier that needs root.
 fn has_root_tier(words: &[&str]) -> bool {
     words
         .iter()

@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     env,
-    ffi::{OsStr, OsString},
+    ffi::OsString,
     fs,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
@@ -47,9 +47,9 @@ pub(super) fn build(
 ) -> anyhow::Result<Build> {
     let origin = &toolchain.compiler.origin;
     let step = progress::step(format!("building the eBPF objects with {origin}"));
-    let mut program = toolchain.compiler.cargo();
-    program.arg("build");
-    let mut cargo = cargo(workspace, toolchain, program)?;
+    let mut command = toolchain.compiler.cargo();
+    command.arg("build");
+    let mut cargo = cargo(workspace, toolchain, command)?;
     for binary in binaries {
         cargo.args(["--bin", binary]);
     }
@@ -92,9 +92,11 @@ pub(crate) fn cargo(
     linker_flag.push(&linker);
     flags.push(linker_flag);
     for (name, dir) in sources_by_name(workspace, toolchain)? {
-        let remap = OsStr::new("--remap-path-prefix=");
-        let parts = [remap, dir.as_os_str(), "=".as_ref(), &name];
-        flags.push(parts.into_iter().collect::<OsString>());
+        let mut remap_flag = OsString::from("--remap-path-prefix=");
+        remap_flag.push(&dir);
+        remap_flag.push("=");
+        remap_flag.push(&name);
+        flags.push(remap_flag);
         ensure_symlink(&dir, &link_dir.join(name))?;
     }
 
@@ -105,6 +107,7 @@ pub(crate) fn cargo(
         // A separate target directory, because the compiler differs from the workspace's.
         .env("CARGO_TARGET_DIR", target_dir(workspace))
         .env("BPF_LINKER", &toolchain.linker)
+        // Cargo splits this variable at the ASCII unit separator.
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f".as_ref()));
     Ok(cargo)
 }
@@ -126,13 +129,13 @@ fn sources_by_name(
         .collect())
 }
 
-fn ensure_symlink(to: &Path, name: &Path) -> anyhow::Result<()> {
-    if fs::read_link(name).is_ok_and(|old| old == to) {
+fn ensure_symlink(target: &Path, link: &Path) -> anyhow::Result<()> {
+    if fs::read_link(link).is_ok_and(|old| old == target) {
         return Ok(());
     }
     // Remove a stale link to another version of the crate or compiler.
-    let _ = fs::remove_file(name);
-    symlink(to, name).with_context(|| format!("cannot create {}", name.display()))
+    let _ = fs::remove_file(link);
+    symlink(target, link).with_context(|| format!("cannot create {}", link.display()))
 }
 
 /// Strips DWARF from an object. It is six times as large as the sections that the kernel and its

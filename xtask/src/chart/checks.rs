@@ -37,7 +37,10 @@ pub(super) fn works_as_subchart(helm: &Helm, chart: &Path, dir: &Path) -> anyhow
     let defaults = ("values.yaml", vec![Values::File(chart.join("values.yaml"))]);
     let profiles = profiles::all(chart).map(|profile| (profile.name, profile.values));
     for (name, values) in profiles.into_iter().chain([defaults]) {
-        let nested = values.iter().map(nested).collect::<Result<Vec<_>, _>>()?;
+        let nested = values
+            .iter()
+            .map(nest_for_umbrella)
+            .collect::<Result<Vec<_>, _>>()?;
         ensure!(
             helm.render(&umbrella, &nested)? == helm.render(chart, &values)?,
             "{name}: as a subchart, the chart renders different objects"
@@ -74,7 +77,7 @@ pub(super) fn works_as_subchart(helm: &Helm, chart: &Path, dir: &Path) -> anyhow
 }
 
 /// Converts standalone values to the nested form used in an umbrella chart.
-fn nested(values: &Values) -> anyhow::Result<Values> {
+fn nest_for_umbrella(values: &Values) -> anyhow::Result<Values> {
     let mut subchart_values = match values {
         Values::File(file) => serde_saphyr::from_str(&files::read(file)?)?,
         Values::Json(object) => object.as_object().cloned().unwrap_or_default(),
@@ -109,13 +112,12 @@ pub(super) fn rejects_invalid_values(helm: &Helm, chart: &Path) -> anyhow::Resul
         json!({ "neighsteer-node": { "settings": { "disable-udn-arp-ndp-flood": true } } });
     let cases = schema_violations
         .map(|values| (values, "schema"))
-        .into_iter();
-    for (values, reason) in
-        cases.chain([(missing_segmentation, "needs enable-network-segmentation")])
-    {
+        .into_iter()
+        .chain([(missing_segmentation, "needs enable-network-segmentation")]);
+    for (values, expected_error) in cases {
         match helm.render(chart, &[Values::Json(values.clone())]) {
             Ok(_) => bail!("the chart accepts {values}"),
-            Err(error) if error.to_string().contains(reason) => {}
+            Err(error) if error.to_string().contains(expected_error) => {}
             Err(error) => return Err(error),
         }
     }

@@ -145,9 +145,9 @@ impl Chart<'_> {
         ];
         self.expect_fields(&values, CONTAINER, &container)?;
 
-        let number = json!({ "image": { "tag": 20_261_227 } });
+        let numeric_tag = json!({ "image": { "tag": 20_261_227 } });
         self.expect_fields(
-            &number,
+            &numeric_tag,
             CONTAINER,
             &[("image", json!("neighsteer:20261227"))],
         )?;
@@ -185,15 +185,14 @@ impl Chart<'_> {
         let shared =
             json!({ "limits": { "memory": "1Gi" }, "requests": { "cpu": "1", "memory": "96Mi" } });
         for request in ["40Mi", "64Mi"] {
-            let own = json!({ "limits": { "memory": "512Mi" }, "requests": { "cpu": "10m", "memory": request } });
-            let kind = json!({ "resources": own });
-            let chosen = json!({ "resources": shared, "neighsteer-node": kind });
-            self.expect_fields(&chosen, CONTAINER, &[("resources", own)])?;
+            let node_resources = json!({ "limits": { "memory": "512Mi" }, "requests": { "cpu": "10m", "memory": request } });
+            let node_section = json!({ "resources": node_resources });
+            let chosen = json!({ "resources": shared, "neighsteer-node": node_section });
+            self.expect_fields(&chosen, CONTAINER, &[("resources", node_resources)])?;
 
             // When `--reuse-values` carries these quantities over from 0.3.0 or 0.4.0, they are
             // just the old defaults, so the shared values win.
-            let reused =
-                json!({ "resources": shared, "neighsteer-node": kind, "defaultsVersion": null });
+            let reused = json!({ "resources": shared, "neighsteer-node": node_section, "defaultsVersion": null });
             self.expect_fields(&reused, CONTAINER, &[("resources", shared.clone())])?;
         }
         Ok(())
@@ -201,7 +200,7 @@ impl Chart<'_> {
 
     /// A key whose value or entries are commented out is `null` in YAML.
     fn null_keys_fall_back_to_defaults(&self) -> anyhow::Result<()> {
-        let render = |mut values: Value| {
+        let render_with_optional_objects = |mut values: Value| {
             if let Some(values) = values.as_object_mut() {
                 values.insert("monitoring".into(), json!({ "enableServiceMonitor": true }));
                 values
@@ -211,20 +210,20 @@ impl Chart<'_> {
             self.helm.render(self.path, &[Values::Json(values)])
         };
         let shared = json!({ "settings": null, "metricsAddress": null, "metricsPort": null, "localPort": null });
-        let empty = json!({
+        let null_keys = json!({
             "global": { "neighsteer": shared },
             "neighsteer-node": { "settings": null, "updateStrategy": null, "maxUnavailable": null },
             "networkPolicy": { "enabled": true, "from": null },
             "securityContext": { "capabilities": { "add": null } },
         });
         ensure!(
-            render(empty)? == render(json!({}))?,
+            render_with_optional_objects(null_keys)? == render_with_optional_objects(json!({}))?,
             "a null key does not fall back to its default"
         );
         let render = |values: Value| self.helm.render(self.path, &[Values::Json(values)]);
-        let empty = json!({ "global": null, "monitoring": null, "networkPolicy": null });
+        let null_sections = json!({ "global": null, "monitoring": null, "networkPolicy": null });
         ensure!(
-            render(empty)? == render(json!({}))?,
+            render(null_sections)? == render(json!({}))?,
             "a null section does not fall back to its defaults"
         );
         Ok(())
@@ -243,11 +242,11 @@ impl Chart<'_> {
         )
     }
 
-    /// 0.3.0 requested only 40Mi, so existing users may have set a limit below the current default
+    /// Release 0.3.0 requested only 40Mi, so existing users may have set a limit below the current default
     /// request.
     fn default_request_is_clamped_to_limit(&self) -> anyhow::Result<()> {
-        let values = json!({ "resources": { "limits": { "memory": "48Mi" } } });
-        for values in [json!({ "neighsteer-node": values }), values] {
+        let low_limit = json!({ "resources": { "limits": { "memory": "48Mi" } } });
+        for values in [json!({ "neighsteer-node": low_limit }), low_limit] {
             self.expect_fields(
                 &values,
                 "/spec/template/spec/containers/0/resources",

@@ -29,19 +29,19 @@ pub(super) struct HostFile {
 /// # Errors
 /// If no package owns one of the files.
 pub(super) fn components(host_files: &[HostFile]) -> anyhow::Result<Vec<Value>> {
-    let release = files::read(Path::new("/etc/os-release"))?;
+    let os_release = files::read(Path::new("/etc/os-release"))?;
     let field = |name| {
-        let value = release.lines().find_map(|line| line.strip_prefix(name));
+        let value = os_release.lines().find_map(|line| line.strip_prefix(name));
         value.map(|value| value.trim_matches('"'))
     };
     let vendor = field("ID=").context("/etc/os-release has no ID")?;
     // Debian testing and sid don't set a version number.
     let release = field("VERSION_ID=").unwrap_or("sid");
 
-    let mut paths = BTreeMap::<_, Vec<_>>::new();
+    let mut locations_by_package = BTreeMap::<_, Vec<_>>::new();
     for file in host_files {
         let location = json!({ "location": Path::new("/").join(&file.to) });
-        paths
+        locations_by_package
             .entry(owning_package(&file.from)?)
             .or_default()
             .push(location);
@@ -49,7 +49,7 @@ pub(super) fn components(host_files: &[HostFile]) -> anyhow::Result<Vec<Value>> 
 
     let mut components =
         vec![json!({ "type": "operating-system", "name": vendor, "version": release })];
-    for (package, occurrences) in paths {
+    for (package, occurrences) in locations_by_package {
         let format = "--showformat=${Package} ${Version} ${Architecture} ${source:Package}";
         let output = exec::capture(Command::new("dpkg-query").args(["--show", format, &package]))?;
         let words: Vec<_> = output.split(' ').collect();
@@ -127,8 +127,8 @@ mod tests {
 
     #[test]
     fn libc_component_has_package_version_and_purl() {
-        let libc = format!("/lib/{}-linux-gnu/libc.so.6", std::env::consts::ARCH);
-        let components = components(&host_files(libc.into())).unwrap();
+        let libc_path = format!("/lib/{}-linux-gnu/libc.so.6", std::env::consts::ARCH);
+        let components = components(&host_files(libc_path.into())).unwrap();
         let [system, libc] = &components[..] else {
             panic!("{components:?}");
         };
@@ -143,10 +143,8 @@ mod tests {
             purl.starts_with(&format!("pkg:deb/{vendor}/libc6@{running}")),
             "{purl}"
         );
-        assert!(
-            purl.ends_with("&upstream=glibc") && !purl.contains('+'),
-            "{purl}"
-        );
+        assert!(purl.ends_with("&upstream=glibc"), "{purl}");
+        assert!(!purl.contains('+'), "{purl}");
         assert_eq!(
             libc["evidence"]["occurrences"],
             json!([{ "location": "/usr/lib/libc.so.6" }])
@@ -155,8 +153,8 @@ mod tests {
 
     #[test]
     fn libc_notices_include_copyright_and_lgpl() {
-        let libc = format!("/lib/{}-linux-gnu/libc.so.6", std::env::consts::ARCH);
-        let notices = licences(&host_files(libc.into())).unwrap();
+        let libc_path = format!("/lib/{}-linux-gnu/libc.so.6", std::env::consts::ARCH);
+        let notices = licences(&host_files(libc_path.into())).unwrap();
         assert!(notices.contains("The Debian package libc6\n"));
         assert!(notices.contains("GNU LESSER GENERAL PUBLIC LICENSE"));
     }

@@ -40,10 +40,10 @@ pub(super) fn write(
     let libraries = add_libraries(agent, &root)?;
     contents::write_documents(workspace, &root, crates)?;
 
-    let notices = root.join(DOCS).join(notices::NAME);
+    let notices_path = root.join(DOCS).join(notices::NAME);
     files::write(
-        &notices,
-        files::read(&notices)? + &host_files::licences(&libraries)?,
+        &notices_path,
+        files::read(&notices_path)? + &host_files::licences(&libraries)?,
     )?;
 
     let mut components: Vec<_> = crates.iter().map(sbom::component).collect();
@@ -116,16 +116,16 @@ pub(crate) fn write_archive(
     let manifest = json!({
         "schemaVersion": 2, "mediaType": MANIFEST_MEDIA_TYPE, "config": config, "layers": [layer],
     });
-    let mut manifest = write_blob(&blobs, MANIFEST_MEDIA_TYPE, manifest.to_string().as_bytes())?;
+    let mut descriptor = write_blob(&blobs, MANIFEST_MEDIA_TYPE, manifest.to_string().as_bytes())?;
     let annotations = json!({
         "org.opencontainers.image.ref.name": name,
         "io.containerd.image.name": format!("docker.io/library/{name}"),
     });
-    if let Some(manifest) = manifest.as_object_mut() {
-        manifest.insert("annotations".to_owned(), annotations);
+    if let Some(fields) = descriptor.as_object_mut() {
+        fields.insert("annotations".to_owned(), annotations);
     }
 
-    let index = json!({ "schemaVersion": 2, "manifests": [manifest] });
+    let index = json!({ "schemaVersion": 2, "manifests": [descriptor] });
     files::write(&layout.join("index.json"), index.to_string())?;
     let version = r#"{"imageLayoutVersion":"1.0.0"}"#;
     files::write(&layout.join("oci-layout"), version)?;
@@ -134,7 +134,7 @@ pub(crate) fn write_archive(
 
 /// Adds the files the agent needs for startup and name resolution.
 fn add_libraries(agent: &Agent, root: &Path) -> anyhow::Result<Vec<HostFile>> {
-    let libraries = libraries(agent)?;
+    let libraries = host_libraries(agent)?;
     for library in &libraries {
         files::copy_stripped(
             &agent.strip_program(),
@@ -147,14 +147,16 @@ fn add_libraries(agent: &Agent, root: &Path) -> anyhow::Result<Vec<HostFile>> {
 }
 
 /// Returns the libraries that the image takes from the build host.
-fn libraries(agent: &Agent) -> anyhow::Result<Vec<HostFile>> {
+fn host_libraries(agent: &Agent) -> anyhow::Result<Vec<HostFile>> {
+    // The loader's path is hard-coded in the binary.
+    let loader_dir = if agent.architecture == "amd64" {
+        "lib64"
+    } else {
+        "lib"
+    };
     let libraries = needed_libraries(&agent.binary)?.into_iter().map(|name| {
-        // The loader's path is hard-coded in the binary.
-        let dir = match (name.starts_with("ld-linux"), agent.architecture) {
-            (true, "amd64") => "lib64",
-            (true, _) => "lib",
-            (false, _) => "usr/lib",
-        };
+        let is_loader = name.starts_with("ld-linux");
+        let dir = if is_loader { loader_dir } else { "usr/lib" };
         HostFile {
             from: agent.library_dir().join(&name),
             to: Path::new(dir).join(name),
@@ -180,8 +182,8 @@ fn check_sbom(root: &Path) -> anyhow::Result<()> {
 
 /// Returns the shared libraries and dynamic loader that a binary requires.
 fn needed_libraries(binary: &Path) -> anyhow::Result<Vec<String>> {
-    let read = exec::capture(Command::new("readelf").args(["-d", "-l"]).arg(binary))?;
-    let mut names: Vec<String> = read
+    let headers = exec::capture(Command::new("readelf").args(["-d", "-l"]).arg(binary))?;
+    let mut names: Vec<String> = headers
         .lines()
         .filter_map(|line| {
             let (_, rest) = line
@@ -234,12 +236,14 @@ fn pack(dir: &Path, to: &Path) -> anyhow::Result<()> {
 }
 
 /// Stores content under its digest, and returns its OCI descriptor.
-fn write_blob(blobs: &Path, kind: &str, content: &[u8]) -> anyhow::Result<Value> {
+fn write_blob(blobs: &Path, media_type: &str, content: &[u8]) -> anyhow::Result<Value> {
     let file = blobs.join("next");
     files::write(&file, content)?;
     let digest = files::sha256(&file)?;
     files::rename(&file, &blobs.join(&digest))?;
-    Ok(json!({ "mediaType": kind, "digest": format!("sha256:{digest}"), "size": content.len() }))
+    Ok(
+        json!({ "mediaType": media_type, "digest": format!("sha256:{digest}"), "size": content.len() }),
+    )
 }
 
 /// Returns the archive path for the blob that `descriptor` refers to.
@@ -276,6 +280,7 @@ mod tests {
             read(image["Config"].as_str().unwrap())["architecture"],
             "arm64"
         );
+        // Listing the layer fails if the archive lacks it.
         run_tar("-tf", image["Layers"][0].as_str().unwrap());
     }
 

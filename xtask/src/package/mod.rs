@@ -75,10 +75,11 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         return Ok(ExitCode::SUCCESS);
     }
 
+    let with_lab = args.install.is_some();
     let host_agent = match &prebuilt {
         // A native build is only needed to generate man pages, which the image doesn't include.
         Some(agent) if args.image => agent.binary.clone(),
-        _ => build(workspace, &args.profile, args.install.is_some())?,
+        _ => build(workspace, &args.profile, with_lab)?,
     };
     let agent = match prebuilt {
         Some(agent) => agent,
@@ -102,12 +103,14 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 /// Returns the selected formats that the host can build. Unsupported formats produce a warning, or
 /// an error if an option requires them.
 fn possible_formats(args: &Args) -> anyhow::Result<Vec<Format>> {
-    let is_selected = |format: &Format| !args.plugin && (!args.image || *format == Format::Image);
+    let only_plugin = args.plugin;
+    let only_image = args.image;
+    let is_selected = |format: &Format| !only_plugin && (!only_image || *format == Format::Image);
     let mut possible = Vec::new();
     for format in Format::ALL.into_iter().filter(is_selected) {
         match format.check_host_support() {
             Ok(()) => possible.push(format),
-            Err(error) if args.image || args.install.is_some() => return Err(error),
+            Err(error) if only_image || args.install.is_some() => return Err(error),
             Err(error) => eprintln!("warning: {error}"),
         }
     }
@@ -192,18 +195,18 @@ pub(crate) fn build(
 ) -> anyhow::Result<PathBuf> {
     let mut cargo = workspace.cargo();
     cargo.args(["build", "--locked", "--profile", profile]);
-    cargo.args(match profile {
+    if profile == "dev" {
         // Match the test build. A different feature set would compile every crate twice.
-        "dev" => &["--workspace", "--all-targets"][..],
-        _ if with_lab => &[
-            "--package=neighsteer",
-            "--package=neighsteer-tests",
-            "--bin=neighsteer",
-            "--bin=neighsteer-lab",
-        ],
-        _ => &["--package=neighsteer"],
-    });
-    if profile != "dev" {
+        cargo.args(["--workspace", "--all-targets"]);
+    } else {
+        cargo.arg("--package=neighsteer");
+        if with_lab {
+            cargo.args([
+                "--package=neighsteer-tests",
+                "--bin=neighsteer",
+                "--bin=neighsteer-lab",
+            ]);
+        }
         crates::remap_source_paths(workspace, &mut cargo)?;
     }
     exec::run_step("building the agent", &mut cargo)?;

@@ -42,7 +42,7 @@ const EXCLUDED_DIRS: [&str; 6] = [
     "net/mac80211",
 ];
 
-/// The first release with TCX.
+/// The first Linux release with TCX, which attaches eBPF programs without a clsact qdisc.
 const FIRST_TCX_VERSION: (u32, u32) = (6, 6);
 
 /// The kernels to test on, in execution order.
@@ -161,8 +161,10 @@ fn fetch_and_unpack(
 /// Moves the image, and decompresses it if it uses xz. In a VM, decompression would take half of
 /// the boot time.
 fn install_image(from: &Path, to: &Path) -> anyhow::Result<()> {
+    const XZ_MAGIC: &[u8] = b"\xfd7zXZ";
     let image = files::read_bytes(from)?;
-    let Some(payload) = payload(&image).filter(|payload| payload.starts_with(b"\xfd7zXZ")) else {
+    let Some(payload) = compressed_payload(&image).filter(|payload| payload.starts_with(XZ_MAGIC))
+    else {
         return files::rename(from, to);
     };
     let xz_path = to.with_extension("xz");
@@ -175,10 +177,12 @@ fn install_image(from: &Path, to: &Path) -> anyhow::Result<()> {
 
 /// Locates the compressed kernel in a bzImage using the Linux/x86 boot protocol fields
 /// `setup_sects` (0x1f1) and `payload_offset` (0x248). Returns everything from there on.
-fn payload(image: &[u8]) -> Option<&[u8]> {
-    let setup = (usize::from(*image.get(0x1f1)?) + 1) * 512;
+fn compressed_payload(image: &[u8]) -> Option<&[u8]> {
+    let setup_sectors = usize::from(*image.get(0x1f1)?);
+    // The boot sector precedes the setup sectors.
+    let setup_bytes = (setup_sectors + 1) * 512;
     let offset = u32::from_le_bytes(*image.get(0x248..)?.first_chunk()?);
-    image.get(setup + usize::try_from(offset).ok()?..)
+    image.get(setup_bytes + usize::try_from(offset).ok()?..)
 }
 
 /// Moves the required modules into `tree`, decompresses them and runs depmod.

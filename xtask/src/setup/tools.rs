@@ -45,18 +45,24 @@ pub(crate) fn cargo_semver_checks(workspace: &Workspace) -> anyhow::Result<PathB
 /// Locks and returns a tool's directory in the XDG cache, falling back to the target directory.
 /// Other checkouts block until the lock is dropped.
 pub(crate) fn lock_cache_dir(workspace: &Workspace, name: &str) -> anyhow::Result<(PathBuf, File)> {
-    let absolute =
-        |variable| Some(PathBuf::from(env::var_os(variable)?)).filter(|path| path.is_absolute());
-    let cache = absolute("XDG_CACHE_HOME").or_else(|| Some(absolute("HOME")?.join(".cache")));
+    let absolute_path_from = |variable| {
+        env::var_os(variable)
+            .map(PathBuf::from)
+            .filter(|path| path.is_absolute())
+    };
+    let cache = absolute_path_from("XDG_CACHE_HOME")
+        .or_else(|| absolute_path_from("HOME").map(|home| home.join(".cache")));
     let lock_in = |tools: PathBuf| {
         files::create_dir(&tools)?;
         let lock = files::lock(&tools.join(format!("{name}.lock")))?;
         anyhow::Ok((tools.join(name), lock))
     };
-    match cache.map(|cache| lock_in(cache.join("neighsteer"))) {
-        Some(Ok(found)) => Ok(found),
-        _ => lock_in(workspace.target.join("tools")),
+    if let Some(cache) = cache
+        && let Ok(locked) = lock_in(cache.join("neighsteer"))
+    {
+        return Ok(locked);
     }
+    lock_in(workspace.target.join("tools"))
 }
 
 /// The LLVM installation to build a tool against.
@@ -74,8 +80,8 @@ pub(super) fn install(
     version: &str,
     llvm: Option<Llvm<'_>>,
 ) -> anyhow::Result<PathBuf> {
-    let features = llvm.map_or_else(String::new, |llvm| format!("-{}", llvm.feature));
-    let (folder, _lock) = lock_cache_dir(workspace, &format!("{name}-{version}{features}"))?;
+    let llvm_suffix = llvm.map_or_else(String::new, |llvm| format!("-{}", llvm.feature));
+    let (folder, _lock) = lock_cache_dir(workspace, &format!("{name}-{version}{llvm_suffix}"))?;
     let program = folder.join("bin").join(name);
     // Check that it still runs, since an LLVM upgrade may have removed its shared library.
     if exec::capture(Command::new(&program).arg("--version")).is_ok() {

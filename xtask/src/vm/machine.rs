@@ -90,13 +90,16 @@ impl Job {
     /// Creates a job that runs `cargo xtask twins` with these arguments, without parallelism.
     pub(super) fn for_twins(arguments: &[String]) -> Self {
         let defaults = ["twins", "--ovn=newest", "--jobs=1"].map(str::to_owned);
-        let is_given = |flag: &str| {
+        let is_overridden = |default: &str| {
+            let option_name = default.split('=').next();
             arguments
                 .iter()
-                .any(|argument| argument.split('=').next() == flag.split('=').next())
+                .any(|argument| argument.split('=').next() == option_name)
         };
         // Drop each default that the caller overrides.
-        let defaults = defaults.into_iter().filter(|argument| !is_given(argument));
+        let defaults = defaults
+            .into_iter()
+            .filter(|argument| !is_overridden(argument));
         Self {
             name: "twins".to_owned(),
             program: lab::BINARY.to_owned(),
@@ -129,7 +132,7 @@ impl Machine {
     ) -> anyhow::Result<Self> {
         let name = format!("{kernel}-{}", job.name);
         let unpacked = kernels::ensure(workspace, kernel)?;
-        let path = |path: &Path| path.display().to_string();
+        let path_text = |path: &Path| path.display().to_string();
         let share = folder.join("share");
         // The package trees to copy into the VM: the network tools and, if needed, the newest OVN.
         let trees: &[&str] = if job.has_agent {
@@ -142,11 +145,11 @@ impl Machine {
         // Shell variables for the guest's scripts.
         let settings = [
             ("KERNEL", kernel.to_string()),
-            ("TREE", path(&unpacked.folder)),
+            ("TREE", path_text(&unpacked.folder)),
             ("TREES", trees.join(" ")),
-            ("SHARE", path(&share)),
-            ("TARGET", path(&workspace.target)),
-            ("TESTS", path(&workspace.root.join("tests"))),
+            ("SHARE", path_text(&share)),
+            ("TARGET", path_text(&workspace.target)),
+            ("TESTS", path_text(&workspace.root.join("tests"))),
             // `PATH` starts with the directories that `.cargo/run` has added.
             ("PROGRAMS", env::var("PATH").unwrap_or_default()),
             ("SEED", seed.to_string()),
@@ -306,7 +309,8 @@ mod tests {
         let results = read(&[FAILED, "[end] 101"]);
         assert!(!results.done);
         let counts = results.parser.counts;
-        assert_eq!((counts.passed, counts.failed), (1, 1));
+        assert_eq!(counts.passed, 1);
+        assert_eq!(counts.failed, 1);
         assert!(read(&[PASSED, "[end] 0", "[done]"]).done);
     }
 

@@ -1,5 +1,5 @@
 //! Chooses the lab sizes, round counts and timeouts for a benchmark run, based on `--quick` and
-//! `--networks`.
+//! `--networks`. Names such as `rest`, `rows` and `zone` are modules of [`crate::scenarios`].
 
 use std::time::Duration;
 
@@ -71,8 +71,8 @@ pub(crate) struct Plan {
     pub(crate) ovnkube: Release,
     /// UDN counts to benchmark. Each runs in a separate lab.
     pub(crate) networks: Vec<u16>,
-    /// UDN counts for `gateway`. Like the next two lists, this is a subset of `networks` because
-    /// each size takes minutes.
+    /// UDN counts for `gateway`. Like `load_udns` and `rows_udns`, this is a subset of `networks`
+    /// because each size takes minutes.
     gateway_udns: Vec<u16>,
     /// UDN counts for `churn` and for the under-load measurements in `pings`.
     load_udns: Vec<u16>,
@@ -140,7 +140,7 @@ impl Plan {
             run_timeout: Duration::from_hours(10),
         };
 
-        let run_timeout = full.run_timeout;
+        let full_run_timeout = full.run_timeout;
         let plan = if quick {
             Self {
                 networks: vec![5, 60, 150],
@@ -199,7 +199,7 @@ impl Plan {
                 .collect(),
             networks,
             step_timeout: Duration::from_mins(30),
-            run_timeout,
+            run_timeout: full_run_timeout,
             ..plan
         }
     }

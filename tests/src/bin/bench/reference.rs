@@ -142,7 +142,8 @@ struct Worker {
 }
 
 impl Worker {
-    /// Waits for the write in flight, and returns its IP and result. Never completes without one.
+    /// Waits for the write in flight, and returns its IP and result. Never completes if no
+    /// write is in flight.
     async fn finished(&mut self) -> (Arc<str>, TransactResult) {
         let Some((ip, response)) = &mut self.in_flight else {
             return pending().await;
@@ -179,13 +180,13 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
 }
 
 async fn run_mirror(args: Args) -> anyhow::Result<()> {
-    let monitor = MonitorRequest::new()
+    let tables = MonitorRequest::new()
         .table(TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS))
         .table(TableRequest::new(
             PORT_BINDING,
             ["logical_port", "datapath"],
         ));
-    let options = Options::new(vec![args.southbound], "OVN_Southbound", monitor);
+    let options = Options::new(vec![args.southbound], "OVN_Southbound", tables);
     let (client, mut monitor, driver) = Client::connect(options);
     tokio::spawn(driver.run());
     let mut mirror = Mirror {
@@ -370,26 +371,22 @@ fn write_operations(
     let timestamp = now();
     let mut operations = Vec::new();
     for (port, datapath) in ports {
-        let row_key = [
-            Clause::equal("logical_port", Arc::clone(port)),
-            Clause::equal("ip", Arc::clone(ip)),
-        ];
+        let same_port = Clause::equal("logical_port", Arc::clone(port));
+        let same_ip = Clause::equal("ip", Arc::clone(ip));
         if neighbour.last_written.is_some() && !neighbour.needs_rewrite {
             let update = Operation::update(MAC_BINDING)
                 .filter(Clause::new("timestamp", Function::Less, timestamp))
+                .filter(same_port)
+                .filter(same_ip)
                 .set("mac", Arc::clone(&neighbour.mac))
                 .set("timestamp", timestamp);
-            let update = row_key
-                .into_iter()
-                .fold(update, |update, clause| update.filter(clause));
             operations.push(update.into());
             continue;
         }
         if neighbour.needs_rewrite {
-            let delete = Operation::delete(MAC_BINDING);
-            let delete = row_key
-                .into_iter()
-                .fold(delete, |delete, clause| delete.filter(clause));
+            let delete = Operation::delete(MAC_BINDING)
+                .filter(same_port)
+                .filter(same_ip);
             operations.push(delete.into());
         }
         let insert = Operation::insert(MAC_BINDING)

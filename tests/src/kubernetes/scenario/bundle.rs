@@ -27,11 +27,11 @@ const RUN_ISOLATED: &str = r#"exec 3<"$(command -v neighsteer)" 4<"$0"
 const VOLATILE_FIELDS: [&str; 5] = ["age_ms", "changed_ms", "figures", "last_ms", "what"];
 
 pub(super) fn compare_offline_with_live(context: &StepContext) -> Result<()> {
-    let why = format!(
+    let why_command = format!(
         "why {}/{} {GATEWAY_IPV4} --passive",
         POD.namespace, POD.name
     );
-    let last = context.cluster.last_node()?;
+    let last_node = context.cluster.last_node()?;
     with_duplicate_address(context, "case", |announce| {
         // Retry, since a row may change between collecting the bundle and querying the live node.
         retry_until("the same answers from bundles and nodes", || {
@@ -51,21 +51,21 @@ pub(super) fn compare_offline_with_live(context: &StepContext) -> Result<()> {
                     compare(context, node, command, code)?;
                 }
             }
-            compare(context, last, &why, EXIT_OK)
+            compare(context, last_node, &why_command, EXIT_OK)
         })
     })
 }
 
 /// Runs `command` on the live node and on its bundle. Both must exit with `code` and print the
-/// same.
+/// same output.
 fn compare(context: &StepContext, node: &Node, command: &str, code: i32) -> Result<()> {
     let name = &node.name;
     let command = format!("{command} --output json");
-    let output = |result: CommandOutput| result.expect_exit(code)?.json().map(normalise);
-    let live = output(context.run_on_node(node, &command)?)?;
+    let comparable_json = |result: CommandOutput| result.expect_exit(code)?.json().map(normalise);
+    let live = comparable_json(context.run_on_node(node, &command)?)?;
     let line =
         format!("unshare --mount --net sh -ec '{RUN_ISOLATED}' ~/case/{name}.tar.gz {command}");
-    let recorded = output(context.cluster.user.run_unchecked(&line)?)?;
+    let recorded = comparable_json(context.cluster.user.run_unchecked(&line)?)?;
     ensure!(
         live == recorded,
         "`{command}` on {name}: {live}\nfrom its bundle: {recorded}"
@@ -79,11 +79,11 @@ fn normalise(output: Value) -> Value {
     match output {
         Value::Object(fields) => {
             let is_wire = fields.get("part").is_some_and(|part| part == "wire");
-            let differs =
+            let may_differ =
                 |name: &str| VOLATILE_FIELDS.contains(&name) || (is_wire && name == "advice");
             fields
                 .into_iter()
-                .filter(|(name, _)| !differs(name))
+                .filter(|(name, _)| !may_differ(name))
                 .map(|(name, value)| (name, normalise(value)))
                 .collect()
         }

@@ -26,29 +26,33 @@ const ROLES: &str = "--filename deploy/dpf/hosts-rbac.yaml";
 /// A veth standing in for the host representor. It can't be discovered through sysfs, so it is
 /// configured explicitly.
 const REPRESENTOR: &str = "pf0hpf";
-const DPF: &str = "kubectl --namespace dpf-operator-system";
+const DPF_KUBECTL: &str = "kubectl --namespace dpf-operator-system";
 
 pub(super) fn install(context: &StepContext) -> Result<()> {
     let node = context.cluster.first_node()?;
     let user = &context.cluster.user;
-    let (request, service) = SERVICE.split_once("\n---\n").context("no DPUService")?;
-    let request: Value = serde_saphyr::from_str(request)?;
+
+    // The first YAML document requests credentials. Create them as DPF would.
+    let (request_yaml, service_yaml) = SERVICE.split_once("\n---\n").context("no DPUService")?;
+    let request: Value = serde_saphyr::from_str(request_yaml)?;
     let account = &request["spec"]["serviceAccount"]["name"];
     let secret = &request["spec"]["secret"]["name"];
     user.run(&format!(
         "kubectl create namespace dpf-operator-system
-        {DPF} create serviceaccount {account}
+        {DPF_KUBECTL} create serviceaccount {account}
         kubectl apply {ROLES}
-        {KUBECTL} create secret generic {secret} --from-literal TOKEN_FILE=$({DPF} create token {account}) \
+        {KUBECTL} create secret generic {secret} --from-literal TOKEN_FILE=$({DPF_KUBECTL} create token {account}) \
             --from-file KUBERNETES_CA_DATA=\"$HOME/../authority.pem\" \
             --from-literal KUBERNETES_SERVICE_HOST={API_SERVER} --from-literal KUBERNETES_SERVICE_PORT=443"
     ))?;
 
     // Take the DPUService's Helm values, and restrict the agent to one node.
     let mut values =
-        serde_saphyr::from_str::<Value>(service)?["spec"]["helmChart"]["values"].take();
-    let term = json!({ "matchExpressions": [{ "key": "kubernetes.io/hostname", "operator": "In", "values": [node.name] }] });
-    values["serviceDaemonSet"] = json!({ "nodeSelector": { "nodeSelectorTerms": [term] } });
+        serde_saphyr::from_str::<Value>(service_yaml)?["spec"]["helmChart"]["values"].take();
+    let on_this_node = json!({ "matchExpressions": [
+        { "key": "kubernetes.io/hostname", "operator": "In", "values": [node.name] },
+    ] });
+    values["serviceDaemonSet"] = json!({ "nodeSelector": { "nodeSelectorTerms": [on_this_node] } });
     values["image"] = json!({});
     values["fullnameOverride"] = json!("neighsteer-renamed");
     values["neighsteer-node"] = json!({ "settings": { "host-representor": [REPRESENTOR] } });
@@ -59,13 +63,13 @@ pub(super) fn install(context: &StepContext) -> Result<()> {
     node.lab.vsctl(["add-port", BRIDGE, REPRESENTOR])?;
 
     // Make sure that no Node matches the chassis ID, forcing the agent to use the host's node name.
-    let host = &context.cluster.last_node()?.name;
+    let host_name = &context.cluster.last_node()?.name;
     user.run(&format!(
         "kubectl annotate node {} --overwrite k8s.ovn.org/node-chassis-id=other",
         node.name
     ))?;
-    let id = format!("external_ids:host-k8s-nodename={host}");
-    node.lab.vsctl(["set", "Open_vSwitch", ".", &id])?;
+    let external_id = format!("external_ids:host-k8s-nodename={host_name}");
+    node.lab.vsctl(["set", "Open_vSwitch", ".", &external_id])?;
 
     user.run(&format!("{} --values ~/dpf.json", docs::INSTALL))?;
     context.run_documented(docs::WAIT_FOR_ROLLOUT)?;
@@ -74,7 +78,7 @@ pub(super) fn install(context: &StepContext) -> Result<()> {
         let has_all_nodes =
             status["nodes"]["source"]["nodes"]["known"] == context.cluster.nodes.len();
         ensure!(
-            status["mode"] == "dpu" && status["node"] == **host && has_all_nodes,
+            status["mode"] == "dpu" && status["node"] == host_name.as_str() && has_all_nodes,
             "{status}"
         );
         Ok(())
@@ -86,7 +90,7 @@ pub(super) fn install(context: &StepContext) -> Result<()> {
         "{KUBECTL} rollout status daemonset neighsteer-renamed-dpu --timeout 6m"
     ))?;
     user.run(&format!(
-        "kubectl delete {ROLES}; {DPF} delete serviceaccount {account}; \
+        "kubectl delete {ROLES}; {DPF_KUBECTL} delete serviceaccount {account}; \
          {KUBECTL} delete secret {secret}"
     ))?;
     rollout::remove(context)

@@ -36,8 +36,10 @@ pub(super) fn why(context: &StepContext) -> Result<()> {
         POD.namespace, POD.name, last.name
     );
     let expected = [&pod_location, &GATEWAY_MAC.to_string(), &first.name];
-    let why = why_gateway(context)?.expect_exit(EXIT_OK)?;
-    why.expect_output(&expected.map(String::as_str)).map(drop)
+    let output = why_gateway(context)?.expect_exit(EXIT_OK)?;
+    output
+        .expect_output(&expected.map(String::as_str))
+        .map(drop)
 }
 
 /// Checks that a duplicate address is reported as a single incident that lists every node.
@@ -48,10 +50,12 @@ pub(super) fn duplicate_address(context: &StepContext) -> Result<()> {
         retry_until("one incident on all nodes", || {
             announce()?;
             let incident = only_incident(context)?;
-            let is_expected = incident["cause"] == "address-disputed"
-                && incident["subject"] == DUPLICATE_IP.to_string()
-                && incident["nodes"] == names;
-            ensure!(is_expected, "{incident}");
+            ensure!(incident["cause"] == "address-disputed", "{incident}");
+            ensure!(
+                incident["subject"] == DUPLICATE_IP.to_string(),
+                "{incident}"
+            );
+            ensure!(incident["nodes"] == names, "{incident}");
             let on_all_nodes = format!("on {0} of {0} nodes", nodes.len());
             context
                 .run_plugin("incidents")?
@@ -122,8 +126,9 @@ pub(super) fn cut_uplink(context: &StepContext) -> Result<()> {
         })?;
         let passes_elsewhere = format!("passes on {others} of {others} other");
         let advice = format!("look at {}", node.name);
-        let why = why_gateway(context)?.expect_exit(EXIT_FAULT)?;
-        why.expect_output(&["has no carrier", &passes_elsewhere, &advice])
+        let output = why_gateway(context)?.expect_exit(EXIT_FAULT)?;
+        output
+            .expect_output(&["has no carrier", &passes_elsewhere, &advice])
             .map(drop)
     })?;
     retry_until("the gateway to answer again", || check_first_pings(node))?;
@@ -139,10 +144,14 @@ pub(super) fn unreachable_node(context: &StepContext) -> Result<()> {
             .run_plugin("status --output json")?
             .expect_exit(EXIT_FAULT)?
             .json()?;
-        let unanswered = status["unanswered"].as_object().into_iter().flatten();
-        let is_expected = unanswered.map(|(name, _)| name).eq([&first.name])
-            && status["nodes"][&last.name].is_object();
-        ensure!(is_expected, "{status}");
+        let unanswered: Vec<_> = status["unanswered"]
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|(name, _)| name)
+            .collect();
+        ensure!(unanswered == [&first.name], "{status}");
+        ensure!(status["nodes"][&last.name].is_object(), "{status}");
         Ok(())
     })?;
     wait_until_healthy(context)

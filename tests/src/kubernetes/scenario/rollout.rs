@@ -10,6 +10,7 @@ use super::{
     scene::{KUBECTL, Mode, StepContext, check_first_pings},
 };
 use crate::{
+    exit_code::{EXIT_FAULT, EXIT_OK},
     kubernetes::{
         shape::{POD, TENANT},
         wait::retry_until,
@@ -33,11 +34,11 @@ pub(super) fn check(context: &StepContext) -> Result<()> {
         .cluster
         .nodes
         .iter()
-        .map(|node| &*node.name)
+        .map(|node| node.name.as_str())
         .collect();
     context
         .run_plugin("check")?
-        .expect_exit(0)?
+        .expect_exit(EXIT_OK)?
         .expect_output(&names)?;
     ensure_bridges_unchanged(context)
 }
@@ -61,7 +62,7 @@ pub(super) fn steer_one(context: &StepContext) -> Result<()> {
     }
     for command in ["audit", "bindings"] {
         retry_until(&format!("`{command}` to find nothing"), || {
-            context.run_on_node(first, command)?.expect_exit(0)
+            context.run_on_node(first, command)?.expect_exit(EXIT_OK)
         })?;
     }
     expect_steering_count(context, 1)
@@ -151,11 +152,11 @@ pub(super) fn install_alpha(context: &StepContext) -> Result<()> {
     context.expect_agents(Mode::Steer, ALPHA_IMAGE)?;
     context
         .run_plugin("check")?
-        .expect_exit(0)?
+        .expect_exit(EXIT_OK)?
         .expect_output(&["steered"])?;
     let gateway = context.run_plugin(&format!("neighbors {GATEWAY_IPV4}"))?;
     gateway
-        .expect_exit(0)?
+        .expect_exit(EXIT_OK)?
         .expect_output(&[&GATEWAY_MAC.to_string()])?;
     // Use `--passive` because the old chart doesn't grant NET_RAW, which probes require.
     let why = format!(
@@ -164,10 +165,10 @@ pub(super) fn install_alpha(context: &StepContext) -> Result<()> {
     );
     context
         .run_plugin(&why)?
-        .expect_exit(0)?
+        .expect_exit(EXIT_OK)?
         .expect_output(&[&TENANT.gateway_router()])?;
     let bundle = context.run_plugin("bundle ~/former-case")?;
-    bundle.expect_exit(0)?.expect_output(&["too old"])?;
+    bundle.expect_exit(EXIT_OK)?.expect_output(&["too old"])?;
     expect_steering_count(context, context.cluster.nodes.len())
 }
 
@@ -204,17 +205,23 @@ fn expect_steering_count(context: &StepContext, steering: usize) -> Result<()> {
                 .any(|line| line.starts_with(&node.name) && line.contains(mode));
             ensure!(has_line, "no line has {} as {mode}:\n{status}", node.name);
         }
-        // Exit code 1 reports a fault. Tolerate only the known false alarm of an older release.
-        if output.code == Some(1) {
-            let json = |command| {
+        // The only tolerated fault is the known false alarm of an older release.
+        if output.code == Some(EXIT_FAULT) {
+            let plugin_json = |command| {
                 context
                     .run_plugin(&format!("{command} --output json"))?
                     .json()
             };
-            return false_alarm::ensure_only_finding(&json("status")?, &json("incidents")?);
+            return false_alarm::ensure_only_finding(
+                &plugin_json("status")?,
+                &plugin_json("incidents")?,
+            );
         }
-        output.expect_exit(0)?;
-        context.run_plugin("incidents")?.expect_exit(0).map(drop)
+        output.expect_exit(EXIT_OK)?;
+        context
+            .run_plugin("incidents")?
+            .expect_exit(EXIT_OK)
+            .map(drop)
     })
 }
 

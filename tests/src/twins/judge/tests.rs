@@ -82,6 +82,11 @@ impl Twins {
         self.update_last_step([(); 2], open).reply_ms(replies)
     }
 
+    /// Adds `count` identical connections.
+    fn connections(self, count: usize, replies: [Option<u64>; 2]) -> Self {
+        (0..count).fold(self, |twins, _| twins.connection(replies))
+    }
+
     /// Points a network's row at the given hosts, or removes it.
     fn row(self, network: u8, hosts: [Option<Host>; 2]) -> Self {
         self.update_last_step(hosts, |observation, host| {
@@ -246,9 +251,9 @@ fn extra_requests_are_only_tolerated_with_ovn_timers() {
 
 #[test]
 fn pool_retry_is_only_excused_in_on_demand_mode() {
-    let pool = |size, last_reply| {
-        let twins = (1..size).fold(ping(), |twins, _| twins.connection([Some(5), Some(30)]));
-        twins
+    let pool = |size: usize, last_reply| {
+        ping()
+            .connections(size - 1, [Some(5), Some(30)])
             .connection([Some(5), last_reply])
             .source_row([H1, H1])
             .follower_row([H1, NO_ROW])
@@ -387,15 +392,13 @@ fn move_back_excuses_loss_only_if_unannounced() {
             .source_row([H1, H2])
             .follower_row([H1, H2]);
         // Make the first ping fail in both labs, so that the agent replaces the MAC of host 1.
-        let outage = stale_row("ping a4 1")
+        let failed_ping = stale_row("ping a4 1")
             .source_row([H1, H1])
-            .follower_row([H1, H1])
-            .with
-            .steps
-            .remove(0);
+            .follower_row([H1, H1]);
+        let outage = &failed_ping.with.steps[0];
         let first_ping = 2;
         twins.without.steps[first_ping] = outage.clone();
-        twins.with.steps[first_ping] = outage;
+        twins.with.steps[first_ping] = outage.clone();
         twins.verdict()
     };
     assert_eq!(verdict("wait 1"), excused_by(Limit::MovedBack));
@@ -452,6 +455,8 @@ fn source_loss_is_judged_against_control_run() {
         control.history(&twins.history).to_string(),
         "agent start; move a4 h2; ping a4 0"
     );
+
+    // The source's loss counts against the agent only if the control run gets a reply.
     let answered = twins.without.clone();
     let lost = twins.with.clone();
     control.add_to(&mut twins.without, &twins.history, &answered);
@@ -470,7 +475,7 @@ fn pool_may_retry_once_after_shared_lookup_is_removed() {
         ("wait 1", 1005, differs(Kind::Reach)),
     ] {
         let twins = Twins::parse(&format!("agent start; move a4 h1; {step}; ping a4 1 x5"));
-        let twins = (0..4).fold(twins, |twins, _| twins.connection([Some(5); 2]));
+        let twins = twins.connections(4, [Some(5), Some(5)]);
         let twins = twins.connection([Some(5), Some(reply)]).shared_lookup();
         assert_eq!(
             twins
@@ -583,12 +588,9 @@ fn missing_reply_from_node_is_reported() {
         ([false, false], NO_DIFFERENCE),
     ] {
         let twins = Twins::parse("agent start; send gateway4 h1 request-for-node");
-        assert_eq!(
-            twins
-                .update_last_step(replies, |observation, reply| observation.has_replied =
-                    reply)
-                .verdict(),
-            expected
-        );
+        let twins = twins.update_last_step(replies, |observation, has_replied| {
+            observation.has_replied = has_replied;
+        });
+        assert_eq!(twins.verdict(), expected);
     }
 }

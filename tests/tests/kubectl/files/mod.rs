@@ -127,13 +127,13 @@ fn sample_shows_healthy_stale_and_over_limit_nodes() {
     );
     let report = workdir.check_from(&format!("{SAMPLE} -o json")).json();
 
-    for (node, answer, errors) in [
+    for (name, needs_steering, errors) in [
         ("worker-1", "no", 0),
         ("worker-2", "yes", 1),
         ("worker-3", "yes", 0),
     ] {
-        let node = &report["nodes"][node];
-        assert_eq!(node["bridges"][0]["need"]["answer"], answer);
+        let node = &report["nodes"][name];
+        assert_eq!(node["bridges"][0]["need"]["answer"], needs_steering);
         assert_eq!(node["bridges"][0]["need"]["meter_rate"], 25);
         assert_eq!(node["errors"].as_array().unwrap().len(), errors);
     }
@@ -159,10 +159,8 @@ fn meter_rate_is_read_from_database() {
     workdir.write(&format!("{WORKER_2}_nbdb"), faster);
     let report = workdir.check_from(". -o json").json();
     let need = &report["nodes"]["worker-2"]["bridges"][0]["need"];
-    assert_eq!(
-        (&need["meter_rate"], &need["routers_within_meter"]),
-        (&json!(200), &json!(46))
-    );
+    assert_eq!(need["meter_rate"], json!(200));
+    assert_eq!(need["routers_within_meter"], json!(46));
 }
 
 #[test]
@@ -366,12 +364,12 @@ fn check_runs_in_linear_time_and_constant_memory() {
         }
         let mut command = workdir.command(binary(), &format!("check --from {nodes}"));
         let child = command.stdout(Stdio::piped()).spawn().unwrap();
-        let mut bytes = 0;
+        let mut peak_bytes = 0;
         // Memory statistics disappear when the process exits, but its CPU time is readable until it
         // is reaped.
         wait_until(Duration::from_secs(300), "the plugin to exit", || {
-            bytes = match memory_bytes(child.id(), "RssAnon") {
-                Ok(allocated) => bytes.max(allocated),
+            peak_bytes = match memory_bytes(child.id(), "RssAnon") {
+                Ok(allocated) => peak_bytes.max(allocated),
                 Err(_) => return Ok(()),
             };
             Err("still running")
@@ -382,8 +380,8 @@ fn check_runs_in_linear_time_and_constant_memory() {
         PluginOutput::from(child.wait_with_output().unwrap())
             .check(EXIT_FAULT, &[&summary])
             .unwrap();
-        println!("| {nodes} nodes | {cpu:?} | {} KiB |", bytes / 1024);
-        (cpu, bytes)
+        println!("| {nodes} nodes | {cpu:?} | {} KiB |", peak_bytes / 1024);
+        (cpu, peak_bytes)
     };
 
     let (few_cpu, few_bytes) = measure(4);

@@ -17,7 +17,9 @@ use crate::plugin::PluginOutput;
 #[test]
 fn meter_only_affects_egress_ips_in_local_gateway_mode() {
     let workdir = Workdir::new();
-    workdir.copy_databases(WORKER_2, "n", &[("02:aa:00:00:00:02", "02:42:ac:12:00:01")]);
+    let unify_gateway_mac = ("02:aa:00:00:00:02", "02:42:ac:12:00:01");
+    workdir.copy_databases(WORKER_2, "n", &[unify_gateway_mac]);
+    // A source route like this one marks the node as using local gateway mode.
     let route = json!({"ip_prefix": "10.244.0.0/24", "nexthop": "10.244.0.2", "policy": "src-ip"});
     let rows =
         json!({"Logical_Router_Static_Route": {"00000000-0000-0000-0000-000000000001": route}});
@@ -60,13 +62,11 @@ fn arp_meter_does_not_apply_to_ipv6_only_node() {
 #[test]
 fn gateway_mac_mismatch_only_warns_within_subnet() {
     let workdir = Workdir::new();
-    let changes = [
-        ("worker-1", "worker-4"),
-        ("02:aa:04:0e:00:01", "02:aa:00:00:00:02"),
-        ("172.18.0.3/16", "172.18.0.3/24"),
-    ];
+    let rename = ("worker-1", "worker-4");
+    let other_gateway_mac = ("02:aa:04:0e:00:01", "02:aa:00:00:00:02");
+    let other_subnet = ("172.18.0.3/16", "172.18.0.3/24");
     workdir.copy_databases(WORKER_1, "n/1", &[]);
-    workdir.copy_databases(WORKER_1, "n/4", &changes[..2]);
+    workdir.copy_databases(WORKER_1, "n/4", &[rename, other_gateway_mac]);
     workdir.check_from("n").expect(
         EXIT_OK,
         &[
@@ -74,7 +74,7 @@ fn gateway_mac_mismatch_only_warns_within_subnet() {
             "load sharing",
         ],
     );
-    workdir.copy_databases(WORKER_1, "n/4", &changes);
+    workdir.copy_databases(WORKER_1, "n/4", &[rename, other_gateway_mac, other_subnet]);
     assert_eq!(
         workdir.check_from("n -o json").json()["nodes"]["worker-4"]["warnings"],
         json!([])
@@ -86,11 +86,11 @@ fn explanations_are_grouped_despite_different_numbers() {
     let workdir = Workdir::new();
     for rate in 1..=30 {
         let node = format!("node-{rate}");
-        let rate = format!(r#""rate":{rate}"#);
+        let rate_field = format!(r#""rate":{rate}"#);
         workdir.copy_databases(
             WORKER_1,
             &format!("n/{node}"),
-            &[("worker-1", &node), (r#""rate":25"#, &rate)],
+            &[("worker-1", &node), (r#""rate":25"#, &rate_field)],
         );
     }
     let output = workdir

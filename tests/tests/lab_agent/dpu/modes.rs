@@ -18,13 +18,17 @@ const NEIGHBOUR: &str = "172.18.0.77";
 #[derive(Clone, Copy)]
 struct Case {
     mode: &'static str,
+    /// Whether the feature gates that enable steering are on.
     steering_gate: bool,
     /// Interfaces that should have an eBPF program attached. `UPLINK` is a placeholder for the
     /// uplink's name.
     interfaces: &'static [&'static str],
+    /// The number of steering flows.
     flows: usize,
+    /// The database sockets that the agent should connect to.
     databases: &'static [&'static str],
     mirrors: bool,
+    /// Whether the agent should write static MAC bindings for other nodes.
     static_rows: bool,
 }
 
@@ -132,9 +136,8 @@ fn dpu_mode_reads_host_node_name_from_open_vswitch() {
         let id = format!("external_ids:host-k8s-nodename={name}");
         rig.lab.vsctl(["set", "Open_vSwitch", ".", &id]).unwrap();
         rig.wait_until_status("the host's name", |status| {
-            let is_known = !status["nodes"]["warnings"]
-                .to_string()
-                .contains("no node has this chassis");
+            let warnings = status["nodes"]["warnings"].to_string();
+            let is_known = !warnings.contains("no node has this chassis");
             status["node"] == name && is_known == has_node_object
         });
     }

@@ -46,15 +46,15 @@ pub fn wait_until_steered(rig: &Rig, host: &str) -> Value {
 /// Waits until the agent skips the bridge, and returns the reason.
 pub fn wait_until_skipped(rig: &Rig) -> String {
     rig.wait_for_status("the bridge to be skipped", |status| {
-        let steered = bridge(status, "br-ex")?;
+        let steering = bridge(status, "br-ex")?;
         let skipped = status["skipped"].as_array()?;
-        let bridge = skipped.iter().find(|skip| skip["object"] == "br-ex")?;
+        let skip_entry = skipped.iter().find(|skip| skip["object"] == "br-ex")?;
 
-        let is_unsteered = status["groups"].as_array()?.is_empty() && steered["flows"] == 0;
+        let is_unsteered = status["groups"].as_array()?.is_empty() && steering["flows"] == 0;
         if !is_unsteered {
             return None;
         }
-        bridge["reason"].as_str().map(str::to_owned)
+        skip_entry["reason"].as_str().map(str::to_owned)
     })
 }
 

@@ -79,12 +79,12 @@ fn nodes_are_mirrored_when_row_limit_is_exceeded() {
 
     let mut agent = nodes.agent(&ZERO_ROW_LIMIT);
     let reason = nodes.rig.wait_for_status("no static bindings", |status| {
-        let nodes = &status["nodes"];
-        let rows = &nodes["static_rows"];
+        let node_status = &status["nodes"];
+        let rows = &node_status["static_rows"];
         // "asked" is the strategy without static bindings: routers resolve nodes on demand.
         let has_fallen_back =
-            nodes["strategy"] == "asked" && rows["synced"] == true && rows["ours"] == 0;
-        has_fallen_back.then(|| nodes["why"].to_string())
+            node_status["strategy"] == "asked" && rows["synced"] == true && rows["ours"] == 0;
+        has_fallen_back.then(|| node_status["why"].to_string())
     });
     assert!(reason.contains("exceed the limit of 0"), "{reason}");
     assert!(
@@ -197,18 +197,7 @@ fn learnt_node_is_not_reported_missing_on_followers() {
         nodes.rig.run(&["bindings", "--state-dir", &directory])
     };
 
-    for (flags, is_static) in [(&[][..], true), (&ZERO_ROW_LIMIT, false)] {
-        let _agent = nodes.agent(flags);
-        if is_static {
-            nodes.wait_for_static_rows();
-            nodes.rig.source_learns(&node_ip);
-        }
-        let neighbour = if is_static {
-            "172.18.7.7"
-        } else {
-            "172.18.7.8"
-        };
-        nodes.rig.source_learns(neighbour);
+    let wait_for_complete_bindings = |is_static: bool| {
         eventually("followers to have all bindings", || {
             let output = bindings();
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -219,7 +208,20 @@ fn learnt_node_is_not_reported_missing_on_followers() {
                 (code, _) => Err(format!("{code:?}: {text}")),
             }
         });
-    }
+    };
+
+    let agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    nodes.rig.source_learns(&node_ip);
+    nodes.rig.source_learns("172.18.7.7");
+    let is_static = true;
+    wait_for_complete_bindings(is_static);
+    drop(agent);
+
+    let _agent = nodes.agent(&ZERO_ROW_LIMIT);
+    nodes.rig.source_learns("172.18.7.8");
+    let is_static = false;
+    wait_for_complete_bindings(is_static);
 }
 
 #[test]

@@ -63,33 +63,32 @@ fn orphaned_rows_are_deleted_on_agent_restart() {
 #[test]
 fn orphaned_rows_are_deleted_without_state_file() {
     let (mut nodes, mut agent) = start_with_udns(OvnVersion::V25_03, 3);
-    // A restarted agent deletes the orphans in the first round, and `cleanup` in the second.
-    for by_cleanup in [false, true] {
-        agent.kill().unwrap();
+    let orphan_rows_of_udn = |nodes: &mut Nodes, id| {
         nodes.remove_state_file();
-        let id = if by_cleanup { 3 } else { 2 };
         nodes.rig.lab.remove_udn(id).unwrap();
         assert!(nodes.written_rows().len() > nodes.expected_rows().len());
-        if by_cleanup {
-            let output = nodes.rig.run(&["cleanup"]);
-            assert!(output.status.success(), "{output:?}");
-            assert!(
-                nodes.written_rows().is_empty(),
-                "{:?}",
-                nodes.written_rows()
-            );
-        } else {
-            agent = nodes.agent(&[]);
-            nodes.wait_for_static_rows();
-        }
-    }
+    };
+
+    // A restarted agent deletes the orphans.
+    agent.kill().unwrap();
+    orphan_rows_of_udn(&mut nodes, 2);
+    agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+
+    // So does `cleanup`.
+    agent.kill().unwrap();
+    orphan_rows_of_udn(&mut nodes, 3);
+    let output = nodes.rig.run(&["cleanup"]);
+    assert!(output.status.success(), "{output:?}");
+    let remaining = nodes.written_rows();
+    assert!(remaining.is_empty(), "{remaining:?}");
 }
 
 /// The state of the agent while a UDN is deleted and recreated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AgentState {
     Running,
-    Stopped,
+    Frozen,
     Killed,
 }
 
@@ -103,7 +102,7 @@ fn assert_northd_survives_recreation(agent_state: AgentState) {
         lab.signal_daemon(Daemon::Northd, Signal::SIGSTOP).unwrap();
         match agent_state {
             AgentState::Running => {}
-            AgentState::Stopped => agent.signal(Signal::SIGSTOP).unwrap(),
+            AgentState::Frozen => agent.signal(Signal::SIGSTOP).unwrap(),
             AgentState::Killed => agent.kill().unwrap(),
         }
         lab.recreate_udn(id).unwrap();
@@ -130,7 +129,7 @@ fn assert_northd_survives_recreation(agent_state: AgentState) {
         lab.signal_daemon(Daemon::Northd, Signal::SIGCONT).unwrap();
         match agent_state {
             AgentState::Running => {}
-            AgentState::Stopped => agent.signal(Signal::SIGCONT).unwrap(),
+            AgentState::Frozen => agent.signal(Signal::SIGCONT).unwrap(),
             AgentState::Killed => agent = nodes.agent(&[]),
         }
         nodes.rig.lab.sync().unwrap();
@@ -155,7 +154,7 @@ fn northd_survives_udn_recreation() {
 
 #[test]
 fn northd_recovers_from_udn_recreation_during_agent_hang() {
-    assert_northd_survives_recreation(AgentState::Stopped);
+    assert_northd_survives_recreation(AgentState::Frozen);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Traces randomly generated frames from every ingress port on every test bridge. Checks that the
 //! classifier agrees with the switch, and that each frame reaches the expected ports.
 
+use neighsteer::ids::OfPort;
 use neighsteer_common::{Bytes, Decision, Policy, classify};
 use neighsteer_tests::{
     frames::BRIDGE_MAC,
@@ -24,7 +25,8 @@ const FRAMES: usize = 250;
 /// Returns the `[outer, inner]` VLAN IDs, using 0 for a missing tag. The switch forwards based on
 /// the outer tag.
 fn vlan_ids(frame: &[u8]) -> [u16; 2] {
-    let tag_at = |at: usize| match frame.get(at..at + 4) {
+    // Tags follow the two MACs. Each has an 802.1Q or 802.1ad EtherType and ends in a 12-bit ID.
+    let tag_at = |offset: usize| match frame.get(offset..offset + 4) {
         Some([0x81, 0x00, high, low] | [0x88, 0xa8, high, low]) => {
             Some(u16::from_be_bytes([*high, *low]) & 0x0fff)
         }
@@ -40,21 +42,22 @@ fn vlan_ids(frame: &[u8]) -> [u16; 2] {
 fn expected_receivers(
     bridge: &Bridge,
     decision: Decision,
-    port: neighsteer::ids::OfPort,
+    port: OfPort,
     frame: &[u8],
 ) -> Option<Receivers> {
-    let [vlan, inner] = vlan_ids(frame);
+    let [outer_vlan, inner_vlan] = vlan_ids(frame);
     let gateway_vlan = bridge.group.gateway_vlan;
     let source = bridge.group.source.patch_port.clone();
     match decision {
         decision if decision.is_steered() => {
             let mut receivers = bridge.source_and_host();
+            let is_in_other_vlan = gateway_vlan.is_none() && outer_vlan != 0;
             let is_from_shared_mac = frame.get(6..12) == Some(&BRIDGE_MAC.0);
-            if gateway_vlan.is_none() && vlan != 0 && is_from_shared_mac {
+            if is_in_other_vlan && is_from_shared_mac {
                 // There is no static FDB entry in this VLAN, so the switch learns the shared MAC on
                 // the ingress port and the frame never reaches the host.
                 receivers.remove(&bridge.group.bridge);
-            } else if gateway_vlan.is_none() && vlan != 0 {
+            } else if is_in_other_vlan {
                 // `NORMAL` floods the frame in this VLAN, so the source gets a second copy.
                 receivers = bridge.all_except_followers(port);
                 receivers.insert(source, 2);
@@ -63,7 +66,7 @@ fn expected_receivers(
         }
         Decision::Flood => {
             let mut receivers = bridge.all_except_followers(port);
-            if gateway_vlan.is_some_and(|id| id != vlan || inner != 0) {
+            if gateway_vlan.is_some_and(|id| id != outer_vlan || inner_vlan != 0) {
                 // The host port is only a member of the gateway VLAN, and double-tagged frames are
                 // never flooded to it.
                 receivers.remove(&bridge.group.bridge);
@@ -74,6 +77,7 @@ fn expected_receivers(
     }
 }
 
+/// Generates a traceable frame, with a policy that matches `bridge`.
 fn next_case(
     runner: &mut TestRunner,
     strategy: &impl Strategy<Value = Case>,
@@ -103,13 +107,7 @@ struct Stats {
 
 impl Stats {
     /// Traces one frame, asserts that it is classified and delivered correctly, and counts it.
-    async fn check_and_count(
-        &mut self,
-        lab: &mut Lab,
-        bridge: &Bridge,
-        port: neighsteer::ids::OfPort,
-        case: &Case,
-    ) {
+    async fn check_and_count(&mut self, lab: &mut Lab, bridge: &Bridge, port: OfPort, case: &Case) {
         let frame = &case.frame;
         let tag = case.outer_tag;
         let bytes = Bytes {
@@ -144,16 +142,16 @@ impl Stats {
             let copies = bridge.copies_to_followers(&receivers);
             assert_eq!(copies, 0, "{}", context());
         }
-        if let Some(mut expected_receivers) = expected_receivers(bridge, userspace, port, &wire) {
+        if let Some(mut expected) = expected_receivers(bridge, userspace, port, &wire) {
             if !steered {
                 self.flooded += 1;
             }
             if trace.priority() == Some(NODE_ADDRESS_PRIORITY) {
-                // An NS for the node hits the manager's flow, which delivers two copies to the
+                // An NS for the node hits ovnkube-node's flow, which delivers two copies to the
                 // source.
-                expected_receivers.insert(bridge.group.source.patch_port.clone(), 2);
+                expected.insert(bridge.group.source.patch_port.clone(), 2);
             }
-            assert_eq!(receivers, expected_receivers, "{}", context());
+            assert_eq!(receivers, expected, "{}", context());
         }
     }
 }
@@ -175,6 +173,7 @@ async fn generated_frames_match_classifier_and_expected_receivers() {
         }
     }
     println!("{stats:?}");
+    // The test only means something if enough frames exercise each check.
     assert!(stats.steered > stats.traced / 20, "{stats:?}");
     assert!(stats.flooded > stats.traced / 20, "{stats:?}");
     assert!(stats.parser_mismatches < stats.traced / 10, "{stats:?}");

@@ -8,7 +8,10 @@ mod bridges;
 mod generated;
 mod manager;
 
-use std::time::{Duration, Instant};
+use std::{
+    net::Ipv6Addr,
+    time::{Duration, Instant},
+};
 
 use neighsteer::{ids::OfPort, openflow::Port};
 use neighsteer_tests::frames::{
@@ -42,13 +45,15 @@ fn wire_bytes(bridge: &Bridge, frame: &EthernetFrame) -> Vec<u8> {
     frame.to_bytes()
 }
 
-fn ndp_frame(
-    from: Mac,
-    source: std::net::Ipv6Addr,
-    to: std::net::Ipv6Addr,
+fn multicast_ndp(
+    sender_mac: Mac,
+    sender_ip: Ipv6Addr,
+    group: Ipv6Addr,
     message: &Ndp,
 ) -> EthernetFrame {
-    message.packet(source, to).frame(from, multicast_mac(to))
+    message
+        .packet(sender_ip, group)
+        .frame(sender_mac, multicast_mac(group))
 }
 
 /// Returns the broadcast and multicast frames that hosts send, each with a label.
@@ -60,12 +65,12 @@ fn flooded_frames() -> Vec<(&'static str, EthernetFrame)> {
         ("announcement", arp(Arp::announcement(HOST_MAC, HOST_IP))),
         ("probe", arp(Arp::probe(HOST_MAC, HOST_IP))),
         (
-            "who has the node",
+            "ARP for the node",
             arp(Arp::request(HOST_MAC, HOST_IP, NODE_IP)),
         ),
         (
             "unsolicited NA",
-            ndp_frame(
+            multicast_ndp(
                 HOST_MAC,
                 HOST_IP6,
                 ndp::ALL_NODES,
@@ -74,7 +79,7 @@ fn flooded_frames() -> Vec<(&'static str, EthernetFrame)> {
         ),
         (
             "RA",
-            ndp_frame(
+            multicast_ndp(
                 HOST_MAC,
                 HOST_IP6,
                 ndp::ALL_NODES,
@@ -83,7 +88,7 @@ fn flooded_frames() -> Vec<(&'static str, EthernetFrame)> {
         ),
         (
             "NS for another host",
-            ndp_frame(
+            multicast_ndp(
                 HOST_MAC,
                 HOST_IP6,
                 host_group,
@@ -92,7 +97,7 @@ fn flooded_frames() -> Vec<(&'static str, EthernetFrame)> {
         ),
         (
             "NS for the node",
-            ndp_frame(
+            multicast_ndp(
                 HOST_MAC,
                 HOST_IP6,
                 node_group,
@@ -154,17 +159,17 @@ async fn inbound_broadcast_and_multicast_skip_followers() {
                 let mut expected = bridge.all_except_followers(port);
                 let is_uplink = port == bridge.group.uplink.ofport;
                 let mut priority = match label {
-                    "announcement" | "probe" | "who has the node" if is_uplink => {
+                    "announcement" | "probe" | "ARP for the node" if is_uplink => {
                         UPLINK_BROADCAST_PRIORITY
                     }
-                    "announcement" | "probe" | "who has the node" | "unsolicited NA" => {
+                    "announcement" | "probe" | "ARP for the node" | "unsolicited NA" => {
                         SHADOW_PRIORITY
                     }
                     _ => DEFAULT_FLOW_PRIORITY,
                 };
                 if bridge.flows == Flows::Overlay && is_default_bridge && label == "NS for the node"
                 {
-                    // Our overlay does not shadow this manager flow, which delivers two copies to
+                    // Our overlay does not shadow ovnkube-node's flow, which delivers two copies to
                     // the source.
                     priority = NODE_ADDRESS_PRIORITY;
                     expected.insert(bridge.group.source.patch_port.clone(), 2);
@@ -183,7 +188,7 @@ async fn upstream_flows_copy_frames_to_every_follower() {
     };
     for bridge in lab.bridges.clone() {
         let port = bridge.group.uplink.ofport;
-        let count = bridge.group.followers.len();
+        let follower_count = bridge.group.followers.len();
         let frames = [
             Arp::reply(HOST_MAC, HOST_IP, BRIDGE_MAC, NODE_IP).frame(BRIDGE_MAC),
             Arp::announcement(HOST_MAC, HOST_IP).frame(BROADCAST),
@@ -191,7 +196,7 @@ async fn upstream_flows_copy_frames_to_every_follower() {
         for frame in frames {
             let (trace, receivers) = lab.trace(&bridge, port, &wire_bytes(&bridge, &frame)).await;
             assert!(
-                bridge.copies_to_followers(&receivers) >= count,
+                bridge.copies_to_followers(&receivers) >= follower_count,
                 "{}",
                 trace.raw
             );
@@ -256,7 +261,7 @@ async fn follower_broadcast_does_not_reach_other_followers() {
         let host_group = ndp::solicited_node(HOST_IP6);
         let requests = [
             Arp::request(BRIDGE_MAC, NODE_IP, HOST_IP).frame(BROADCAST),
-            ndp_frame(
+            multicast_ndp(
                 BRIDGE_MAC,
                 NODE_IP6,
                 host_group,
@@ -276,6 +281,8 @@ async fn follower_broadcast_does_not_reach_other_followers() {
                 );
                 let expected = bridge.all_except_followers(follower.ofport);
                 assert_eq!(receivers, expected, "{}", trace.raw);
+
+                // The same request is dropped unless it comes from the shared MAC.
                 let forged = EthernetFrame {
                     source: HOST_MAC,
                     ..frame.clone()
@@ -340,8 +347,9 @@ async fn steered_frame_sender_is_learned_on_ingress_port() {
                     let entries = lab.fdb(&bridge).await;
                     let learned = entries.iter().find(|entry| entry.mac == sender);
                     if let Some(entry) = learned {
-                        let location = (entry.port, entry.vlan, entry.is_static);
-                        assert_eq!(location, (Some(Port::Number(port)), vlan, false));
+                        assert_eq!(entry.port, Some(Port::Number(port)));
+                        assert_eq!(entry.vlan, vlan);
+                        assert!(!entry.is_static);
                         break;
                     }
                     assert!(
@@ -357,7 +365,8 @@ async fn steered_frame_sender_is_learned_on_ingress_port() {
             .iter()
             .find(|entry| entry.mac == BRIDGE_MAC)
             .unwrap();
-        let location = (shared.port, shared.vlan, shared.is_static);
-        assert_eq!(location, (Some(Port::Local), vlan, true));
+        assert_eq!(shared.port, Some(Port::Local));
+        assert_eq!(shared.vlan, vlan);
+        assert!(shared.is_static);
     }
 }

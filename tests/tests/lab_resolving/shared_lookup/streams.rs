@@ -33,7 +33,7 @@ const ROW_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, Copy)]
 enum Shutdown {
     Pause,
-    SteerFalse,
+    RestartAsObserver,
     Cleanup,
     Stop,
     Kill,
@@ -127,23 +127,30 @@ fn assert_lossless_shutdown(rig: &mut Rig, method: Shutdown) {
     let number = method as u8 + 1;
     let hosts = add_hosts_known_to_source(rig, number..=number);
     let lost = datagrams_lost_during(rig, &hosts, |rig| {
-        match method {
-            Shutdown::Pause => drop(stdout(&mut rig.query(&["pause"]))),
-            Shutdown::Kill => agent.kill().unwrap(),
-            _ => assert!(agent.terminate(TIMEOUT).unwrap().success()),
-        }
         let removal_timeout = match method {
-            Shutdown::Pause => Duration::ZERO,
+            Shutdown::Pause => {
+                stdout(&mut rig.query(&["pause"]));
+                Duration::ZERO
+            }
             Shutdown::Cleanup => {
+                assert!(agent.terminate(TIMEOUT).unwrap().success());
                 stdout(&mut rig.command(&["cleanup"]));
                 Duration::ZERO
             }
-            Shutdown::SteerFalse => {
+            Shutdown::RestartAsObserver => {
+                assert!(agent.terminate(TIMEOUT).unwrap().success());
                 agent = rig.agent(&[]);
                 // The observer must delete the flows before they expire.
                 TIMEOUT / 2
             }
-            Shutdown::Stop | Shutdown::Kill => 2 * TIMEOUT,
+            Shutdown::Stop => {
+                assert!(agent.terminate(TIMEOUT).unwrap().success());
+                2 * TIMEOUT
+            }
+            Shutdown::Kill => {
+                agent.kill().unwrap();
+                2 * TIMEOUT
+            }
         };
         wait_until(
             removal_timeout,
@@ -160,19 +167,20 @@ fn assert_lossless_shutdown(rig: &mut Rig, method: Shutdown) {
 
 #[test]
 fn stream_survives_controller_restart_and_agent_shutdown() {
-    use Shutdown::{Cleanup, Kill, Pause, SteerFalse, Stop};
+    use Shutdown::{Cleanup, Kill, Pause, RestartAsObserver, Stop};
     let newest = || Lab::builder().version(OvnVersion::newest());
     // Run the labs in parallel since they are mostly idle. Two of them have to wait for the flows
     // to expire.
     let labs: [(_, &[Shutdown]); 4] = [
         (Lab::builder(), &[Stop]),
         (newest(), &[Kill]),
-        (Lab::builder(), &[SteerFalse, Pause]),
+        (Lab::builder(), &[RestartAsObserver, Pause]),
         (newest(), &[Cleanup]),
     ];
     in_parallel(labs, |(builder, methods)| {
         let mut rig = start_node(builder, NodeSize { udns: 2, pods: 1 });
-        if !matches!(methods, [Stop | Kill]) {
+        let waits_for_expiry = matches!(methods, [Stop | Kill]);
+        if !waits_for_expiry {
             assert_controller_restart_adds_no_loss(&mut rig);
         }
         for method in methods {

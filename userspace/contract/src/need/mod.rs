@@ -205,6 +205,14 @@ impl Cost {
     }
 }
 
+/// The estimated cost of a frame on one VLAN.
+struct VlanCost {
+    cost: Cost,
+    has_routers: bool,
+    /// The number of localnet ports.
+    ports: usize,
+}
+
 impl Load {
     /// Estimates the load when no traces are available. `vlans` holds a
     /// `(gateway routers, localnet ports)` pair for each VLAN.
@@ -224,17 +232,21 @@ impl Load {
         let copies_per_frame = if load.is_steered() { 0 } else { load.routers };
         let costs = vlans.iter().map(|&(routers, ports)| {
             let receivers = if routers > 0 { copies_per_frame } else { 0 };
-            (Cost::estimate(receivers, ports), routers, ports)
+            VlanCost {
+                cost: Cost::estimate(receivers, ports),
+                has_routers: routers > 0,
+                ports,
+            }
         });
         // New networks add routers, so only the VLANs that have routers limit the room.
         let room = costs
             .clone()
-            .filter(|(_, routers, _)| *routers > 0)
-            .filter_map(|(cost, ..)| cost.room)
+            .filter(|vlan| vlan.has_routers)
+            .filter_map(|vlan| vlan.cost.room)
             .min();
 
         // Report the most expensive VLAN.
-        if let Some((cost, _, ports)) = costs.max_by_key(|(cost, ..)| cost.resubmits)
+        if let Some(VlanCost { cost, ports, .. }) = costs.max_by_key(|vlan| vlan.cost.resubmits)
             && cost.resubmits > 0
         {
             load.frames = Some(Cost {
@@ -260,11 +272,13 @@ impl Load {
             Answer::Soon | Answer::No => self.room(),
             Answer::Steered | Answer::Unknown => None,
         };
-        let capacity = match self.setup.meter {
-            _ if self.is_steered() => None,
+        let capacity = if self.is_steered() {
+            None
+        } else if self.setup.meter == Meter::Unlimited {
             // Without a meter, every router learns from an announcement.
-            Meter::Unlimited => Some(self.routers),
-            meter => meter.capacity(),
+            Some(self.routers)
+        } else {
+            self.setup.meter.capacity()
         };
         Need {
             answer,
@@ -324,15 +338,11 @@ impl Load {
         let small_failover_exceeds_meter = self
             .addresses_at_once()
             .is_some_and(|addresses| addresses < SMALL_FAILOVER_ADDRESSES);
+        let needs_healing =
+            small_failover_exceeds_meter || self.observed.stale_macs || self.observed.meter_loss;
         match answer {
             Answer::Yes | Answer::Soon => Step::Steer,
-            Answer::No
-                if small_failover_exceeds_meter
-                    || self.observed.stale_macs
-                    || self.observed.meter_loss =>
-            {
-                Step::Heal
-            }
+            Answer::No if needs_healing => Step::Heal,
             Answer::No | Answer::NoCure | Answer::Steered => Step::Nothing,
             Answer::Unknown => Step::Unknown,
         }

@@ -32,7 +32,8 @@ fn default_meter_is_hit_before_resubmit_limit() {
         (101, Answer::Yes, 0),
     ] {
         let need = traced_load(routers, DEFAULT_METER).need();
-        assert_eq!((need.answer, need.room), (answer, Some(room)), "{need}");
+        assert_eq!(need.answer, answer, "{need}");
+        assert_eq!(need.room, Some(room), "{need}");
         assert_eq!(need.routers_within_meter, Some(routers.min(25)));
     }
     let text = traced_load(46, DEFAULT_METER).need().to_string();
@@ -49,7 +50,8 @@ fn burst_size_overrides_rate() {
 #[test]
 fn node_request_over_limit_is_reported_as_harmless() {
     let need = traced_load(46, Meter::Unlimited).need();
-    assert_eq!((need.answer, need.room), (Answer::Soon, Some(0)));
+    assert_eq!(need.answer, Answer::Soon);
+    assert_eq!(need.room, Some(0));
     assert!(need.to_string().contains("over 4096 resubmit actions"));
     assert_eq!(
         traced_load(101, Meter::Unlimited).need().answer,
@@ -108,14 +110,10 @@ fn meter_load_scales_with_routers_and_addresses() {
         (26, 0, Step::Steer),
     ] {
         let need = traced_load(routers, DEFAULT_METER).need();
-        assert_eq!(
-            (need.addresses_at_once, need.step),
-            (Some(addresses_at_once), step)
-        );
-        assert_eq!(
-            need.summary.contains("does not need"),
-            step == Step::Nothing
-        );
+        assert_eq!(need.addresses_at_once, Some(addresses_at_once));
+        assert_eq!(need.step, step);
+        let gives_all_clear = need.summary.contains("does not need");
+        assert_eq!(gives_all_clear, step == Step::Nothing);
     }
 }
 

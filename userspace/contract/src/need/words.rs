@@ -36,11 +36,12 @@ impl Load {
     }
 
     fn healing_summary(&self) -> String {
+        if self.setup.is_local_gateway {
+            return "needs healing if pods use an EgressIP or an external gateway".to_owned();
+        }
+        let has_missed_mac = self.observed.stale_macs || self.observed.meter_loss;
         match self.addresses_at_once() {
-            _ if self.setup.is_local_gateway => {
-                "needs healing if pods use an EgressIP or an external gateway".to_owned()
-            }
-            Some(addresses) if !self.observed.stale_macs && !self.observed.meter_loss => format!(
+            Some(addresses) if !has_missed_mac => format!(
                 "needs healing if {} or more addresses move at once, and steering if many do",
                 addresses + 1
             ),
@@ -113,10 +114,10 @@ impl Load {
             return limit;
         }
         let routers_over_capacity = routers.saturating_sub(capacity);
+        let plural = if routers_over_capacity == 1 { "" } else { "s" };
         format!(
-            "{limit}: after a failover, the pods of {routers_over_capacity} network{} send to the old MAC, and first {family} \
-             connections to new hosts can wait 1 to 2 s",
-            if routers_over_capacity == 1 { "" } else { "s" }
+            "{limit}: after a failover, the pods of {routers_over_capacity} network{plural} send \
+             to the old MAC, and first {family} connections to new hosts can wait 1 to 2 s"
         )
     }
 
@@ -143,20 +144,27 @@ impl Load {
             "a frame for the gateway routers {}",
             self.cost_description(cost)
         );
-        match (cost.limit(), &self.localnet_advice) {
-            (Limit::Over | Limit::Near, Some(advice)) => format!("{cost_description}; {advice}"),
-            (Limit::Over, None) => format!(
-                "{cost_description}: ovs-vswitchd logs \"over {MAX_RESUBMITS} resubmit actions\", and the last routers miss the frame{}",
-                if self.setup.is_local_gateway {
-                    ""
-                } else {
-                    ", so their pods may not reach its sender"
-                }
-            ),
+        if let Some(advice) = &self.localnet_advice
+            && matches!(cost.limit(), Limit::Over | Limit::Near)
+        {
+            format!("{cost_description}; {advice}")
+        } else if cost.limit() == Limit::Over {
+            let pod_impact_clause = if self.setup.is_local_gateway {
+                ""
+            } else {
+                ", so their pods may not reach its sender"
+            };
+            format!(
+                "{cost_description}: ovs-vswitchd logs \"over {MAX_RESUBMITS} resubmit actions\", \
+                 and the last routers miss the frame{pod_impact_clause}"
+            )
+        } else if cost.room.is_some() {
             // `room` is known only if the cost grows with the number of routers.
-            _ if cost.room.is_some() => cost_description,
-            _ if self.is_steered() => format!("{cost_description}, for any number of networks"),
-            _ => format!("{cost_description}, but the traced frames do not reach the routers"),
+            cost_description
+        } else if self.is_steered() {
+            format!("{cost_description}, for any number of networks")
+        } else {
+            format!("{cost_description}, but the traced frames do not reach the routers")
         }
     }
 
@@ -172,14 +180,17 @@ impl Load {
             "a request for the node's address {}",
             self.cost_description(cost)
         );
-        match cost.limit() {
-            Limit::Over => Some(format!(
-                "{cost_description}, because every router answers it: ovs-vswitchd logs \"over {MAX_RESUBMITS} resubmit actions\", but the first \
-                 replies are still sent, so pods lose no packets"
-            )),
+        if cost.limit() == Limit::Over {
+            Some(format!(
+                "{cost_description}, because every router answers it: ovs-vswitchd logs \
+                 \"over {MAX_RESUBMITS} resubmit actions\", but the first replies are still sent, \
+                 so pods lose no packets"
+            ))
+        } else if self.is_steered() || frame_cost.room.is_none() {
             // Leave it to `frames_reason` to explain why the cost does not grow with the routers.
-            _ if self.is_steered() || frame_cost.room.is_none() => None,
-            _ => Some(cost_description),
+            None
+        } else {
+            Some(cost_description)
         }
     }
 }

@@ -69,8 +69,8 @@ impl PendingAttachment<'_> {
     ) -> Result<(Mode, Option<OpenLink>), DatapathError> {
         // Swap the program in an existing TCX link, unless clsact is forced. Otherwise attach anew.
         let (mode, old_link) = match earlier.link.take() {
-            Some(link) if !self.options.clsact && link.link_type == Some(LinkType::Tcx) => {
-                let link = SchedClassifierLink::try_from(link.link)
+            Some(existing) if !self.options.clsact && existing.link_type == Some(LinkType::Tcx) => {
+                let link = SchedClassifierLink::try_from(existing.link)
                     .map_err(|error| self.attach_error(error))?;
                 let id = program
                     .attach_to_link(link)
@@ -122,9 +122,10 @@ impl PendingAttachment<'_> {
         };
         let order = TcAttachOptions::TcxOrder(order);
         match program.attach_with_options(&self.options.interface, attach_type, order) {
-            Ok(id) => self
-                .pin_tcx_link(program, id, attach_type)
-                .map(|()| Mode::Tcx),
+            Ok(id) => {
+                self.pin_tcx_link(program, id, attach_type)?;
+                Ok(Mode::Tcx)
+            }
             // Kernels without TCX return `EINVAL`.
             Err(error) if errno_of(&error) == Some(Errno::EINVAL) => {
                 self.attach_clsact(program, has_filter, attach_type)
@@ -165,9 +166,11 @@ impl PendingAttachment<'_> {
                 // conntrack offload is unsupported.
                 let qdisc =
                     filter::qdisc_kind(self.interface_index).map_err(cannot("list the qdiscs"))?;
-                qdisc
-                    .ok_or("hw-offload is on, and ovs-vswitchd has not added its ingress qdisc yet")
-                    .map_err(cannot(format!("attach to {interface}")))?;
+                if qdisc.is_none() {
+                    let reason =
+                        "hw-offload is on, and ovs-vswitchd has not added its ingress qdisc yet";
+                    return Err(cannot(format!("attach to {interface}"))(reason));
+                }
             } else if let Err(error) = qdisc_add_clsact(interface)
                 && errno_of(&error) != Some(Errno::EEXIST)
             {

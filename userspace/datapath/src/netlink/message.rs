@@ -106,7 +106,11 @@ pub(super) fn parse_datagram(mut datagram: &[u8], bodies: &mut Vec<Vec<u8>>) -> 
             DONE => return Ok(true),
             ERROR => match read_u32(body).ok_or_else(malformed)?.cast_signed() {
                 0 => return Ok(true),
-                number => return Err(io::Error::from_raw_os_error(number.saturating_neg())),
+                negative_errno => {
+                    return Err(io::Error::from_raw_os_error(
+                        negative_errno.saturating_neg(),
+                    ));
+                }
             },
             _ => bodies.push(body.to_vec()),
         }
@@ -179,7 +183,8 @@ mod tests {
             .nested(9, &[(1, &[5]), (2, b"xy")])
             .bytes();
         let (kind, body, rest) = split_message(&bytes).unwrap();
-        assert_eq!((kind, rest.len()), (20, 0));
+        assert_eq!(kind, 20);
+        assert!(rest.is_empty());
         assert_eq!(&body[..4], [1, 2, 3, 4]);
         assert_eq!(read_text(attribute(&body[4..], 7).unwrap()), "abc");
         let nested = attribute(&body[4..], 9).unwrap();
@@ -198,10 +203,12 @@ mod tests {
         let objects = [message(NOOP, &[]), message(16, &[8, 8, 8, 8])].concat();
         let bodies = vec![vec![8, 8, 8, 8]];
         let (is_complete, parsed_bodies) = parse(&objects);
-        assert_eq!((is_complete.unwrap(), &parsed_bodies), (false, &bodies));
+        assert!(!is_complete.unwrap());
+        assert_eq!(parsed_bodies, bodies);
         for end in [message(ERROR, &0i32.to_ne_bytes()), message(DONE, &[])] {
             let (is_complete, parsed_bodies) = parse(&[&objects[..], &end].concat());
-            assert_eq!((is_complete.unwrap(), &parsed_bodies), (true, &bodies));
+            assert!(is_complete.unwrap());
+            assert_eq!(parsed_bodies, bodies);
         }
         let (result, _) = parse(&message(ERROR, &(-2i32).to_ne_bytes()));
         assert_eq!(result.unwrap_err().raw_os_error(), Some(2));

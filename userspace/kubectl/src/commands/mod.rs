@@ -41,26 +41,26 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
     }
 
     // With `--from`, the command reads files and never contacts the cluster.
-    match &*args.from {
-        [] => {}
-        _ if matches!(args.command, Command::Check) => return files::run(args),
-        [path] => return recorded::run(args, path),
-        _ => bail!("--from takes one path: put the bundles into one folder, and pass that folder"),
+    if !args.from.is_empty() {
+        if matches!(args.command, Command::Check) {
+            return files::run(args);
+        }
+        let [path] = args.from.as_slice() else {
+            bail!("--from takes one path: put the bundles into one folder, and pass that folder");
+        };
+        return recorded::run(args, path);
     }
 
     let selection = &args.selection;
     let format = args.output;
     // `pause` needs an explicit scope, whereas `resume` defaults to all nodes. For `resume`,
     // only check that `--all-nodes` is not combined with a node selection.
-    if let Command::Pause { all_nodes }
-    | Command::Resume {
-        all_nodes: all_nodes @ true,
-    } = args.command
-    {
-        selection
-            .validate_pause_scope(all_nodes)
-            .map_err(anyhow::Error::msg)?;
-    }
+    let scope_check = match args.command {
+        Command::Pause { all_nodes } => selection.validate_pause_scope(all_nodes),
+        Command::Resume { all_nodes } if all_nodes => selection.validate_pause_scope(all_nodes),
+        _ => Ok(()),
+    };
+    scope_check.map_err(anyhow::Error::msg)?;
 
     let timeout = selection.request_timeout.unwrap_or(match args.command {
         Command::Status | Command::Incidents { .. } | Command::Neighbors { .. } => QUICK_TIMEOUT,
@@ -73,14 +73,15 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
         .as_deref()
         .or(selection.namespace.as_deref());
     // Only `why` takes a pod. For the other commands, `pod` is empty and unused.
-    let (pod, agents) = match (&args.command, explicit_namespace) {
-        (Command::Why(why), _) => why::locate(&api, selection, &why.pod).await?,
-        (_, explicit_namespace) => {
-            let defaults = || agents::usual_namespaces(&api, None);
-            let namespaces = explicit_namespace.map_or_else(defaults, |namespace| vec![namespace]);
-            let agents = agents::find(&api, selection, &namespaces).await?;
-            (String::new(), agents)
-        }
+    let (pod, agents) = if let Command::Why(why_args) = &args.command {
+        why::locate(&api, selection, &why_args.pod).await?
+    } else {
+        let namespaces = match explicit_namespace {
+            Some(namespace) => vec![namespace],
+            None => agents::usual_namespaces(&api, None),
+        };
+        let agents = agents::find(&api, selection, &namespaces).await?;
+        (String::new(), agents)
     };
 
     let fleet = &Fleet::new(api, agents, selection, timeout).await?;
@@ -88,7 +89,7 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
         Command::Status => print(format, status::run(fleet).await?),
         Command::Incidents { all } => print(format, incidents(fleet, *all).await?),
         Command::Neighbors { wanted } => print(format, neighbors::run(fleet, *wanted).await?),
-        Command::Why(why) => print(format, why::run(fleet, &pod, why).await?),
+        Command::Why(why_args) => print(format, why::run(fleet, &pod, why_args).await?),
         Command::Check => print(format, check::run(fleet).await?),
         Command::Doctor => print(format, doctor(fleet).await?),
         Command::Audit(flags) => print(format, audit(fleet, flags).await?),

@@ -37,28 +37,30 @@ pub(super) async fn locate(
     let context_namespace = api.default_namespace();
     let flag_namespace = selection.namespace.as_deref();
     let pod_namespace = pod.split_once('/').map(|(namespace, _)| namespace);
-    let agent_namespaces = match (
-        selection.agent_namespace.as_deref(),
-        flag_namespace,
-        pod_namespace,
-    ) {
-        (Some(agent_namespace), ..) => vec![agent_namespace],
+
+    // With a bare pod name, `-n` is ambiguous. Use its old meaning if that finds both the pod and
+    // the agents.
+    if selection.agent_namespace.is_none()
+        && pod_namespace.is_none()
+        && let Some(flag_namespace) = flag_namespace
+        && flag_namespace != context_namespace
+        && is_kubernetes_name(context_namespace)
+        && pod_exists(api, context_namespace, pod).await
+        && let Ok(agents) = agents::find(api, selection, &[flag_namespace]).await
+    {
+        return Ok((format!("{context_namespace}/{pod}"), agents));
+    }
+
+    let agent_namespaces = if let Some(agent_namespace) = selection.agent_namespace.as_deref() {
+        vec![agent_namespace]
+    } else if let Some(flag_namespace) = flag_namespace
+        && let Some(pod_namespace) = pod_namespace
+        && flag_namespace != pod_namespace
+    {
         // The pod names a different namespace, so `-n` must refer to the agents.
-        (None, Some(flag_namespace), Some(pod_namespace)) if flag_namespace != pod_namespace => {
-            vec![flag_namespace]
-        }
-        // `-n` is ambiguous. Use its old meaning if that finds both the pod and the agents.
-        (None, Some(flag_namespace), None)
-            if flag_namespace != context_namespace && is_kubernetes_name(context_namespace) =>
-        {
-            if pod_exists(api, context_namespace, pod).await
-                && let Ok(agents) = agents::find(api, selection, &[flag_namespace]).await
-            {
-                return Ok((format!("{context_namespace}/{pod}"), agents));
-            }
-            agents::usual_namespaces(api, Some(flag_namespace))
-        }
-        _ => agents::usual_namespaces(api, flag_namespace),
+        vec![flag_namespace]
+    } else {
+        agents::usual_namespaces(api, flag_namespace)
     };
     let agents = agents::find(api, selection, &agent_namespaces).await?;
     if pod_namespace.is_some() {

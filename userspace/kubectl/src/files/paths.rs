@@ -53,6 +53,8 @@ pub(super) fn is_named_like_database(path: &Path) -> bool {
 
 /// Returns `true` if the name suggests a database that doesn't contain gateway routers.
 pub(super) fn is_named_like_other_database(path: &Path) -> bool {
+    // `usb.db` merely ends in `sb.db`. The `ic_` files are OVN's global interconnect databases, and
+    // `conf` and `vtep` belong to Open vSwitch.
     name_contains(path, &["usb.db", "ic_nb_db", "ic_sb_db"])
         || has_whole_word(path, &["conf", "vtep"])
 }
@@ -120,8 +122,8 @@ pub(super) fn is_named_like_attachment(path: &Path) -> bool {
     )
 }
 
-/// Whether `path` is a leftover central database on a node that now has the interconnect database
-/// `current`.
+/// Returns `true` if `path` is under `var/lib/ovn` and `current` is under the `ovn-ic` directory
+/// next to it. `path` is then left over from before the node moved to interconnect.
 pub(super) fn is_replaced_by(path: &Path, current: &Path) -> bool {
     current
         .ancestors()
@@ -142,12 +144,12 @@ fn name_contains(path: &Path, words: &[&str]) -> bool {
 /// Returns the root of the must-gather or sosreport containing this database.
 pub(super) fn report_root(database: &Path) -> Option<&Path> {
     // Databases are in `<root>/network_logs` in a must-gather, and `<root>/var/lib` in a sosreport.
-    let mut dirs = database.ancestors();
-    dirs.find(|dir| {
-        dir.ends_with(NETWORK_LOGS)
-            || (dir.ends_with("var") && database.starts_with(dir.join("lib")))
-    })?
-    .parent()
+    let is_var_of_sosreport =
+        |dir: &Path| dir.ends_with("var") && database.starts_with(dir.join("lib"));
+    let top_level_dir = database
+        .ancestors()
+        .find(|dir| dir.ends_with(NETWORK_LOGS) || is_var_of_sosreport(dir))?;
+    top_level_dir.parent()
 }
 
 /// Returns the node name if `path` is a Node object in a must-gather.

@@ -57,25 +57,7 @@ impl Agent {
         let container_name = container
             .map(|container| container.name.clone())
             .unwrap_or_default();
-        let container_status = status
-            .container_statuses
-            .iter()
-            .find(|status| status.name == container_name);
-        // Kubernetes reports the state as a map with one key: `running`, `waiting` or `terminated`.
-        let state = container_status.and_then(|status| status.state.first_key_value());
-        let unreachable_reason = match state {
-            _ if !is_kubernetes_name(name) => {
-                Some("the agent's pod has an invalid name".to_owned())
-            }
-            _ if pod.spec.node_name.is_empty() => Some("not scheduled to a node yet".to_owned()),
-            Some((state_name, _)) if state_name == "running" => None,
-            _ => {
-                let reason = state
-                    .and_then(|(_, details)| details.reason.as_ref())
-                    .unwrap_or(&status.phase);
-                Some(format!("the agent's container is not running: {reason}"))
-            }
-        };
+        let unreachable_reason = unreachable_reason(pod, &container_name);
         Self {
             node: if pod.spec.node_name.is_empty() {
                 Text::new(format!("pod/{name}"))
@@ -113,6 +95,30 @@ impl Agent {
             is_ready: self.is_ready,
         }
     }
+}
+
+/// Explains why the agent's container cannot be queried; `None` if it can.
+fn unreachable_reason(pod: &Pod, container_name: &str) -> Option<String> {
+    if !is_kubernetes_name(&pod.metadata.name) {
+        return Some("the agent's pod has an invalid name".to_owned());
+    }
+    if pod.spec.node_name.is_empty() {
+        return Some("not scheduled to a node yet".to_owned());
+    }
+    // Kubernetes reports the state as a map with one key: `running`, `waiting` or `terminated`.
+    let state = pod
+        .status
+        .container_statuses
+        .iter()
+        .find(|status| status.name == container_name)
+        .and_then(|status| status.state.first_key_value());
+    if state.is_some_and(|(state_name, _)| state_name == "running") {
+        return None;
+    }
+    let reason = state
+        .and_then(|(_, details)| details.reason.as_ref())
+        .unwrap_or(&pod.status.phase);
+    Some(format!("the agent's container is not running: {reason}"))
 }
 
 /// Parses the port from the `http = "127.0.0.1:PORT"` line written by the chart.

@@ -58,8 +58,8 @@ struct Bridge {
     resubmits: Option<u32>,
     /// How close the bridge is to the resubmit limit.
     limit: Limit,
-    /// Number of networks that can be added before hitting the limit. `None` if unknown or if the
-    /// bridge is steered.
+    /// Number of networks that can be added before hitting the resubmit limit. `None` if unknown or
+    /// if the bridge is steered.
     room: Option<u64>,
     /// The overall verdict. Not reported by 0.3.0 and earlier, which don't account for OVN's meter.
     need: Option<Need>,
@@ -84,7 +84,7 @@ impl Bridge {
     }
 
     /// Returns how many networks can be added before hitting any limit the agent checks.
-    fn room(&self) -> Option<u64> {
+    fn overall_room(&self) -> Option<u64> {
         match &self.need {
             Some(need) => need.room.and_then(|room| room.try_into().ok()),
             None => self.room,
@@ -94,14 +94,15 @@ impl Bridge {
     /// Estimates the limit status and headroom for 0.2.0 and earlier, which don't report a verdict.
     fn estimated(audit: &Audit, networks: Option<usize>) -> Self {
         // Each traced frame reports its resubmit count as `lookups`.
-        let frames = audit.lookups.iter();
-        let resubmits = frames.clone().map(|frame| frame.lookups).max();
-        // On a steered bridge, a frame that reaches only one router doesn't grow with the networks.
-        let baseline_routers = u32::from(audit.steered);
+        let frames = &audit.lookups;
+        let resubmits = frames.iter().map(|frame| frame.lookups).max();
+        // On a steered bridge, a frame that reaches only one router costs the same however many
+        // networks there are.
+        let baseline_routers = if audit.steered { 1 } else { 0 };
         // Assume each new router adds the current average cost. The average includes fixed
         // overhead, so the estimate is conservative.
         let room_per_frame = frames
-            .clone()
+            .iter()
             .filter(|frame| frame.routers > baseline_routers)
             .filter_map(|frame| {
                 let used = u64::from(frame.lookups);
@@ -109,13 +110,22 @@ impl Bridge {
                 (MAX_RESUBMITS.saturating_sub(used) * routers).checked_div(used)
             });
         let is_near_limit = u64::from(resubmits.unwrap_or(0)) * 100 >= MAX_RESUBMITS * NEAR_PERCENT;
-        let (limit, room) = match room_per_frame.min() {
-            _ if frames.clone().any(|frame| frame.over_limit) => (Limit::Over, Some(0)),
-            None if audit.steered && resubmits.is_some() => (Limit::Steered, None),
-            None => (Limit::Unknown, None),
-            room if is_near_limit => (Limit::Near, room),
-            room => (Limit::Below, room),
+        let least_room = room_per_frame.min();
+        let is_over_limit = frames.iter().any(|frame| frame.over_limit);
+        let limit = if is_over_limit {
+            Limit::Over
+        } else if least_room.is_some() {
+            if is_near_limit {
+                Limit::Near
+            } else {
+                Limit::Below
+            }
+        } else if audit.steered && resubmits.is_some() {
+            Limit::Steered
+        } else {
+            Limit::Unknown
         };
+        let room = if is_over_limit { Some(0) } else { least_room };
         Self {
             bridge: audit.bridge.clone(),
             networks,
@@ -146,10 +156,10 @@ impl NodeCheck {
                 Verdict::Error => self.add_error(format!("doctor: {check}")),
                 Verdict::Warning => {
                     let text = format!("doctor: {check}");
-                    if ["verdict on ", "resubmits on "]
-                        .iter()
-                        .any(|name| check.check.starts_with(name))
-                    {
+                    let name = &check.check;
+                    let repeats_verdict =
+                        name.starts_with("verdict on ") || name.starts_with("resubmits on ");
+                    if repeats_verdict {
                         self.verdict_warnings.push(Text::new(&text));
                     }
                     self.add_warning(text);
@@ -253,7 +263,7 @@ impl NodeCheck {
             cell(need.map(verdicts::step_cell).or(fallback_step)),
             cell(need.and_then(|need| need.addresses_at_once)),
             verdicts::resubmits_cell(resubmits),
-            cell(bridge.and_then(Bridge::room)),
+            cell(bridge.and_then(Bridge::overall_room)),
             self.errors.len().to_string(),
             self.other_warnings().count().to_string(),
             cell(writes.map(|writes| writes.flows)),

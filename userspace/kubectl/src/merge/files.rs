@@ -134,35 +134,36 @@ impl NodeReport {
 
             // Compare within each VLAN, since an address can belong to different hosts on different
             // VLANs.
-            let mut vlans = BTreeMap::<_, BTreeMap<_, _>>::new();
+            let mut ports_by_vlan = BTreeMap::<_, BTreeMap<_, _>>::new();
             for port in ports {
-                vlans
-                    .entry(port.vlan)
-                    .or_default()
-                    .insert(&*port.stem, port);
+                // A stem is a port name without the node suffix.
+                let ports_by_stem = ports_by_vlan.entry(port.vlan).or_default();
+                ports_by_stem.insert(&*port.stem, port);
             }
             // `disputes` holds the rows of each address that has more than one MAC.
             for (address, rows) in bindings.iter().flat_map(|bindings| &bindings.disputes) {
-                let macs = vlans
+                let conflicts = ports_by_vlan
                     .values()
                     .filter_map(|ports| Disagreement::conflicting_macs(ports, rows));
-                report.disagreements.extend(macs.map(|macs| Disagreement {
-                    bridge: bridge.clone(),
-                    address: *address,
-                    is_next_hop: routers.next_hops.contains(address),
-                    macs,
-                }));
+                report
+                    .disagreements
+                    .extend(conflicts.map(|macs| Disagreement {
+                        bridge: bridge.clone(),
+                        address: *address,
+                        is_next_hop: routers.next_hops.contains(address),
+                        macs,
+                    }));
             }
 
             // Maps each VLAN to `(router count, localnet port count)`.
-            let mut sizes: BTreeMap<_, _> = vlans
+            let mut sizes: BTreeMap<_, _> = ports_by_vlan
                 .iter()
                 .map(|(vlan, ports)| (*vlan, (ports.len(), 0)))
                 .collect();
-            for ((physical_network, vlan), ports) in &routers.localnet_ports {
+            for ((physical_network, vlan), port_count) in &routers.localnet_ports {
                 if bridge_name(mappings, physical_network) == name {
                     let (_, localnet_ports) = sizes.entry(*vlan).or_default();
-                    *localnet_ports += ports;
+                    *localnet_ports += port_count;
                 }
             }
             let mut load = Load::estimated(&sizes.into_values().collect::<Vec<_>>(), is_steered);
@@ -298,13 +299,13 @@ fn ports_by_bridge<'a>(
     if is_partial {
         // The northbound file may be the incomplete one, so add routers that only appear in the
         // southbound database.
-        // A stem is a port name without the node suffix.
         let known_stems = routers.stems();
         for (physical_network, ports) in bindings
             .into_iter()
             .flat_map(|bindings| &bindings.routers.ports)
         {
-            if ports.len() <= known_stems.len() {
+            let southbound_has_more_routers = ports.len() > known_stems.len();
+            if !southbound_has_more_routers {
                 continue;
             }
             for port in ports
@@ -484,16 +485,16 @@ impl Report for FilesReport {
         let total_nodes = count(self.nodes.len(), "node");
         let is_unknown =
             |node: &&NodeReport| node.bridges.is_empty() || node.has_answer(Answer::Unknown);
-        let unknown = match self.nodes.values().filter(is_unknown).count() {
+        let unassessed_note = match self.nodes.values().filter(is_unknown).count() {
             0 => String::new(),
             nodes => format!("; {nodes} not assessed"),
         };
-        let unread = match self.unread.len() {
+        let unread_note = match self.unread.len() {
             0 => String::new(),
             paths => format!("; {} not read", count(paths, "path")),
         };
         lines.push(format!(
-            "\n{needing_steering} of {total_nodes} in need of steering, {soon} will need it soon{unknown}{unread}"
+            "\n{needing_steering} of {total_nodes} in need of steering, {soon} will need it soon{unassessed_note}{unread_note}"
         ));
         let bridges = self.nodes.iter().flat_map(|(name, node)| {
             node.bridges

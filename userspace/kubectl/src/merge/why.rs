@@ -28,20 +28,26 @@ struct Step {
 
 impl From<contract::Step> for Step {
     fn from(step: contract::Step) -> Self {
-        let outcome = match (step.outcome, step.is_right) {
-            (Some(outcome), _) => outcome,
-            // An older agent may report a pass without having probed, which proves nothing.
-            _ if is_passed_without_probe(&step) => Outcome::Unknown,
-            (_, Some(true)) => Outcome::Ok,
-            (_, Some(false)) => Outcome::Wrong,
-            (_, None) => Outcome::Unknown,
-        };
+        let outcome = step.outcome.unwrap_or_else(|| inferred_outcome(&step));
         Self {
             part: step.part,
             outcome,
             found: step.found,
             advice: step.advice,
         }
+    }
+}
+
+/// Infers the outcome of a check from an older agent, which only reports whether it passed.
+fn inferred_outcome(step: &contract::Step) -> Outcome {
+    // Such an agent may report a pass without having probed, which proves nothing.
+    if is_passed_without_probe(step) {
+        return Outcome::Unknown;
+    }
+    match step.is_right {
+        Some(true) => Outcome::Ok,
+        Some(false) => Outcome::Wrong,
+        None => Outcome::Unknown,
     }
 }
 
@@ -143,22 +149,25 @@ fn conclusion(
     path: &PathDiagnosis,
     others: &BTreeMap<Text, PathDiagnosis>,
 ) -> Option<String> {
-    // These two can't be compared across nodes. Routes are per network, and other nodes may have
-    // checked a different one. Incidents are per node, so they may be unrelated, or absent simply
-    // because no pod there is sending traffic.
+    // `route` and `incident` can't be compared across nodes. Routes are per network, and other
+    // nodes may have checked a different one. Incidents are per node, so they may be unrelated, or
+    // absent simply because no pod there is sending traffic.
     let part = path
         .failed_part()
         .filter(|part| !["route", "incident"].contains(part))?;
     let mut passed = 0;
     let mut failed = 0;
     for other in others.values() {
-        let outcome = match part {
-            PROBE_STEP => other.probe_outcome(),
-            // The remaining checks are specific to one network's router.
-            _ if other.network.is_none() || other.network != path.network => Outcome::Unknown,
-            _ if other.failed_part() == Some(part) => Outcome::Wrong,
-            _ if other.verdict == Outcome::Ok => Outcome::Ok,
-            _ => Outcome::Unknown,
+        // Apart from the probe, every check is specific to one network's router.
+        let is_same_network = other.network.is_some() && other.network == path.network;
+        let outcome = if part == PROBE_STEP {
+            other.probe_outcome()
+        } else if is_same_network && other.failed_part() == Some(part) {
+            Outcome::Wrong
+        } else if is_same_network && other.verdict == Outcome::Ok {
+            Outcome::Ok
+        } else {
+            Outcome::Unknown
         };
         match outcome {
             Outcome::Ok => passed += 1,
@@ -200,14 +209,14 @@ impl Report for WhyReport {
         let Self {
             pod, node, address, ..
         } = self;
-        let network = self
+        let network_clause = self
             .path
             .network
             .as_ref()
             .map(|network| format!(", network {network},"))
             .unwrap_or_default();
         let mut lines = vec![format!(
-            "from the pod {pod} on {node}{network} to {address}"
+            "from the pod {pod} on {node}{network_clause} to {address}"
         )];
         for step in &self.path.steps {
             lines.push(format!(

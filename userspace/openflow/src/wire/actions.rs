@@ -247,14 +247,7 @@ pub(super) fn read_action(kind: u16, mut body: Reader<'_>) -> Result<Action, Wir
         OUTPUT => {
             let number = body.u32()?;
             let max_len = body.u16()?;
-            match (number, port_from_number(number), reserved_port_name(number)) {
-                (NORMAL, ..) => return Ok(Action::Normal),
-                (FLOOD, ..) => return Ok(Action::Flood),
-                (_, Some(port), _) => return Ok(Action::Output(port)),
-                (.., Some("CONTROLLER")) => format!("CONTROLLER:{max_len}"),
-                (.., Some(name)) => name.to_owned(),
-                _ => format!("output:{number}"),
-            }
+            return Ok(output_action(number, max_len));
         }
         PUSH_VLAN => format!("push_vlan:{:#06x}", body.u16()?),
         POP_VLAN => return Ok(Action::PopVlan),
@@ -277,6 +270,25 @@ pub(super) fn read_action(kind: u16, mut body: Reader<'_>) -> Result<Action, Wir
     Ok(Action::Other(text.into()))
 }
 
+/// Returns the action that outputs to the port `number`, which may be a reserved port.
+fn output_action(number: u32, max_len: u16) -> Action {
+    if number == NORMAL {
+        return Action::Normal;
+    }
+    if number == FLOOD {
+        return Action::Flood;
+    }
+    if let Some(port) = port_from_number(number) {
+        return Action::Output(port);
+    }
+    let text = match reserved_port_name(number) {
+        Some("CONTROLLER") => format!("CONTROLLER:{max_len}"),
+        Some(name) => name.to_owned(),
+        None => format!("output:{number}"),
+    };
+    Action::Other(text.into())
+}
+
 /// Decodes a Nicira action. Returns `None` unless an [`Action`] represents it exactly.
 fn read_nicira_action(kind: u16, body: &Reader<'_>) -> Option<Action> {
     if kind != EXPERIMENTER {
@@ -292,6 +304,7 @@ fn read_nicira_action(kind: u16, body: &Reader<'_>) -> Option<Action> {
     let body_length = body.rest().len();
     let experimenter = fields.u32().ok()?;
     let subtype = fields.u16().ok()?;
+    // The body is four bytes shorter than the action, which starts with its type and length.
     match (body_length, experimenter, subtype) {
         (12, NICIRA, EXIT) => Some(ExtraAction::Exit.into()),
         (12, NICIRA, CONTROLLER) => {

@@ -24,7 +24,7 @@ const ARP_SPECS: [u8; 48] = [
     0x20, 0x10, 0, 2, 0, 0, 0x1e, 0x02, 0, 0, // ARP operation
     0, 0x0a, 0, 0, 0x22, 0x04, 0, 0, 0, 0, 0x20, 0x04, 0, 0, // sender = target
     0x10, 0x10, 0, 0, 0, 0x02, 0, 0, // output
-    0, 0, 0, 0, 0, 0,
+    0, 0, 0, 0, 0, 0, // padding
 ];
 /// Learn specs for NDP: match NAs whose target equals the NS target in the low ten bits, and output
 /// them to the NS ingress port.
@@ -34,7 +34,7 @@ const NDP_SPECS: [u8; 56] = [
     0x20, 0x08, 0, 136, 0, 1, 0x2a, 0x01, 0, 0, // ICMPv6 type
     0, 0x0a, 0, 1, 0x2e, 0x10, 0, 0, 0, 1, 0x2e, 0x10, 0, 0, // target = target
     0x10, 0x10, 0, 0, 0, 0x02, 0, 0, // output
-    0, 0, 0, 0,
+    0, 0, 0, 0, // padding
 ];
 /// Learn spec: set the packet mark to the ASCII bytes `neig`, which shows that the lease is held.
 const LOAD_MARK: [u8; 12] = *b"\x28\x20neig\0\x01\x42\x04\0\0";
@@ -49,6 +49,13 @@ fn lease_specs(pcp_bit: Option<u8>) -> Vec<u8> {
     specs.extend(LOAD_MARK);
     specs.put_bytes(0, padding(specs.len()));
     specs
+}
+
+/// Returns whether `specs` belong to an ordinary lease or to either half of a lasting one.
+fn is_lease(specs: &[u8]) -> bool {
+    [None, Some(0), Some(1)]
+        .into_iter()
+        .any(|pcp_bit| specs == lease_specs(pcp_bit))
 }
 
 /// Returns whether an action learns the second half of a lasting lease.
@@ -97,23 +104,24 @@ pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
     // Re-encode the header to check that the skipped fields have the values that we write.
     let mut header = Vec::new();
     put_learn_header(table, cookie, hard_timeout, &mut header);
-    let request = match body.rest().strip_prefix(header.as_slice())? {
-        [] if hard_timeout == 0 => return Some(ExtraAction::Owns(table, cookie).into()),
-        specs if specs == ARP_SPECS => Request::Arp,
-        specs if specs == NDP_SPECS => Request::Ndp,
-        specs => {
-            let lease = Lease {
-                table,
-                cookie,
-                hard_timeout,
-            };
-            // An ordinary lease, or either half of a lasting one.
-            let mut pcp_bits = [None, Some(0), Some(1)].into_iter();
-            if pcp_bits.any(|pcp_bit| specs == lease_specs(pcp_bit)) {
-                return Some(lease.into());
-            }
-            return None;
-        }
+    let specs = body.rest().strip_prefix(header.as_slice())?;
+
+    if specs.is_empty() && hard_timeout == 0 {
+        return Some(ExtraAction::Owns(table, cookie).into());
+    }
+    let request = if specs == ARP_SPECS {
+        Request::Arp
+    } else if specs == NDP_SPECS {
+        Request::Ndp
+    } else if is_lease(specs) {
+        let lease = Lease {
+            table,
+            cookie,
+            hard_timeout,
+        };
+        return Some(lease.into());
+    } else {
+        return None;
     };
     Some(Action::Learn(LearnReply {
         request,

@@ -23,8 +23,9 @@ use super::{
 };
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
 
-/// Number of requests and announcements per attempt (RFC 5227, 1.1).
+/// Number of requests per attempt (RFC 5227, 1.1).
 const PROBE_NUM: u8 = 3;
+/// Number of announcements per attempt (RFC 5227, 1.1).
 const ANNOUNCE_NUM: u8 = 2;
 /// Wait after each request or announcement. A new owner therefore has 2.4 s to reply.
 const RETRANSMIT_MS: u64 = 800;
@@ -68,9 +69,9 @@ struct Entry {
     poll_at: Option<Millis>,
     /// The host that replied for this address during the last attempt.
     other_mac: Option<Mac>,
-    /// When the latest attempt last announced the address. `next_packet_at` records the first
-    /// packet sent after that.
+    /// When the latest attempt last announced the address.
     announced_at: Option<Millis>,
+    /// When the first packet after that announcement was sent.
     next_packet_at: Option<Millis>,
 }
 
@@ -338,15 +339,18 @@ impl Entry {
         }
 
         // Traffic that used to be answered takes priority, unless an attempt has already failed.
-        let is_interrupted =
-            (self.attempts == 0 || self.is_postponed) && egress_traffic(ip, node).answers > 0;
+        let has_failed = self.attempts > 0 && !self.is_postponed;
+        let is_interrupted = !has_failed && egress_traffic(ip, node).answers > 0;
 
         // Without recent traffic from the next hop, probe it to prove that the uplink works.
-        let (_, mac) = self.next_hop;
+        let (_, hop_mac) = self.next_hop;
         let answered_at = node.traffic(self.next_hop).answered_at;
         if answered_at.is_none_or(|at| now.since(at) > UPLINK_ANSWER_MS) {
             let hops = neighbours.neighbours_on_path(self.next_hop, node, now);
-            if !hops.iter().any(|hop| neighbours.is_reachable((*hop, mac))) {
+            let has_reachable_hop = hops
+                .iter()
+                .any(|hop| neighbours.is_reachable((*hop, hop_mac)));
+            if !has_reachable_hop {
                 if let Some(hop) = hops.first().filter(|hop| hop.is_ipv4() == ip.is_ipv4()) {
                     let policy = if is_interrupted {
                         ProbePolicy::Forced

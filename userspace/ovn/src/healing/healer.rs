@@ -250,11 +250,14 @@ impl Family {
                 || node.awaits_probe(ip, mac)
         };
         if let Some((ip, mac)) = prober.take_frame(routine_gap_ms(node), is_needed, now) {
-            let frame = match mac {
-                Mac::BROADCAST if is_for_egress_ip => Frame::OwnerRequest(ip),
-                Mac::BROADCAST => Frame::Request(ip),
-                _ if is_for_egress_ip => Frame::Announcement(ip),
-                _ => Frame::Probe(ip, mac),
+            let frame = if is_for_egress_ip && mac == Mac::BROADCAST {
+                Frame::OwnerRequest(ip)
+            } else if is_for_egress_ip {
+                Frame::Announcement(ip)
+            } else if mac == Mac::BROADCAST {
+                Frame::Request(ip)
+            } else {
+                Frame::Probe(ip, mac)
             };
             output.frames.push(frame);
         }

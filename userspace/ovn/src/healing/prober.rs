@@ -24,7 +24,7 @@ const MAX_PROBES: usize = 4_096;
 /// The address being probed and the probe's destination MAC.
 pub(super) type Target = (IpAddr, Mac);
 
-/// The reason for a probe. The first two classes have priority, and the rest take turns (see
+/// The reason for a probe. `NextHop` and `Interrupted` have priority, and the rest take turns (see
 /// [`MAX_CLASS_WAIT_MS`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
@@ -214,11 +214,12 @@ impl Prober {
         let Some(target) = self.unconfirmed.take() else {
             return;
         };
-        self.next_frame_at = now.after(if result == SendResult::Sent {
+        let pause_ms = if result == SendResult::Sent {
             FRAME_GAP_MS
         } else {
             FAILURE_PAUSE_MS
-        });
+        };
+        self.next_frame_at = now.after(pause_ms);
         if let Some(entry) = self.table.get_mut(&target) {
             entry.timeout_at = now.after(entry.probe.retransmit_ms);
             if result == SendResult::Failed {
@@ -229,11 +230,14 @@ impl Prober {
 
     /// When a probe can send its next frame, or times out.
     fn deadline(&self, entry: &Entry) -> Millis {
-        match (entry.probe.class, entry.probe.rank) {
-            _ if entry.frames_sent >= entry.probe.frames => entry.timeout_at,
-            (_, Rank::Started(_)) => self.next_frame_at.max(entry.timeout_at),
-            (Class::Routine, _) => self.next_frame_at.max(self.next_routine_at),
-            _ => self.next_frame_at,
+        if entry.frames_sent >= entry.probe.frames {
+            entry.timeout_at
+        } else if matches!(entry.probe.rank, Rank::Started(_)) {
+            self.next_frame_at.max(entry.timeout_at)
+        } else if entry.probe.class == Class::Routine {
+            self.next_frame_at.max(self.next_routine_at)
+        } else {
+            self.next_frame_at
         }
     }
 

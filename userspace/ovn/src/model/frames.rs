@@ -142,8 +142,10 @@ impl NeighbourMessage {
             (IpAddr::V4(from), IpAddr::V4(to)) if is_arp => Ok(self.arp_frame(from, to)),
             (IpAddr::V6(from), IpAddr::V6(to)) if !is_arp => Ok(self.ndp_frame(from, to)),
             // Report the first address that is in the wrong family.
-            (IpAddr::V4(_), address) | (address, _) if is_arp => Err(FrameError::NotIpv4(address)),
-            (IpAddr::V6(_), address) | (address, _) => Err(FrameError::NotIpv6(address)),
+            (IpAddr::V6(_), _) if is_arp => Err(FrameError::NotIpv4(self.ip)),
+            (IpAddr::V4(_), _) if is_arp => Err(FrameError::NotIpv4(self.to)),
+            (IpAddr::V4(_), _) => Err(FrameError::NotIpv6(self.ip)),
+            (IpAddr::V6(_), _) => Err(FrameError::NotIpv6(self.to)),
         }
     }
 

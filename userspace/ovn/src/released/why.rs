@@ -217,10 +217,11 @@ pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
             mac: facts.wire.macs.first().copied(),
         }
     };
-    let port = facts.port.as_ref().map(|(_, port)| Arc::clone(port));
+    let fdb_port = facts.port.as_ref().map(|(_, port)| Arc::clone(port));
     let mut egress_ports = Vec::new();
-    if facts.leaves {
-        egress_ports.push(Arc::clone(port.as_ref().unwrap_or(&group.uplink.name)));
+    let packets_leave_bridge = facts.leaves;
+    if packets_leave_bridge {
+        egress_ports.push(Arc::clone(fdb_port.as_ref().unwrap_or(&group.uplink.name)));
     }
 
     // `Facts` has only one reading of the bindings, so it serves as both `before` and `after`.
@@ -241,7 +242,7 @@ pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
         before: bindings,
         after: bindings,
         redirected: [].into(),
-        port,
+        port: fdb_port,
         egress: Egress {
             request_ports: egress_ports.clone(),
             ports: egress_ports,
@@ -309,12 +310,18 @@ mod tests {
         let steps = run_checks(|_| {});
         assert!(steps.iter().all(|step| step.is_right), "{steps:?}");
         assert_eq!(steps.len(), 5);
-        let unknown = run_checks(|facts| {
+        let steps_without_data = run_checks(|facts| {
             facts.wire = Wire::default();
             facts.learnt_mac = None;
             facts.port = None;
         });
-        assert_eq!(unknown.iter().filter(|step| step.is_right).count(), 5);
+        assert_eq!(
+            steps_without_data
+                .iter()
+                .filter(|step| step.is_right)
+                .count(),
+            5
+        );
     }
 
     #[test]
@@ -348,11 +355,10 @@ mod tests {
             let steps = run_checks(change);
             let (last, before) = steps.split_last().unwrap();
             assert!(before.iter().all(|step| step.is_right), "{steps:?}");
-            assert_eq!((last.part, last.is_right), (part, false));
-            assert!(
-                last.found.contains(expected_text) && last.advice.is_some(),
-                "{last:?}"
-            );
+            assert_eq!(last.part, part);
+            assert!(!last.is_right, "{last:?}");
+            assert!(last.found.contains(expected_text), "{last:?}");
+            assert!(last.advice.is_some(), "{last:?}");
         }
     }
 }

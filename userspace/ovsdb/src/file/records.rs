@@ -2,8 +2,8 @@
 //! `OVSDB JSON LENGTH SHA-1` header line followed by `LENGTH` bytes of JSON.
 //!
 //! Users copy these files with tools such as `kubectl exec` and `oc debug`, which may print their
-//! own messages around the data, re-encode it or stop early. The reader tolerates the first two,
-//! and distinguishes a truncated copy from a damaged one.
+//! own messages around the data, re-encode it or stop early. The reader tolerates such messages
+//! and re-encoding, and distinguishes a truncated copy from a damaged one.
 
 use std::io::{self, BufRead as _, BufReader, Read, Take};
 
@@ -109,21 +109,24 @@ impl<R: Read> Records<R> {
         // Hash whatever the parser left unread, then check that the record has its declared length.
         io::copy(&mut body, &mut io::sink())?;
         let missing_bytes = body.bytes.limit();
-        match missing_bytes {
-            0 => {}
+        if missing_bytes > 0 {
+            if !is_json_complete {
+                // The record is truncated, possibly with the copying tool's error message appended.
+                return Err(FileError::CutOff);
+            }
+            if missing_bytes > 1 {
+                // The JSON is all there, so the declared length must be wrong.
+                return Err(self.damage_error());
+            }
             // Shells strip the trailing newline from command output.
-            1 if is_json_complete => body.hash.update(b"\n"),
-            // The JSON is all there, so the declared length must be wrong.
-            _ if is_json_complete => return Err(self.damage_error()),
-            // The record is truncated, possibly with the copying tool's error message appended.
-            _ => return Err(FileError::CutOff),
+            body.hash.update(b"\n");
         }
 
         // A truncated record can still reach its full length if an appended message makes up for
         // the missing bytes.
         let may_be_truncated = !is_json_complete || (parsed.is_err() && !body.has_line_break);
-        let hash = body.hash.finalize();
-        let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+        let digest = body.hash.finalize();
+        let hash: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
         if may_be_truncated && hash != checksum {
             return Err(self.truncation_or_damage_error());
         }
@@ -202,9 +205,9 @@ pub(super) struct Body<'a, R> {
 impl<R: Read> Read for Body<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.bytes.read(buffer)?;
-        let read = buffer.get(..length).unwrap_or_default();
-        self.hash.update(read);
-        self.has_line_break |= read.contains(&b'\n');
+        let chunk = buffer.get(..length).unwrap_or_default();
+        self.hash.update(chunk);
+        self.has_line_break |= chunk.contains(&b'\n');
         Ok(length)
     }
 }
@@ -222,18 +225,18 @@ impl<R: Read> Read for StripCrAndNul<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let length = self.file.read(buffer)?;
-            let read = buffer.get_mut(..length).unwrap_or_default();
-            let trailing_nuls = read.iter().rev().take_while(|byte| **byte == 0).count();
+            let chunk = buffer.get_mut(..length).unwrap_or_default();
+            let trailing_nuls = chunk.iter().rev().take_while(|byte| **byte == 0).count();
             // A chunk of only NULs continues the run from the previous chunk.
             self.trailing_nuls = if trailing_nuls == length {
                 self.trailing_nuls.saturating_add(trailing_nuls)
             } else {
                 trailing_nuls
             };
-            if !read.contains(&b'\r') && !read.contains(&0) {
+            if !chunk.contains(&b'\r') && !chunk.contains(&0) {
                 return Ok(length);
             }
-            let kept: Vec<_> = read
+            let kept: Vec<_> = chunk
                 .iter()
                 .copied()
                 .filter(|byte| !b"\r\0".contains(byte))

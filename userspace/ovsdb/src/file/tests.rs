@@ -59,7 +59,11 @@ fn transaction(old: &TableState, new: &TableState, is_diff: bool) -> String {
         let mut written = values.clone();
         if is_diff {
             // Replace the set and the map with their diffs.
-            written.set = &before.set ^ &values.set;
+            written.set = before
+                .set
+                .symmetric_difference(&values.set)
+                .copied()
+                .collect();
             written.map = before.map.clone();
             written.map.extend(&values.map);
             written
@@ -93,9 +97,10 @@ fn has_rows(contents: &Contents, state: &TableState) -> bool {
         .snapshot
         .rows("T")
         .map(|(uuid, row)| (uuid, row.values().to_vec()));
-    rows.eq(state
+    let expected = state
         .iter()
-        .map(|(key, values)| (uuid(*key), datums(values.clone()).to_vec())))
+        .map(|(key, values)| (uuid(*key), datums(values.clone()).to_vec()));
+    rows.eq(expected)
 }
 
 /// Generates a database file, along with the end offset and resulting state of each transaction.
@@ -163,12 +168,20 @@ proptest! {
         let crlf = file.replace('\n', "\r\n");
         let with_bom = format!("\u{feff}{crlf}\r\n");
         let utf16 = with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
-        let messages = format!("Starting pod ...\n{file}\nRemoving debug pod ...\n\x1a");
-        for bytes in [crlf.as_bytes(), with_bom.as_bytes(), &utf16, messages.as_bytes(), file.trim_end().as_bytes()] {
+        let with_messages = format!("Starting pod ...\n{file}\nRemoving debug pod ...\n\x1a");
+        let copies = [
+            crlf.as_bytes(),
+            with_bom.as_bytes(),
+            &utf16,
+            with_messages.as_bytes(),
+            file.trim_end().as_bytes(),
+        ];
+        for bytes in copies {
             prop_assert!(is_database(&bytes[..32]));
             let contents = read(bytes).unwrap();
             let (_, final_state) = checkpoints.last().unwrap();
-            prop_assert!(has_rows(&contents, final_state) && !contents.is_cut_off);
+            prop_assert!(has_rows(&contents, final_state));
+            prop_assert!(!contents.is_cut_off);
         }
     }
 }

@@ -12,6 +12,9 @@ use serde_json::value::RawValue;
 use super::MAX_ROWS;
 use crate::{Uuid, wire::schema::Layout};
 
+/// A row's unparsed values, by column name.
+type RawRow = BTreeMap<String, Box<RawValue>>;
+
 /// A row that a transaction inserts, modifies or deletes.
 pub(super) struct WrittenRow {
     /// The table's index in the request.
@@ -60,18 +63,19 @@ impl<'de> Visitor<'de> for TransactionSeed<'_> {
         while let Some(key) = map.next_key::<String>()? {
             let mut layouts = self.layouts.iter().enumerate();
             let requested_table = layouts.find(|(_, layout)| *layout.table == *key);
-            match (&*key, requested_table) {
-                ("_is_diff", _) => transaction.is_diff = map.next_value()?,
-                ("_date", _) => transaction.at_ms = Some(map.next_value()?),
-                (_, Some((index, layout))) => map.next_value_seed(TableSeed {
+            if key == "_is_diff" {
+                transaction.is_diff = map.next_value()?;
+            } else if key == "_date" {
+                transaction.at_ms = Some(map.next_value()?);
+            } else if let Some((index, layout)) = requested_table {
+                map.next_value_seed(TableSeed {
                     index,
                     layout,
                     rows: &mut transaction.rows,
-                })?,
-                (_, None) => {
-                    // Skip comments and tables that were not requested.
-                    map.next_value::<IgnoredAny>()?;
-                }
+                })?;
+            } else {
+                // Skip comments and tables that were not requested.
+                map.next_value::<IgnoredAny>()?;
             }
         }
         Ok(transaction)
@@ -101,9 +105,7 @@ impl<'de> Visitor<'de> for TableSeed<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        while let Some((uuid, row)) =
-            map.next_entry::<Uuid, Option<BTreeMap<String, Box<RawValue>>>>()?
-        {
+        while let Some((uuid, row)) = map.next_entry::<Uuid, Option<RawRow>>()? {
             // Re-encode the requested columns in the format of `WrittenRow::values`.
             let columns = self.layout.columns.iter();
             let values = row.map(|row| {

@@ -109,25 +109,28 @@ fn conflicting_names(certificate: &[u8], server_name: &ServerName<'_>) -> Option
     }
 
     // Only SANs of the same type as `server_name` can conflict with it.
-    let conflicts =
-        alt_names
-            .iter()
-            .filter_map(|name| match (server_name, name.tag().number().value()) {
-                (ServerName::IpAddress(_), IP_TAG) => {
-                    let address = <[u8; 4]>::try_from(name.value())
-                        .map(IpAddr::from)
-                        .or_else(|_| <[u8; 16]>::try_from(name.value()).map(IpAddr::from));
-                    Some(
-                        address
-                            .map_or_else(|_| "an invalid address".to_owned(), |ip| ip.to_string()),
-                    )
-                }
-                (ServerName::DnsName(_), DNS_TAG) => String::from_utf8(name.value().to_vec())
-                    .ok()
-                    .filter(|name| has_host_name_syntax(name)),
-                _ => None,
-            });
+    let conflicts = alt_names.iter().filter_map(|name| {
+        let tag = name.tag().number().value();
+        match (server_name, tag) {
+            (ServerName::IpAddress(_), IP_TAG) => Some(format_address(name.value())),
+            (ServerName::DnsName(_), DNS_TAG) => String::from_utf8(name.value().to_vec())
+                .ok()
+                .filter(|text| has_host_name_syntax(text)),
+            _ => None,
+        }
+    });
     Some(conflicts.collect())
+}
+
+/// Formats the bytes of an `iPAddress` SAN for an error message.
+fn format_address(bytes: &[u8]) -> String {
+    if let Ok(ipv4) = <[u8; 4]>::try_from(bytes) {
+        IpAddr::from(ipv4).to_string()
+    } else if let Ok(ipv6) = <[u8; 16]>::try_from(bytes) {
+        IpAddr::from(ipv6).to_string()
+    } else {
+        "an invalid address".to_owned()
+    }
 }
 
 fn has_host_name_syntax(name: &str) -> bool {

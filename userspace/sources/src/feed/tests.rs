@@ -41,8 +41,7 @@ fn uplinks() -> BTreeMap<Arc<str>, UplinkState> {
 fn test_feed() -> (NodeFeed, Arc<Publisher>) {
     let mut publisher = None;
     let feed = spawn_feed("a test".to_owned(), |handle| {
-        let handle = Arc::new(handle);
-        publisher = Some(Arc::clone(&handle));
+        publisher = Some(Arc::new(handle));
         tokio::spawn(std::future::pending())
     });
     (feed, publisher.unwrap())
@@ -130,10 +129,9 @@ async fn last_error_is_kept_after_recovery() {
     assert!(!feed.status().nodes.current);
     publisher.mark_current(Kind::Node, None);
     let status = feed.status();
-    assert!(status.nodes.current && !status.uplink_states.current);
+    assert!(status.nodes.current);
+    assert!(!status.uplink_states.current);
     assert_eq!(status.last_error.as_deref(), Some("unreachable"));
-    assert_eq!(
-        (status.nodes.failures, status.uplink_states.failures),
-        (1, 0)
-    );
+    assert_eq!(status.nodes.failures, 1);
+    assert_eq!(status.uplink_states.failures, 0);
 }

@@ -283,11 +283,8 @@ async fn only_the_unnamed_or_duplicate_object_is_skipped() {
     let status = wait_for_status(&feed, |status| status.nodes.bad_objects == 2).await;
     let error = status.last_error.unwrap();
     assert!(error.contains("Node a is left out"), "{error}");
-    assert!(
-        wait_for_status(&feed, |status| status.nodes.current)
-            .await
-            .synced
-    );
+    let status = wait_for_status(&feed, |status| status.nodes.current).await;
+    assert!(status.synced);
 }
 
 #[test]
@@ -367,10 +364,9 @@ async fn extensions_ignore_case_and_other_files_are_reported() {
 async fn bare_node_array_is_accepted() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, json!([node("worker-1", "10.0.0.1")]).to_string()).unwrap();
-    assert_eq!(
-        read_once(file.path()).await,
-        (vec!["worker-1".to_owned()], vec![])
-    );
+    let (names, warnings) = read_once(file.path()).await;
+    assert_eq!(names, ["worker-1"]);
+    assert!(warnings.is_empty(), "{warnings:?}");
 }
 
 #[tokio::test]
@@ -380,10 +376,8 @@ async fn initial_parse_error_includes_line_number() {
     let feed = watch(file.path());
     timeout(DEADLINE, feed.failed()).await.unwrap();
     let error = feed.status().last_error.unwrap();
-    assert!(
-        error.contains("not valid YAML") && error.contains("line 2"),
-        "{error}"
-    );
+    assert!(error.contains("not valid YAML"), "{error}");
+    assert!(error.contains("line 2"), "{error}");
 }
 
 #[tokio::test]

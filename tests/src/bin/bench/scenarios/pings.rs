@@ -86,18 +86,18 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             hosts_allocated: 0,
             samples: BTreeMap::new(),
         };
-        let count = plan.pings.div_ceil(plan.rounds.into());
+        let pings_per_round = plan.pings.div_ceil(plan.rounds.into());
         let count = match load {
-            Load::Burst => count.min(MAX_BURSTS_PER_ROUND),
-            _ => count,
+            Load::Burst => pings_per_round.min(MAX_BURSTS_PER_ROUND),
+            _ => pings_per_round,
         };
         let rounds = if load == Load::Idle { plan.rounds } else { 1 };
         // Interleave the mirrors to cancel out drift in machine speed.
         for round in 1..=rounds {
             for kind in KINDS {
                 let mirror = kind.name();
-                let load = load.name();
-                report_activity(format_args!("{mirror}, load: {load}, round {round}"));
+                let load_name = load.name();
+                report_activity(format_args!("{mirror}, load: {load_name}, round {round}"));
                 benchmark.measure_round(kind, count)?;
             }
             if load == Load::Idle {
@@ -198,8 +198,8 @@ impl PingBenchmark<'_> {
         mirror: &mut Mirror<'_>,
         count: u16,
     ) -> anyhow::Result<()> {
-        // The "paired" chart compares each UDN ping with one from the default network just before
-        // it, which needs no mirror.
+        // The "paired" chart compares each UDN ping with a ping sent just before it from the
+        // default network, which needs no mirror.
         let is_paired = kind == MirrorKind::Default;
         for _ in 0..count {
             if is_paired {
@@ -242,16 +242,9 @@ impl PingBenchmark<'_> {
         // A closure, so that the mirror is resumed even if the ping fails.
         let ping = || {
             if self.load == Load::Burst {
-                // Derive the burst's addresses from the target, so that each burst is new.
-                let [.., high, low] = host.octets();
                 send_replies(
                     self.lab,
-                    |number| {
-                        let mac = Mac([0x02, 0xdd, high, low, 1, number]);
-                        // Two consecutive bursts share a /24, 100 addresses apart.
-                        let last_octet = number + 100 * (low % 2);
-                        (mac, Ipv4Addr::new(172, 18, 128 + low / 2, last_octet))
-                    },
+                    |number| burst_neighbour(host, number),
                     Duration::ZERO,
                 )?;
                 // The burst exceeds OVN's meter rate, so the first packet may need a retry even
@@ -287,9 +280,9 @@ impl PingBenchmark<'_> {
     fn next_host(&mut self) -> Ipv4Addr {
         self.hosts_allocated += 1;
         // Use host numbers 1 to 200 in each /24.
-        let [high, low] =
-            (self.hosts_allocated / 200 * 256 + self.hosts_allocated % 200 + 1).to_be_bytes();
-        Ipv4Addr::new(172, 18, 20 + high, low)
+        let [_, subnet] = (self.hosts_allocated / 200).to_be_bytes();
+        let [_, host] = (self.hosts_allocated % 200 + 1).to_be_bytes();
+        Ipv4Addr::new(172, 18, 20 + subnet, host)
     }
 
     fn add_host(&mut self) -> anyhow::Result<Ipv4Addr> {
@@ -326,6 +319,16 @@ fn send_replies(
 ) -> anyhow::Result<()> {
     let replies: Vec<_> = (1..=NEIGHBOURS).map(neighbour).map(reply).collect();
     Ok(lab.send_from_outside(&replies, pace)?)
+}
+
+/// Returns one sender of the burst that precedes a ping to `target`. Its addresses are derived from
+/// `target`, so that each burst comes from new neighbours.
+fn burst_neighbour(target: Ipv4Addr, number: u8) -> (Mac, Ipv4Addr) {
+    let [.., high, low] = target.octets();
+    let mac = Mac([0x02, 0xdd, high, low, 1, number]);
+    // Two consecutive bursts share a /24, 100 addresses apart.
+    let last_octet = number + 100 * (low % 2);
+    (mac, Ipv4Addr::new(172, 18, 128 + low / 2, last_octet))
 }
 
 fn refreshed_neighbour(number: u8) -> (Mac, Ipv4Addr) {

@@ -43,7 +43,7 @@ fn measure_without_and_with_rows(
     figures: &mut Vec<Figure>,
 ) -> anyhow::Result<()> {
     node::reset(lab, FlowSet::Base)?;
-    figures.extend(measure_starts(lab, plan, pins, 0)?);
+    figures.extend(measure_starts(lab, plan, pins, /* rows */ 0)?);
     let routers = lab.state().udns + 1;
     let neighbours = (ROWS / routers).clamp(1, 1_000);
     report_activity("writing rows");
@@ -80,7 +80,7 @@ fn insert_source_rows(lab: &Lab, count: u16) -> anyhow::Result<()> {
 /// Times several starts with `rows` rows in `MAC_Binding`. `pins` is the agent's bpffs directory.
 fn measure_starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::Result<Vec<Figure>> {
     // One list for each of `variant::START_PHASES`.
-    let mut samples = [const { Vec::new() }; 3];
+    let mut samples = [Vec::new(), Vec::new(), Vec::new()];
     for round in 1..=plan.rounds.max(3) {
         report_activity(format_args!("{rows} rows, start {round}"));
         lab.set_flows(FlowSet::Base)?;
@@ -91,15 +91,15 @@ fn measure_starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::R
             phase_samples.push(time.as_secs_f64() * 1e3);
         }
     }
-    let variant = match rows {
+    let table_size = match rows {
         0 => variant::NO_ROWS.to_owned(),
         // Round to the nearest thousand.
         1_000.. => format!("{},000 rows", (rows + 500) / 1_000),
         _ => format!("{rows} rows"),
     };
-    let figures = variant::START_PHASES.into_iter().zip(samples);
-    Ok(figures
-        .map(|(name, samples)| Figure::new("start", &variant, name, "ms", samples))
+    let phases = variant::START_PHASES.into_iter().zip(samples);
+    Ok(phases
+        .map(|(name, samples)| Figure::new("start", &table_size, name, "ms", samples))
         .collect())
 }
 
@@ -123,8 +123,8 @@ fn time_startup_phases(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[D
     let mut agent = node::spawn_agent(lab, &[])?;
     let uplink = lab.uplink();
     wait_until(TIMEOUT, "a counted frame", || {
-        let counters = counters(&uplink, pins).map_err(|error| error.to_string())?;
-        let is_counted = counters.iter().any(|counter| counter.packets > 0);
+        let frame_counters = counters(&uplink, pins).map_err(|error| error.to_string())?;
+        let is_counted = frame_counters.iter().any(|counter| counter.packets > 0);
         if is_counted {
             Ok(())
         } else {

@@ -1,4 +1,6 @@
 //! Tests that the mirror converges while other clients insert, update and delete rows.
+//!
+//! The mirror copies MAC binding rows from one router, the *source*, to the others, its *followers*.
 
 use std::time::{Duration, Instant};
 
@@ -84,16 +86,9 @@ async fn concurrent_inserts_are_tolerated() {
                 } else {
                     "02:00:00:00:00:66"
                 };
+                let insert = insert_row(&follower_port(number), *datapath, ip, mac, now());
                 // The server rejects whichever insert loses the race, so ignore errors.
-                let _ = writer
-                    .transact(&[insert_row(
-                        &follower_port(number),
-                        *datapath,
-                        ip,
-                        mac,
-                        now(),
-                    )])
-                    .await;
+                let _ = writer.transact(&[insert]).await;
             }
         }
     });
@@ -116,13 +111,15 @@ fn insert_row(port: &str, datapath: Uuid, ip: &str, mac: &str, timestamp: i64) -
 /// Returns a random operation on a row belonging to the source, a follower or an unrelated router.
 fn random_operation(random: &mut fastrand::Rng, datapaths: &[Uuid]) -> Operation {
     // Half of the operations target the source, which is member 0.
-    let member = random.usize(..datapaths.len());
-    let member = if random.bool() { 0 } else { member };
+    let any_member = random.usize(..datapaths.len());
+    let member = if random.bool() { 0 } else { any_member };
     // One in twenty targets an unrelated router.
-    let port = match (member, random.u8(..20)) {
-        (_, 0) => "rtoe-GR_elsewhere".to_owned(),
-        (0, _) => SOURCE.to_owned(),
-        (number, _) => follower_port(number),
+    let port = if random.u8(..20) == 0 {
+        "rtoe-GR_elsewhere".to_owned()
+    } else if member == 0 {
+        SOURCE.to_owned()
+    } else {
+        follower_port(member)
     };
     let ip = match random.u8(..12) {
         // Two spellings of the same address.

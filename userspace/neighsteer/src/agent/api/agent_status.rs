@@ -4,7 +4,7 @@
 //! fields and enum values are tolerated.
 //!
 //! A `Word` is a `&'static str`, which the `word` helpers deserialise. The `retired` serialisers
-//! add obsolete fields that remain subset of the JSON format.
+//! add obsolete fields that remain part of the JSON format.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -420,11 +420,13 @@ mod tests {
                 "static_rows": { "ours": 4, "mode": "new", "targets": { "new": 1, "follower": 2 } } },
             "incidents": [{ "cause": "new", "what": "something is wrong" }],
         }));
-        assert_eq!((status.version, status.paused), ("9.0.0", true));
+        assert_eq!(status.version, "9.0.0");
+        assert!(status.paused);
         assert_eq!(status.databases["New"].reconnects["new"], 2);
         assert_eq!(status.datapath[0].interface, "eth1");
         let mirror = &status.mirror["br-ex"];
-        assert_eq!((mirror.bindings, mirror.counters.writes.total()), (3, 2));
+        assert_eq!(mirror.bindings, 3);
+        assert_eq!(mirror.counters.writes.total(), 2);
         assert_eq!(status.nodes.unwrap().static_rows.ours, 4);
         let issue = &status.incidents[0].issue;
         assert_eq!(issue.cause, Cause::Unknown);
@@ -445,9 +447,11 @@ mod tests {
                         assert_subset(item, &superset[index]);
                     }
                 }
-                // The plugin reduces this list to its length.
-                _ if let Some(items) = superset.as_array() => assert_eq!(*subset, items.len()),
-                _ => assert_eq!(subset, superset),
+                scalar => match superset.as_array() {
+                    // The plugin reduces some lists to their length.
+                    Some(items) => assert_eq!(*scalar, items.len()),
+                    None => assert_eq!(scalar, superset),
+                },
             }
         }
         let status = parse_status(&json!({

@@ -67,6 +67,7 @@ pub struct NodeBindings {
     wanted: Option<WantedBindings>,
     /// The subset of `wanted` that [`Confirmations`] allows us to write.
     confirmed: Option<WantedBindings>,
+    /// How followers resolve node IPs, and why. `None` until `wanted` is known.
     strategy: Option<(Strategy, StrategyReason)>,
     /// `rows.can_write()` as of the last `sync_with_rows`. If false, other nodes' IPs that lack
     /// static bindings are mirrored.
@@ -280,11 +281,15 @@ impl NodeBindings {
         }
 
         self.choose_strategy(&targets, northd_version(rows).map(|version| &**version));
-        let mode = match &self.strategy {
-            _ if !steering || self.feed.is_none() => Mode::Withdraw,
-            Some((Strategy::Static, _)) => Mode::Write,
-            Some((Strategy::Asked, _)) => Mode::Withdraw,
-            None => Mode::Retain,
+        let mode = if !steering || self.feed.is_none() {
+            Mode::Withdraw
+        } else {
+            match &self.strategy {
+                Some((Strategy::Static, _)) => Mode::Write,
+                Some((Strategy::Asked, _)) => Mode::Withdraw,
+                // No strategy has been chosen yet, so leave the rows as they are.
+                None => Mode::Retain,
+            }
         };
         let gets_static_rows = |bridge: &str| mode == Mode::Write && is_active(bridge);
         // Adopting rows from a previous run takes two passes: one to confirm the address and one to
@@ -435,12 +440,14 @@ impl NodeBindings {
             .into_iter()
             .map(|row| row.to_string());
         let why = self.strategy.as_ref().map(|(strategy, why)| {
-            match self.confirmations.unconfirmed() {
-                count @ 1.. if *strategy == Strategy::Static => format!(
+            let count = self.confirmations.unconfirmed();
+            if count > 0 && *strategy == Strategy::Static {
+                format!(
                     "{why}; addresses that get no static bindings until they resolve to the MAC \
                      of their Node object: {count}"
-                ),
-                _ => why.to_string(),
+                )
+            } else {
+                why.to_string()
             }
         });
 
@@ -449,7 +456,7 @@ impl NodeBindings {
             strategy: self.strategy.as_ref().map(|(strategy, _)| *strategy),
             why,
             keep_rows: self.config.keep_rows,
-            // Despite its name, this field is about rows.
+            // Without a node source, the rows from previous runs are deleted.
             withdraws: self.feed.is_none() && self.has_inherited_rows,
             warnings: warnings.map(ToString::to_string).chain(conflicts).collect(),
             lock: self.rows.lock_state(),

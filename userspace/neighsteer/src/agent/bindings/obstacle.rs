@@ -129,17 +129,17 @@ impl WriteHealth {
     /// Returns the obstacle, if any, that has blocked writes for more than `grace` ticks.
     pub(crate) fn obstacle(&self, grace: u32) -> Option<Obstacle> {
         let is_unresponsive = self.tick - self.last_response_tick >= grace + BUSY_TICKS;
-        match &self.blocked {
-            Some((obstacle, blocked_at)) if is_unresponsive || self.tick - blocked_at > grace => {
-                Some(obstacle.clone())
-            }
-            _ if is_unresponsive => Some(Obstacle::Unresponsive),
-            _ => {
-                let refusals = self.recent_refusals()?;
-                let is_persistent = refusals.last_tick - refusals.first_tick >= grace;
-                is_persistent.then(|| Obstacle::Refused(refusals.error.clone()))
-            }
+        if let Some((obstacle, blocked_at)) = &self.blocked
+            && (is_unresponsive || self.tick - blocked_at > grace)
+        {
+            return Some(obstacle.clone());
         }
+        if is_unresponsive {
+            return Some(Obstacle::Unresponsive);
+        }
+        let refusals = self.recent_refusals()?;
+        let is_persistent = refusals.last_tick - refusals.first_tick >= grace;
+        is_persistent.then(|| Obstacle::Refused(refusals.error.clone()))
     }
 }
 

@@ -194,6 +194,7 @@ mod tests {
     use super::*;
     use crate::{datapath::netlink::Link, ids::Mac};
 
+    /// eth0 and eth1 have usable default routes. eth2's is down, and eth3's has a /1 mask.
     const ROUTES: &str = "\
 Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT
 eth1\t00000000\t0101A8C0\t0003\t0\t0\t200\t00000000\t0\t0\t0
@@ -226,10 +227,11 @@ eth0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
         ]
         .into();
         let configured: Vec<Arc<str>> = vec!["eth0".into(), "lo".into(), "later".into()];
-        let attach_targets: Vec<_> = attach_targets(&configured, &links).collect();
-        let [(interface, InterfacePeer::Network(policy))] = &*attach_targets else {
-            panic!("{attach_targets:?}");
+        let targets: Vec<_> = attach_targets(&configured, &links).collect();
+        let [(interface, InterfacePeer::Network(policy))] = targets.as_slice() else {
+            panic!("{targets:?}");
         };
-        assert_eq!((&**interface, policy.bridge_mac), ("eth0", mac.0));
+        assert_eq!(&**interface, "eth0");
+        assert_eq!(policy.bridge_mac, mac.0);
     }
 }

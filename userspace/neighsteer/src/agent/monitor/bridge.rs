@@ -160,7 +160,7 @@ impl Bridge {
 
         // Split each interface's reading into events, senders and totals.
         let mut interface_counts = BTreeMap::new();
-        let mut senders = Vec::new();
+        let mut senders_by_interface = Vec::new();
         for (interface, mut counts) in reading.interfaces {
             events.record_frames(
                 &group.bridge,
@@ -178,21 +178,23 @@ impl Bridge {
                     };
                     sender_counts(&sender, port)
                 });
-            senders.push((Arc::clone(&interface), interface_senders.collect()));
+            senders_by_interface.push((Arc::clone(&interface), interface_senders.collect()));
             interface_counts.insert(interface, counts);
         }
         self.own_addresses.interfaces = reading.host_interfaces;
-        // Remove the host's own traffic from `senders`, and note its frame count per interface.
-        let host_frames =
-            self.host_traffic
-                .remove(group, &self.own_addresses.interfaces, &mut senders);
+        // Remove the host's own traffic from the senders, and note its frame count per interface.
+        let host_frames = self.host_traffic.remove(
+            group,
+            &self.own_addresses.interfaces,
+            &mut senders_by_interface,
+        );
 
         // Sort the senders by direction, and count the frames since the last reading.
         let mut incoming = Vec::new();
         let mut outgoing = Vec::new();
         let mut frames = 0;
         let mut uplink_member_senders = Vec::new();
-        for (interface, senders) in senders {
+        for (interface, senders) in senders_by_interface {
             let is_uplink = group.counted_interfaces().any(|name| *name == interface);
             // Interfaces behind a bond or patch port are merged into one uplink below.
             if is_uplink && group.uplink_path.is_some() {
@@ -202,10 +204,11 @@ impl Bridge {
             // Ignore egress on non-uplink ports. Those frames were either counted on ingress or
             // sent by a pod.
             for sender in senders {
-                match sender.port {
-                    Some(_) => incoming.push(sender),
-                    None if is_uplink => outgoing.push(sender),
-                    None => {}
+                let is_incoming = sender.port.is_some();
+                if is_incoming {
+                    incoming.push(sender);
+                } else if is_uplink {
+                    outgoing.push(sender);
                 }
             }
             // Counters may reset when a program is reattached.
@@ -220,10 +223,10 @@ impl Bridge {
             frames +=
                 new_frames.saturating_sub(host_frames.get(&interface).copied().unwrap_or_default());
         }
-        let (merged, uplink_frames) = self
+        let (uplink_senders, uplink_frames) = self
             .uplink_counts
             .merge_senders(group, uplink_member_senders);
-        let senders = incoming.into_iter().chain(merged).chain(outgoing);
+        let senders = incoming.into_iter().chain(uplink_senders).chain(outgoing);
 
         // Without the uplink's senders, every request would look unanswered.
         let has_all_uplink_counts = group
@@ -256,9 +259,11 @@ impl Bridge {
             .filter_map(|name| interface_counts.get(name))
             .filter_map(InterfaceCounts::last_frame)
             .max();
-        let last_frame = last_frame.max(self.destinations.last_answered());
+        let last_received_at = last_frame.max(self.destinations.last_answered());
         // Requests sent without a carrier must not be blamed on the neighbours.
-        let carrier_was_lost = self.carrier.update(reading.links, last_frame, read_at);
+        let carrier_was_lost = self
+            .carrier
+            .update(reading.links, last_received_at, read_at);
         if carrier_was_lost {
             self.destinations.ignore_until(read_at);
             self.requests = None;

@@ -53,9 +53,10 @@ impl NeighbourMonitor {
                 bridge_reading.requests = None;
             }
 
-            let bindings = bindings(group, agent, self.southbound.as_ref());
+            let mac_bindings = bindings(group, agent, self.southbound.as_ref());
             let unchecked = &mut self.node_checks.unchecked;
-            let bindings_error = if bindings.is_none() {
+            // This reason is recorded for `Input::Bindings`, so "them" means the MAC bindings.
+            let bindings_error = if mac_bindings.is_none() {
                 Some("the southbound database has not sent them")
             } else {
                 None
@@ -70,7 +71,7 @@ impl NeighbourMonitor {
             bridge.apply_reading(
                 group,
                 bridge_reading,
-                bindings,
+                mac_bindings,
                 nodes,
                 &mut self.events,
                 ReadingTime { read_at, now },
@@ -90,6 +91,7 @@ impl NeighbourMonitor {
         findings.retain(|finding| !self.may_heal(finding));
 
         // Check for drops on OVN's meters, and for too many MAC bindings.
+        // Move the history out temporarily, because the inspections borrow all of `self`.
         let mut meters = std::mem::take(&mut self.meters);
         let inspections: Vec<_> = self.inspections(agent).collect();
         findings.extend(meters.assess(&inspections, &findings));
@@ -192,14 +194,14 @@ impl NeighbourMonitor {
                 continue;
             };
             let count_rows = || {
-                let bindings = bindings(group, agent, southbound);
-                let is_partial = bindings.is_none_or(|rows| rows.routers_not_read() > 0);
+                let mac_bindings = bindings(group, agent, southbound);
+                let is_partial = mac_bindings.is_none_or(|rows| rows.routers_not_read() > 0);
                 // If there were too many rows to monitor, start from the counts at that time.
                 let mut by_port = match southbound {
                     Some(southbound) if is_partial => southbound.rows_at_overflow().clone(),
                     _ => BTreeMap::new(),
                 };
-                by_port.extend(bindings.into_iter().flat_map(Bindings::rows_by_port));
+                by_port.extend(mac_bindings.into_iter().flat_map(Bindings::rows_by_port));
                 RowCounts {
                     by_port,
                     is_partial,
@@ -221,7 +223,7 @@ fn add_node_failovers(findings: &mut Vec<Finding>, agent: AgentView<'_>) {
         .map(Diagnosis::from)
         .collect();
     let is_same = |one: &Diagnosis, other: &Diagnosis| {
-        (one.cause, &one.bridge, &one.subject) == (other.cause, &other.bridge, &other.subject)
+        one.cause == other.cause && one.bridge == other.bridge && one.subject == other.subject
     };
     findings.retain(|finding| {
         !failovers

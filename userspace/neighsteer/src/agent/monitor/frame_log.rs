@@ -205,10 +205,12 @@ mod tests {
             now,
         );
         let entries: Vec<_> = events.after(0).collect();
-        assert_eq!(
-            (entries.len(), entries[0].number, entries[0].at_ms),
-            (MAX_EVENTS, 11, 8_000)
-        );
+        assert_eq!(entries.len(), MAX_EVENTS);
+        // The ten oldest events were evicted.
+        assert_eq!(entries[0].number, 11);
+        // The frame was seen 2 s before `now`.
+        assert_eq!(entries[0].at_ms, 8_000);
+        // The VLAN tag, 81000005, is inserted after the two MACs.
         assert_eq!(entries[0].frame, "000102030405060708090a0b810000050c0d");
         assert_eq!(entries[0].notes, ["odd-sender"]);
         assert_eq!(events.after(MAX_EVENTS as u64 + 9).count(), 1);

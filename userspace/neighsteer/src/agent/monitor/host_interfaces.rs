@@ -154,10 +154,9 @@ fn answers_arp_for_other_interfaces(interface: &str) -> bool {
         let own = read(interface);
         Some(all?.max(own?))
     };
-    // `arp_ignore` 0 and 3 allow replies for other interfaces; `rp_filter` 0 is off, and 2 is
-    // loose.
-    matches!(
-        ["arp_ignore", "arp_filter", "rp_filter"].map(setting),
-        [Some(0 | 3), Some(0), Some(0 | 2)]
-    )
+    // `arp_ignore` 0 and 3 allow replies for other interfaces.
+    let replies_for_others = matches!(setting("arp_ignore"), Some(0 | 3));
+    let is_arp_filter_off = setting("arp_filter") == Some(0);
+    let is_rp_filter_off_or_loose = matches!(setting("rp_filter"), Some(0 | 2));
+    replies_for_others && is_arp_filter_off && is_rp_filter_off_or_loose
 }

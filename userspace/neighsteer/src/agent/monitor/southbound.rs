@@ -130,22 +130,22 @@ impl Southbound {
         };
         self.is_connected = true;
         for change in &batch.changes {
-            match change
+            let new_row = change
                 .new
                 .as_ref()
-                .map(|row| BindingRow::parse(change.uuid, row))
-            {
+                .map(|row| BindingRow::parse(change.uuid, row));
+            match new_row {
                 Some(Ok(row)) => self.table.upsert(row),
-                _ => self.table.remove(change.uuid),
+                Some(Err(_)) | None => self.table.remove(change.uuid),
             }
         }
         let requested_rows_arrived = self.covered_ports.on_batch_applied(batch.conditions);
         if requested_rows_arrived {
             self.table.ports.clone_from(&self.requested_ports);
-        } else if self.table.rows() <= MAX_ROWS {
-            return;
         }
-        self.update_condition(now);
+        if requested_rows_arrived || self.table.rows() > MAX_ROWS {
+            self.update_condition(now);
+        }
     }
 
     /// Recomputes how many routers fit within `MAX_ROWS` and updates the monitor condition. Does
@@ -228,20 +228,20 @@ mod tests {
     #[test]
     fn budget_limits_routers_to_row_capacity() {
         let mut budget = RouterBudget::default();
-        let router_count =
-            [10, 500, 10].map(|addresses| settled_router_count(&mut budget, addresses, Millis(1)));
+        let start = Millis(1);
+        assert_eq!(settled_router_count(&mut budget, 10, start), 500);
         // With 500 addresses only 20 routers fit, and the limit stays there during the backoff.
-        assert_eq!(router_count, [500, 20, 20]);
+        assert_eq!(settled_router_count(&mut budget, 500, start), 20);
+        assert_eq!(settled_router_count(&mut budget, 10, start), 20);
+
+        let after_backoff = Millis(1 + BACKOFF_MS);
+        assert_eq!(settled_router_count(&mut budget, 10, after_backoff), 500);
+        // Not even one router's rows fit.
+        assert_eq!(settled_router_count(&mut budget, 100_000, after_backoff), 0);
+
+        // A new budget grows to the same limit that the first one shrank to.
         assert_eq!(
-            settled_router_count(&mut budget, 10, Millis(1 + BACKOFF_MS)),
-            500
-        );
-        assert_eq!(
-            settled_router_count(&mut budget, 100_000, Millis(1 + BACKOFF_MS)),
-            0
-        );
-        assert_eq!(
-            settled_router_count(&mut RouterBudget::default(), 500, Millis(1)),
+            settled_router_count(&mut RouterBudget::default(), 500, start),
             20
         );
     }

@@ -160,12 +160,11 @@ pub(super) fn port_names_by_key(
 
 /// Parses the current and maximum number of FDB entries from the output of `fdb/stats-show`.
 pub(crate) fn fdb_size(text: &str) -> Option<FdbSnapshot> {
-    let value = |title: &str| {
-        let line = text.lines().find(|line| line.contains(title))?;
-        let (_, value) = line.rsplit_once(':')?;
-        Some(value.trim())
-    };
-    let (entries, capacity) = value("Current/maximum MAC entries")?.split_once('/')?;
+    let line = text
+        .lines()
+        .find(|line| line.contains("Current/maximum MAC entries"))?;
+    let (_, counts) = line.rsplit_once(':')?;
+    let (entries, capacity) = counts.trim().split_once('/')?;
     Some(FdbSnapshot {
         entries: entries.parse().ok()?,
         most: capacity.parse().ok()?,
@@ -205,15 +204,14 @@ async fn try_read_meters(
                 .get(&meter.number)
                 .copied()
                 .unwrap_or_default();
-            (
-                meter.number,
-                meter
-                    .dropped
-                    .checked_sub(previous_total)
-                    .unwrap_or(meter.dropped),
-            )
+            // A total that has decreased means that the meter was recreated.
+            let new_drops = meter
+                .dropped
+                .checked_sub(previous_total)
+                .unwrap_or(meter.dropped);
+            (meter.number, new_drops)
         })
-        .filter(|(_, new)| *new > 0)
+        .filter(|(_, new_drops)| *new_drops > 0)
         .collect();
     if drops.is_empty() {
         return Ok(());

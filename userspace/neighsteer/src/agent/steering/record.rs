@@ -139,27 +139,26 @@ impl BridgeSteering {
         let stands_down = changes.stands_down();
         self.foreign_flows = flows.foreign.iter().map(ToString::to_string).collect();
         let was_standing_down = self.standing_down;
-        let first_conflict = self.foreign_flows.first();
-        match (first_conflict, was_standing_down) {
-            (Some(theirs), false) => tracing::warn!(
-                bridge,
-                flows = self.foreign_flows.len(),
-                theirs,
-                "another program steers this bridge: standing down and removing our flows"
-            ),
-            (None, false) if stands_down => {
+        if stands_down && !was_standing_down {
+            if let Some(theirs) = self.foreign_flows.first() {
+                tracing::warn!(
+                    bridge,
+                    flows = self.foreign_flows.len(),
+                    theirs,
+                    "another program steers this bridge: standing down and removing our flows"
+                );
+            } else {
                 tracing::info!(
                     bridge,
                     "OVN-Kubernetes steers this bridge, because its own feature gate is on"
                 );
             }
-            (None, true) if !stands_down && desired.plan.flows.is_empty() => {
+        } else if was_standing_down && !stands_down {
+            if desired.plan.flows.is_empty() {
                 tracing::info!(bridge, "OVN-Kubernetes does not steer this bridge any more");
-            }
-            (None, true) if !stands_down => {
+            } else {
                 tracing::info!(bridge, "the other program's flows are gone: steering again");
             }
-            _ => {}
         }
         if self.last_error.take().is_some() {
             tracing::info!(bridge, "bridge converged again");

@@ -39,7 +39,7 @@ impl ConfigFile {
             Err(error) if explicit_path.is_none() && error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Self::default());
             }
-            text => text.with_context(|| format!("cannot read {}", path.display()))?,
+            result => result.with_context(|| format!("cannot read {}", path.display()))?,
         };
         let agent = command
             .find_subcommand("agent")
@@ -88,25 +88,23 @@ impl ConfigFile {
     pub(super) fn apply_as_defaults(&self, command: Command) -> Command {
         // `cleanup` must delete the rows even if an observing agent is configured to keep them.
         let is_cleanup = command.get_name() == "cleanup";
-        let command = command.mut_args(|flag| match flag.get_long() {
-            Some("keep-rows") if is_cleanup => flag,
-            Some(name) => {
-                // `--kube-context` requires `--kubeconfig`, but clap does not count a default
-                // value. Drop the requirement if the file provides one.
-                let is_requirement_met_by_file =
-                    name == "kube-context" && self.values.contains_key("kubeconfig");
-                let values = self.values.get(name).cloned();
-                let flag = if is_requirement_met_by_file {
-                    flag.requires(clap::builder::Resettable::Reset)
-                } else {
-                    flag
-                };
-                match values {
-                    Some(values) => flag.default_values(values),
-                    None => flag,
-                }
+        let command = command.mut_args(|mut flag| {
+            let Some(name) = flag.get_long() else {
+                return flag;
+            };
+            if is_cleanup && name == "keep-rows" {
+                return flag;
             }
-            None => flag,
+            let values = self.values.get(name).cloned();
+            // `--kube-context` requires `--kubeconfig`, but clap does not count a default value.
+            // Drop the requirement if the file provides one.
+            if name == "kube-context" && self.values.contains_key("kubeconfig") {
+                flag = flag.requires(clap::builder::Resettable::Reset);
+            }
+            match values {
+                Some(values) => flag.default_values(values),
+                None => flag,
+            }
         });
         command.mut_subcommands(|command| self.apply_as_defaults(command))
     }
@@ -162,10 +160,11 @@ fn parse_setting<'a>(
     let normalised = key.to_ascii_lowercase().replace('_', "-");
     // Both "neighbor" and "neighbour" are accepted.
     let alternative = spelling::alternative(&normalised);
-    let name = names
+    let known_name = names
         .iter()
-        .find(|name| **name == normalised || Some(**name) == alternative.as_deref());
-    let name = *name.ok_or_else(|| match value {
+        .copied()
+        .find(|&name| name == normalised || Some(name) == alternative.as_deref());
+    let name = known_name.ok_or_else(|| match value {
         toml::Value::Table(_) => {
             format!("[{key}] is a table, but settings must be at the top level")
         }

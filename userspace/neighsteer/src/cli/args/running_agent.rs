@@ -31,6 +31,7 @@ const PREREQUISITES: [(&str, &str); 4] = [
     ("kube-context", "kubeconfig"),
     ("tag", "datapath"),
 ];
+/// Settings whose values are file system paths.
 const PATH_SETTINGS: [&str; 8] = [
     "bpffs",
     "ca-cert",
@@ -95,11 +96,9 @@ pub(super) fn merge_settings(
 ) -> Option<ConfigFile> {
     let (subcommand, sub_matches) = matches.subcommand()?;
     let has_config_flag = matches.value_source("config") == Some(ValueSource::CommandLine);
-    // `bundle` is the ID of `--from`, which reads a support bundle instead of this node.
-    if !INHERITING_COMMANDS.contains(&subcommand)
-        || has_config_flag
-        || is_explicit(sub_matches, "bundle")
-    {
+    // `bundle` is clap's ID for `--from`.
+    let reads_bundle = || is_explicit(sub_matches, "bundle");
+    if !INHERITING_COMMANDS.contains(&subcommand) || has_config_flag || reads_bundle() {
         return None;
     }
 
@@ -113,8 +112,11 @@ pub(super) fn merge_settings(
     let is_in_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     // `attach` modifies the node, so it only inherits settings that describe the machine.
     let is_inherited = |setting: &str| {
-        setting != "state-dir"
-            && (subcommand != "attach" || ["bpffs", "host-representor", "sysfs"].contains(&setting))
+        if subcommand == "attach" {
+            ["bpffs", "host-representor", "sysfs"].contains(&setting)
+        } else {
+            setting != "state-dir"
+        }
     };
 
     for (setting, raw_values) in &settings.values {
@@ -124,20 +126,20 @@ pub(super) fn merge_settings(
             && *raw_values == ["kubernetes"]
             && !is_in_pod
             && !settings.values.contains_key("kubeconfig");
-        let resolved = raw_values
+        if !is_inherited(setting) || is_overridden || lacks_service_account {
+            continue;
+        }
+        let resolved: Option<Vec<String>> = raw_values
             .iter()
-            .map(|text| resolve_paths(setting, text, &settings.directory));
-        if is_inherited(setting)
-            && !is_overridden
-            && !lacks_service_account
-            && let Some(resolved) = resolved.collect::<Option<Vec<_>>>()
-        {
+            .map(|text| resolve_paths(setting, text, &settings.directory))
+            .collect();
+        if let Some(resolved) = resolved {
             values.insert(setting.clone(), resolved);
         }
     }
 
     if is_complete {
-        // The file may have changed since the agent read it.
+        // The file may have changed since the agent read it, so drop settings that the agent lacks.
         file.retain(|setting| !is_inherited(setting) || settings.values.contains_key(setting));
     }
     file.overlay_agent_settings(values, agent);
@@ -219,7 +221,8 @@ fn fetch_settings(directory: &Path) -> Option<FetchedSettings> {
 /// Makes any paths in the value absolute. Returns `None` if a path does not exist, for example
 /// because we are outside the agent's container.
 fn resolve_paths(setting: &str, text: &str, directory: &Path) -> Option<String> {
-    if PATH_SETTINGS.contains(&setting) && (setting, text) != ("nodes", "kubernetes") {
+    let names_api_server = setting == "nodes" && text == "kubernetes";
+    if PATH_SETTINGS.contains(&setting) && !names_api_server {
         let path = directory.join(text);
         if !path.exists() {
             return None;

@@ -253,18 +253,22 @@ pub(crate) fn other_version_pins(bpffs: &Path) -> anyhow::Result<Vec<(String, St
 fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Result<()> {
     let attachment = &stats.attachment;
     let interface = &attachment.interface;
-    match (attachment.state, attachment.mode, &attachment.renamed) {
-        (State::Attached, Some(mode), _) => writeln!(output, "{interface}: {mode}")?,
-        (_, _, Some(renamed)) => writeln!(
+    if let Some(mode) = attachment.mode
+        && matches!(attachment.state, State::Attached)
+    {
+        writeln!(output, "{interface}: {mode}")?;
+    } else if let Some(renamed) = &attachment.renamed {
+        writeln!(
             output,
             "{interface}: the interface was renamed to {renamed}; `neighsteer detach {renamed}` \
              detaches the program"
-        )?,
-        _ => writeln!(
+        )?;
+    } else {
+        writeln!(
             output,
             "{interface}: not attached in this network namespace; `neighsteer detach \
              {interface}` removes the pins"
-        )?,
+        )?;
     }
     if stats.counters.is_empty() {
         writeln!(output, "no ARP or NDP frame has been counted yet")?;
@@ -444,8 +448,9 @@ mod tests {
     #[test]
     fn tag_with_xdp_is_rejected_before_attaching() {
         let arguments = parse(&["--hook", "xdp", "--tag", "1"]).unwrap();
-        let attach = |output: &mut Output<'_>| Ok::<_, ()>(attach(&arguments, output));
-        let (result, _) = printed_as(Format::Text, attach);
+        // `Ok` keeps the helper from unwrapping the expected error.
+        let run_attach = |output: &mut Output<'_>| Ok::<_, ()>(attach(&arguments, output));
+        let (result, _) = printed_as(Format::Text, run_attach);
         let error = result.unwrap_err();
         assert!(error.to_string().contains("--hook tc"), "{error}");
     }

@@ -75,28 +75,32 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
     output.report(&neighbours, |output| {
         let rows: Vec<_> = neighbours
             .iter()
-            .flat_map(|neighbour| rows(neighbour, now_ms))
+            .flat_map(|neighbour| table_rows(neighbour, now_ms))
             .collect();
         if rows.is_empty() {
             let is_filtered = args.only.is_some() || args.bridge.is_some();
-            let such = if is_filtered { "such " } else { "" };
-            return writeln!(output, "no {such}neighbour was seen");
+            let message = if is_filtered {
+                "no such neighbour was seen"
+            } else {
+                "no neighbour was seen"
+            };
+            return writeln!(output, "{message}");
         }
         let header =
             "bridge|vlan|address|mac|port|requests|replies|announcements|last seen|routers|other|";
         let numeric_columns = [1, 5, 6, 7, 9, 10];
         output.table(header, rows, numeric_columns)?;
-        match neighbours
+        let unread_counts = neighbours
             .iter()
-            .map(|neighbour| neighbour.routers_not_read)
-            .max()
-        {
-            Some(routers @ 1..) => writeln!(
+            .map(|neighbour| neighbour.routers_not_read);
+        let routers = unread_counts.max().unwrap_or(0);
+        if routers > 0 {
+            writeln!(
                 output,
                 "gateway routers that are not counted because their rows were not read: {routers}"
-            ),
-            _ => Ok(()),
+            )?;
         }
+        Ok(())
     })?;
     Ok(Finding::Clean)
 }
@@ -196,23 +200,26 @@ impl Snapshot {
         let mac = self.mac.as_deref()?;
         let old_mac = before.and_then(|before| before.mac.as_deref());
         let was_disputed = before.is_some_and(|before| before.is_disputed);
-        match (old_mac, was_disputed) {
-            (_, false) if self.is_disputed => Some("is in dispute".to_owned()),
-            (_, true) if !self.is_disputed => {
-                Some(format!("is at {mac}, and no longer in dispute"))
-            }
-            (None, _) => Some(format!("is new, at {mac}")),
-            (Some(old_mac), false) if old_mac != mac => {
-                Some(format!("is at {mac} now, and was at {old_mac}"))
-            }
-            _ => None,
+        if self.is_disputed && !was_disputed {
+            return Some("is in dispute".to_owned());
+        }
+        if was_disputed && !self.is_disputed {
+            return Some(format!("is at {mac}, and no longer in dispute"));
+        }
+        let Some(old_mac) = old_mac else {
+            return Some(format!("is new, at {mac}"));
+        };
+        if old_mac != mac && !self.is_disputed {
+            Some(format!("is at {mac} now, and was at {old_mac}"))
+        } else {
+            None
         }
     }
 }
 
 /// Builds one table row for each MAC that claims the address, or a single row if the address only
 /// appears in router bindings.
-fn rows(neighbour: &Neighbor, now_ms: i64) -> Vec<[String; 12]> {
+fn table_rows(neighbour: &Neighbor, now_ms: i64) -> Vec<[String; 12]> {
     let mut notes = Vec::new();
     if let Some(role) = neighbour.role {
         notes.push(role_name(role).to_owned());
@@ -296,7 +303,7 @@ mod tests {
             "source": "52:00:00:00:00:0a", "asked_by": ["network blue"],
         });
         let neighbour: Neighbor = serde_json::from_value(neighbour).unwrap();
-        let lines: Vec<String> = rows(&neighbour, 5_000)
+        let lines: Vec<String> = table_rows(&neighbour, 5_000)
             .iter()
             .map(|row| row.join("|"))
             .collect();
@@ -308,16 +315,9 @@ mod tests {
                 "|||52:00:00:00:00:0b|eth1|1|2|0|4 s ago|||",
             ]
         );
-        assert!(
-            parse_filter("52:00:00:00:00:0B".to_owned())
-                .unwrap()
-                .matches(&neighbour)
-        );
-        assert!(
-            !parse_filter("172.18.0.8".to_owned())
-                .unwrap()
-                .matches(&neighbour)
-        );
+        let filter = |text: &str| parse_filter(text.to_owned()).unwrap();
+        assert!(filter("52:00:00:00:00:0B").matches(&neighbour));
+        assert!(!filter("172.18.0.8").matches(&neighbour));
         assert!(parse_filter("blue".to_owned()).is_err());
     }
 

@@ -97,29 +97,29 @@ fn build_report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
         .as_ref()
         .filter(|nodes| answer.paused && !nodes.keep_rows);
     let northbound = status.databases.get(Database::Northbound.name());
+    let northbound_error = northbound
+        .filter(|database| !database.connected)
+        .map(|database| {
+            database
+                .last_error
+                .as_deref()
+                .unwrap_or("it is not connected")
+        });
+    let scan_limits_left = if !answer.paused {
+        0
+    } else if status.scan_limits_pending {
+        // Pending limits don't appear in `limited_routers` yet, so count one to keep waiting.
+        status.limited_routers.len().max(1)
+    } else {
+        status.limited_routers.len()
+    };
     let pause = Pause {
         paused: answer.paused,
         changed: answer.changed,
         settled: status.settled,
         static_bindings_left: nodes.map_or(0, |nodes| nodes.static_rows.ours),
-        scan_limits_left: if answer.paused {
-            // Pending limits don't appear in `limited_routers` yet, so count one to keep waiting.
-            match status.limited_routers.len() {
-                0 if status.scan_limits_pending => 1,
-                limited => limited,
-            }
-        } else {
-            0
-        },
-        northbound_error: northbound
-            .filter(|database| !database.connected)
-            .map(|database| {
-                database
-                    .last_error
-                    .as_deref()
-                    .unwrap_or("it is not connected")
-                    .to_owned()
-            }),
+        scan_limits_left,
+        northbound_error: northbound_error.map(str::to_owned),
     };
     let activity = activity(status);
     Report {
@@ -206,7 +206,8 @@ mod tests {
         let pending_limit = report_with(&[], true);
         let no_limit = report_with(&[], false);
         for waiting in [active_limit, pending_limit] {
-            assert!(!waiting.should_stop_waiting() && !waiting.is_done());
+            assert!(!waiting.should_stop_waiting());
+            assert!(!waiting.is_done());
             assert!(waiting.describe().contains("not deleted 1 scan limit yet"));
         }
         assert!(no_limit.is_done());
@@ -226,7 +227,8 @@ mod tests {
         let connected = |rows_left| status(true, rows_left);
         let disconnected = |rows_left| status(false, rows_left);
         let remaining = build_report(&paused, &disconnected(7));
-        assert!(remaining.should_stop_waiting() && !remaining.is_done());
+        assert!(remaining.should_stop_waiting());
+        assert!(!remaining.is_done());
         let text = remaining.describe();
         assert!(text.contains("cannot delete 7 static bindings"), "{text}");
         assert!(text.contains("refused"), "{text}");

@@ -26,7 +26,7 @@ impl NodeName {
     /// Reads `--node-name` and `--state-dir`. Commands that don't accept these flags fall back to
     /// the environment and the configuration file.
     pub(in crate::cli) fn from_args(parsed: &Parsed) -> Self {
-        fn value<T: Clone + Send + Sync + 'static>(
+        fn first_value<T: Clone + Send + Sync + 'static>(
             sources: [&ArgMatches; 2],
             id: &str,
         ) -> Option<T> {
@@ -51,8 +51,8 @@ impl NodeName {
             .try_get_matches_from([""]);
         let sources = [innermost, &defaults.unwrap_or_default()];
         Self {
-            explicit: value(sources, "node_name"),
-            state_dir: value(sources, "state_dir"),
+            explicit: first_value(sources, "node_name"),
+            state_dir: first_value(sources, "state_dir"),
             cached: OnceCell::new(),
         }
     }
@@ -94,7 +94,7 @@ fn query_agent(state_dir: PathBuf) -> Option<String> {
 pub(super) fn insert_name<'a>(
     json: String,
     field: &str,
-    name: impl Fn() -> Option<&'a str>,
+    node_name: impl Fn() -> Option<&'a str>,
 ) -> serde_json::Result<String> {
     let values: Vec<&RawValue> = if json.starts_with('[') {
         serde_json::from_str(&json)?
@@ -110,17 +110,19 @@ pub(super) fn insert_name<'a>(
         result += before;
         rest = after;
         let fields = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(value).ok();
-        let unnamed_object = fields.filter(|fields| !fields.contains_key(field));
-        match (value.strip_prefix('{'), unnamed_object) {
-            (Some(body), Some(fields)) if let Some(name) = name() => {
-                // Reuse the whitespace after `{`, to keep compact or pretty formatting.
-                let indent = body.strip_suffix(body.trim_start()).unwrap_or_default();
-                let space = if indent.is_empty() { "" } else { " " };
-                let comma = if fields.is_empty() { "" } else { "," };
-                let name = serde_json::to_string(name)?;
-                result += &format!("{{{indent}\"{field}\":{space}{name}{comma}{body}");
-            }
-            _ => result += value,
+        if let Some(body) = value.strip_prefix('{')
+            && let Some(fields) = fields
+            && !fields.contains_key(field)
+            && let Some(name) = node_name()
+        {
+            // Reuse the whitespace after `{`, to keep compact or pretty formatting.
+            let indent = body.strip_suffix(body.trim_start()).unwrap_or_default();
+            let space = if indent.is_empty() { "" } else { " " };
+            let comma = if fields.is_empty() { "" } else { "," };
+            let quoted_name = serde_json::to_string(name)?;
+            result += &format!("{{{indent}\"{field}\":{space}{quoted_name}{comma}{body}");
+        } else {
+            result += value;
         }
     }
     Ok(result + rest)

@@ -151,8 +151,10 @@ pub enum Disagreement {
 }
 
 fn describe_matched_flow(priority: Option<u16>, none_installed: bool) -> String {
+    if none_installed {
+        return "the bridge has no steering flow".to_owned();
+    }
     match priority {
-        _ if none_installed => "the bridge has no steering flow".to_owned(),
         Some(priority) => format!("a flow of priority {priority} matches the frame"),
         None => "no flow matches the frame".to_owned(),
     }
@@ -201,16 +203,17 @@ pub fn disagreements(
     let must_reach_source = decision.is_steered() && !hits_service_flow;
 
     let mut found = Vec::new();
-    match (decision.is_steered(), hits_steering_flow) {
-        (true, false) if !hits_service_flow => found.push(Disagreement::NotSteered {
+    if must_reach_source && !hits_steering_flow {
+        found.push(Disagreement::NotSteered {
             decision: decision.name(),
             priority: first_step.and_then(|step| step.priority),
             none_installed: !frame.is_steered,
-        }),
-        (false, true) => found.push(Disagreement::Steered {
+        });
+    }
+    if !decision.is_steered() && hits_steering_flow {
+        found.push(Disagreement::Steered {
             decision: decision.name(),
-        }),
-        _ => {}
+        });
     }
 
     if decision.is_steered() || decision == Decision::Flood {

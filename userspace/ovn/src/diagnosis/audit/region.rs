@@ -136,21 +136,26 @@ impl Region {
         let Ok(mask) = mask.parse::<Mac>() else {
             return Coverage::Unknown;
         };
-        match self.fields.dl_dst {
-            Some(own) => {
-                let mut bytes = own.0.iter().zip(wanted.0).zip(mask.0);
-                if bytes.all(|((own, wanted), mask)| (own ^ wanted) & mask == 0) {
-                    Coverage::All
-                } else {
-                    Coverage::Nothing
-                }
-            }
-            // Without an exact MAC, only the group bit is known, and only in a multicast region.
-            // `mask.is_multicast()` means that the mask tests that bit.
-            None if !self.multicast || !mask.is_multicast() => Coverage::Unknown,
-            None if !wanted.is_multicast() => Coverage::Nothing,
-            None if mask == GROUP_BIT => Coverage::All,
-            None => Coverage::Unknown,
+        if let Some(own) = self.fields.dl_dst {
+            let mut bytes = own.0.iter().zip(wanted.0).zip(mask.0);
+            let is_match = bytes.all(|((own, wanted), mask)| own & mask == wanted & mask);
+            return if is_match {
+                Coverage::All
+            } else {
+                Coverage::Nothing
+            };
+        }
+
+        // Without an exact MAC, only the group bit is known, and only in a multicast region.
+        let tests_group_bit = mask.is_multicast();
+        if !self.multicast || !tests_group_bit {
+            Coverage::Unknown
+        } else if !wanted.is_multicast() {
+            Coverage::Nothing
+        } else if mask == GROUP_BIT {
+            Coverage::All
+        } else {
+            Coverage::Unknown
         }
     }
 }

@@ -74,31 +74,34 @@ pub(super) fn check_flows(
     for (planned, adapted) in plan.flows.iter().zip(&adapted_plan.flows) {
         // Other programs, and agents up to 0.2.0, do not adapt their flows to the manager.
         let legacy = without_clone(planned);
-        let actual = installed.get(&legacy.key());
-        let is_legacy =
-            actual.is_some_and(|actual| required_actions(actual) == required_actions(&legacy));
+        let is_legacy = installed
+            .get(&legacy.key())
+            .is_some_and(|actual| required_actions(actual) == required_actions(&legacy));
         let wanted = if is_legacy { &legacy } else { adapted };
-        let finding = match installed.remove(&wanted.key()) {
-            None if is_for_resolver(wanted) && (has_other_manager || is_earlier_release) => None,
-            None if has_other_manager && is_agent_only(wanted) => None,
-            None => Some(Finding::MissingFlow {
-                flow: wanted.clone(),
-            }),
-            Some(actual) if actual.actions == wanted.actions => None,
-            Some(actual)
-                if !is_for_resolver(wanted)
-                    && required_actions(actual) == required_actions(wanted) =>
-            {
-                None
+
+        let Some(actual) = installed.remove(&wanted.key()) else {
+            let is_optional = (is_for_resolver(wanted)
+                && (has_other_manager || is_earlier_release))
+                || (has_other_manager && is_agent_only(wanted));
+            if !is_optional {
+                findings.push(Finding::MissingFlow {
+                    flow: wanted.clone(),
+                });
             }
-            Some(actual) if is_steering(wanted) => Some(wrong_source(group, actual, observed)),
-            Some(actual) => Some(Finding::OtherActions {
+            continue;
+        };
+        let has_correct_actions = actual.actions == wanted.actions
+            || (!is_for_resolver(wanted) && required_actions(actual) == required_actions(wanted));
+        if has_correct_actions {
+            continue;
+        }
+        if is_steering(wanted) {
+            findings.push(wrong_source(group, actual, observed));
+        } else {
+            findings.push(Finding::OtherActions {
                 flow: actual.clone(),
                 wanted: wanted.actions_text(),
-            }),
-        };
-        if let Some(finding) = finding {
-            findings.push(finding);
+            });
         }
     }
 

@@ -106,9 +106,11 @@ impl FdbHistory {
 
             // Find MACs whose port has changed since the previous listing.
             for (key, port) in ports {
-                let previous = previous.as_ref().and_then(|previous| previous.get(key));
-                if let Some(previous) = previous.filter(|previous| *previous != port) {
-                    self.record_move(*key, [previous, port], now);
+                let old_port = previous.as_ref().and_then(|listing| listing.get(key));
+                if let Some(old_port) = old_port
+                    && old_port != port
+                {
+                    self.record_move(*key, [old_port, port], now);
                 }
             }
         } else {
@@ -271,10 +273,13 @@ mod tests {
             table.flapping_macs().count() > 0
         };
         // A virtual machine migrates.
-        assert!([2, 4, 6, 8].map(|second| is_flapping(1, second, second)) == [false; 4]);
-        assert!(
-            [20, 22, 24].map(|second| is_flapping(second, second, second)) == [false, false, true]
-        );
+        for second in [2, 4, 6, 8] {
+            assert!(!is_flapping(1, second, second), "at {second} s");
+        }
+        // The MAC now sends on both ports, which is reported at the third read.
+        assert!(!is_flapping(20, 20, 20));
+        assert!(!is_flapping(22, 22, 22));
+        assert!(is_flapping(24, 24, 24));
     }
 
     #[test]
@@ -314,10 +319,8 @@ mod tests {
         };
         // The table was flushed, and the host sends a frame between the FDB listing and the eBPF
         // reading.
-        assert_eq!(
-            [(1, 2), (4, 4)].map(|(last_frame_s, now)| not_learnt("eth1", last_frame_s, now)),
-            [0, 0]
-        );
+        assert_eq!(not_learnt("eth1", 1, 2), 0);
+        assert_eq!(not_learnt("eth1", 4, 4), 0);
     }
 
     #[test]

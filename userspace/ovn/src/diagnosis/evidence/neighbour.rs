@@ -189,21 +189,22 @@ impl Neighbour {
         };
 
         let rivals = self.rival_macs(now);
-        let dispute = match previous {
-            _ if self.duplicate_at == Some(now) => {
-                new_dispute(DisputeKind::TwoReplies, self.duplicate_repliers())
+        let should_extend = |open: &Dispute| {
+            !is_conclusive || (open.kind == DisputeKind::TwoReplies && open.awaits_repair())
+        };
+        let dispute = if self.duplicate_at == Some(now) {
+            new_dispute(DisputeKind::TwoReplies, self.duplicate_repliers())
+        } else if let Some(previous) = previous
+            && should_extend(&previous)
+        {
+            Dispute {
+                at: now,
+                ..*previous
             }
-            Some(previous)
-                if !is_conclusive
-                    || previous.kind == DisputeKind::TwoReplies && previous.awaits_repair() =>
-            {
-                Dispute {
-                    at: now,
-                    ..*previous
-                }
-            }
-            _ if is_flapping(&rivals) => new_dispute(DisputeKind::Flapping, rivals),
-            _ => new_dispute(DisputeKind::Concurrent, rivals),
+        } else if is_flapping(&rivals) {
+            new_dispute(DisputeKind::Flapping, rivals)
+        } else {
+            new_dispute(DisputeKind::Concurrent, rivals)
         };
         self.dispute = Some(Box::new(dispute));
     }
@@ -343,9 +344,8 @@ impl Neighbour {
             .filter(|claim| before.since(claim.first) < RETRANSMIT_MS)
             .filter_map(|new| Some((new, new.last_answer?)));
         answers.any(|(new, answer)| {
-            let answers_same_request = |at: Millis| {
-                at > new.first && at.since(answer).max(answer.since(at)) < SAME_REQUEST_MS
-            };
+            let answers_same_request =
+                |at: Millis| at > new.first && at.0.abs_diff(answer.0) < SAME_REQUEST_MS;
             self.claims
                 .iter()
                 .filter(|other| other.mac != new.mac)
@@ -492,46 +492,50 @@ impl Neighbour {
         has_sent: impl Fn(&Claim) -> bool,
     ) -> MacChanges {
         let mut senders = self.claims.iter().filter(|claim| has_sent(claim));
-        let Some(last) = senders.next() else {
+        let Some(newest) = senders.next() else {
             return MacChanges::default();
         };
-        let other = senders.find(|claim| claim.mac != last.mac);
+        let other = senders.find(|claim| claim.mac != newest.mac);
         let last_sender = match kind {
             FrameKind::Reply => &mut self.last_replier,
             FrameKind::Unsolicited => &mut self.last_announcer,
         };
-        let previous = last_sender.replace(last.mac);
+        let previous = last_sender.replace(newest.mac);
 
         // In a failover, the old host stops before the new one starts.
-        let is_failover = other.is_some_and(|other| other.last < last.first);
-        let is_new = before.is_some_and(|before| last.first >= before);
+        let is_failover = other.is_some_and(|other| other.last < newest.first);
+        let is_new = before.is_some_and(|before| newest.first >= before);
         // A single move appears first in the announcements and again in the next reply. Only count
         // it once.
-        let already_counted = self.last_move.is_some_and(|(to, at)| {
-            let mut others = self.claims.iter().filter(|claim| claim.mac != to);
-            to == last.mac && others.all(|claim| claim.last < at)
+        let already_counted = self.last_move.is_some_and(|(new_mac, moved_at)| {
+            let mut others = self.claims.iter().filter(|claim| claim.mac != new_mac);
+            new_mac == newest.mac && others.all(|claim| claim.last < moved_at)
         });
 
-        // Infer the fewest changes that explain the timestamps. `last` is the newest sender in this
-        // reading, `other` the newest with another MAC, and `previous` the MAC before this reading.
-        let count = match other {
-            _ if already_counted && other.is_none() => 0,
-            // The order was old MAC, new MAC, old MAC, new MAC.
-            Some(other)
-                if is_new
-                    && previous == Some(other.mac)
-                    && other.last.since(last.first) >= SAME_REQUEST_MS =>
-            {
+        // Infer the fewest changes that explain the timestamps. `newest` is the last sender in this
+        // reading, `other` the last with another MAC, and `previous` the MAC before this reading.
+        let has_moved = previous.is_some_and(|mac| mac != newest.mac);
+        let count = if let Some(other) = other {
+            let old_mac_kept_sending =
+                previous == Some(other.mac) && other.last.since(newest.first) >= SAME_REQUEST_MS;
+            if is_new && old_mac_kept_sending {
+                // The order was old MAC, new MAC, old MAC, new MAC.
                 3
+            } else if is_failover || has_moved {
+                1
+            } else if previous.is_some() || (is_new && other.last > newest.first) {
+                // The address moved to another MAC and back.
+                2
+            } else {
+                1
             }
-            _ if is_failover || previous.is_some_and(|previous| previous != last.mac) => 1,
-            // The address moved to another MAC and back.
-            Some(other) if previous.is_some() || is_new && other.last > last.first => 2,
-            Some(_) => 1,
-            None => 0,
+        } else if has_moved && !already_counted {
+            1
+        } else {
+            0
         };
         if count > 0 {
-            self.last_move = Some((last.mac, now));
+            self.last_move = Some((newest.mac, now));
         }
         MacChanges {
             count,

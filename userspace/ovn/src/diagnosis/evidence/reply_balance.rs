@@ -77,15 +77,18 @@ impl OpenRequests {
         previous_reading: Option<Millis>,
     ) {
         let previous = self.balances.take().unwrap_or_default();
-        let balance = |counts: &RequestCounts| {
+        let updated_balance = |counts: &RequestCounts| {
             let old = previous.get(&counts.target).copied().unwrap_or_default();
-            let new_requests = match counts.requests.checked_sub(old.total_requests) {
-                _ if previous_reading.is_none_or(|read_at| counts.last < read_at) => 0,
-                Some(new_requests) if new_requests > 0 || counts.last == old.last_request => {
-                    new_requests
-                }
-                // The eBPF program evicted the address in the meantime, resetting its counter.
-                _ => counts.requests,
+            let has_new_requests = previous_reading.is_some_and(|read_at| counts.last >= read_at);
+            // The counter restarts if the eBPF program evicted the address in the meantime.
+            let was_reset = counts.requests < old.total_requests
+                || (counts.requests == old.total_requests && counts.last != old.last_request);
+            let new_requests = if !has_new_requests {
+                0
+            } else if was_reset {
+                counts.requests
+            } else {
+                counts.requests - old.total_requests
             };
             let is_pending = previous_reading
                 .is_some_and(|read_at| read_at.since(old.last_request) < REPLY_TIMEOUT_MS);
@@ -105,7 +108,7 @@ impl OpenRequests {
             };
             (counts.target, balance)
         };
-        self.balances = counts.map(|counts| counts.iter().map(balance).collect());
+        self.balances = counts.map(|counts| counts.iter().map(updated_balance).collect());
     }
 
     /// When the last request for an address was sent.
@@ -174,11 +177,8 @@ impl OpenRequests {
             let window = Millis(balance.last_request.0.saturating_sub(lookback_ms))
                 ..balance.last_request.after(ms);
             let in_window = repliers.clone().filter(|(_, at)| window.contains(at));
-            in_window
-                .map(|(claim, _)| claim.mac)
-                .collect::<BTreeSet<_>>()
-                .len()
-                > 1
+            let macs: BTreeSet<_> = in_window.map(|(claim, _)| claim.mac).collect();
+            macs.len() > 1
         };
         if several_replied_within(REPLY_TIMEOUT_MS) {
             ReplyPattern::TwoForOne {

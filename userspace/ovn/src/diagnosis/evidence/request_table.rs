@@ -223,11 +223,11 @@ impl RequestTable {
 
             if let Some(series) = &mut target.unanswered {
                 // If any monitored router has a row, assume the unmonitored ones may have one too.
-                let row_count = match row_count {
+                let possible_rows = match row_count {
                     None | Some(0) => 0,
                     Some(row_count) => row_count + unread_routers,
                 };
-                series.max_rows = series.max_rows.max(row_count);
+                series.max_rows = series.max_rows.max(possible_rows);
             }
 
             // `unlearnt` lasts only while there are no rows, and `unmirrored` only while the source
@@ -243,13 +243,16 @@ impl RequestTable {
             }
 
             // Keep an unresponsive next hop for longer, so that its incident stays open.
-            let timeout = match row_count {
-                _ if gateway.role(address) != Role::NextHop || target.unanswered.is_none() => {
-                    BUFFER_TIMEOUT_MS
+            let is_unresponsive_next_hop =
+                gateway.role(address) == Role::NextHop && target.unanswered.is_some();
+            let timeout = if is_unresponsive_next_hop {
+                match row_count {
+                    Some(0) if has_sent_since_request => BUFFER_TIMEOUT_MS,
+                    Some(0) => BINDING_AGE_MS,
+                    _ => PROBE_TIMEOUT_MS,
                 }
-                Some(0) if has_sent_since_request => BUFFER_TIMEOUT_MS,
-                Some(0) => BINDING_AGE_MS,
-                _ => PROBE_TIMEOUT_MS,
+            } else {
+                BUFFER_TIMEOUT_MS
             };
             now.since(target.last) < timeout
         });

@@ -97,20 +97,22 @@ impl Inspection<'_> {
         let own_mac = self.evidence.group.bridge_mac;
         let mac = rival.mac;
         let frames: u64 = rival.frames.iter().sum();
-        let (description, effect, advice) = match role {
-            _ if is_link_local(address) => (
+        let (description, effect, other_host_advice) = if is_link_local(address) {
+            (
                 "a link-local address of this node",
                 "hosts that learn this MAC send this node's traffic for the address to the other \
                  host",
                 format!("find the host with {mac} and remove the address from it"),
-            ),
-            Role::Node => (
+            )
+        } else if role == Role::Node {
+            (
                 "this node's address",
                 "hosts that learn this MAC cannot reach this node or any pod masqueraded to this \
                  address",
                 format!("find the host with {mac} and remove the address from it"),
-            ),
-            _ => (
+            )
+        } else {
+            (
                 "a VIP or EgressIP of this node",
                 "hosts that learn this MAC send this node's traffic for the address to the other \
                  host",
@@ -118,7 +120,7 @@ impl Inspection<'_> {
                     "find out whether this node or the host with {mac} should have the address, \
                      and remove it from the other"
                 ),
-            ),
+            )
         };
 
         let (sender, advice) = match self.own.interfaces.macs.get(&mac) {
@@ -126,7 +128,7 @@ impl Inspection<'_> {
                 format!("this node's interface {name} ({mac})"),
                 other_interfaces::advice(name),
             ),
-            _ => (self.own.objects.describe_mac(mac), advice),
+            _ => (self.own.objects.describe_mac(mac), other_host_advice),
         };
         let diagnosis = Diagnosis {
             what: format!(

@@ -30,12 +30,12 @@ impl Inspection<'_> {
         } = self.evidence;
         let bridge = &group.bridge;
         let (entries, max) = fdb.size();
-        let is_full = fdb.last().is_nearly_full();
-        if is_full {
-            let busiest = fdb.busiest_port().map(|(port, count)| {
+        let is_nearly_full = fdb.last().is_nearly_full();
+        if is_nearly_full {
+            let busiest_clause = fdb.busiest_port().map(|(port, count)| {
                 format!("; the port with the most entries is {port}: {count}")
             });
-            let condition = if entries < max {
+            let effect_prefix = if entries < max {
                 "once it is full, "
             } else {
                 ""
@@ -43,11 +43,11 @@ impl Inspection<'_> {
             let diagnosis = Diagnosis {
                 what: format!(
                     "the forwarding table of {bridge} has {entries} of {max} entries{}",
-                    busiest.unwrap_or_default()
+                    busiest_clause.unwrap_or_default()
                 ),
                 effect: format!(
-                    "{condition}each new host evicts another, whose frames {bridge} floods to \
-                     all ports"
+                    "{effect_prefix}each new host evicts another, whose frames {bridge} floods \
+                     to all ports"
                 ),
                 advice: format!(
                     "look for forged MAC addresses in `neighsteer neighbors`, or raise \
@@ -85,12 +85,12 @@ impl Inspection<'_> {
         // switch has stalled.
         // `has_lasted` counts from the later of the given time and the last stall.
         let has_settled_since_stall = self.has_lasted(Millis(0), SETTLE_MS);
-        let is_fdb_reliable = !is_full && has_settled_since_stall;
+        let is_fdb_reliable = !is_nearly_full && has_settled_since_stall;
         // Other VLANs may never reach the bridge, because a pod's VLAN interface terminates them or
         // the port does not trunk them.
-        let is_switched = |vlan: u16| vlan == self.gateway.vlan() || fdb.has_vlan(vlan);
+        let reaches_bridge = |vlan: u16| vlan == self.gateway.vlan() || fdb.has_vlan(vlan);
         let missing = fdb.not_learnt();
-        for (_, mac) in missing.filter(|(vlan, _)| is_fdb_reliable && is_switched(*vlan)) {
+        for (_, mac) in missing.filter(|(vlan, _)| is_fdb_reliable && reaches_bridge(*vlan)) {
             let diagnosis = Diagnosis {
                 what: format!("{mac} sends to {bridge}, which does not learn its port"),
                 effect: format!("{bridge} floods frames for this host to all ports"),

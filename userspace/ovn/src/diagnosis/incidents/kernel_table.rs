@@ -90,21 +90,21 @@ impl KernelTableUse {
         };
         let busiest = self.host.as_ref().and_then(|host| host.busiest.as_ref());
         // Add a hint if one source accounts for more than half of the entries.
-        let hint = match busiest {
-            _ if self.in_other_namespaces() * 2 > entries => {
-                format!(
-                    "; `ip {family_flag} neigh` lists the entries of pods only in their own \
-                     network namespaces"
-                )
-            }
-            Some(interface) if interface.unresolved * 2 > entries => {
-                format!(
-                    ", or stop whatever is sending to unused addresses: `ip {family_flag} neigh \
-                     show dev {}` lists them",
-                    interface.name
-                )
-            }
-            _ => String::new(),
+        let hint = if self.in_other_namespaces() * 2 > entries {
+            format!(
+                "; `ip {family_flag} neigh` lists the entries of pods only in their own \
+                 network namespaces"
+            )
+        } else if let Some(interface) = busiest
+            && interface.unresolved * 2 > entries
+        {
+            format!(
+                ", or stop whatever is sending to unused addresses: `ip {family_flag} neigh \
+                 show dev {}` lists them",
+                interface.name
+            )
+        } else {
+            String::new()
         };
         let diagnosis = Diagnosis {
             cause: Cause::KernelTableFull,

@@ -62,7 +62,7 @@ impl Inspection<'_> {
 
     /// Adds the `scan`, `no-answer` and `answer-lost` findings.
     pub(super) fn check_resolution(&self, findings: &mut Vec<Finding>) {
-        let mut waiting = BTreeMap::<IpAddr, WaitingFollowers>::new();
+        let mut waiting_by_address = BTreeMap::<IpAddr, WaitingFollowers>::new();
         for (address, port, wait_ms) in self
             .evidence
             .mirror
@@ -70,16 +70,16 @@ impl Inspection<'_> {
             .flat_map(|mirror| mirror.pending_requests(self.now))
         {
             if self.gateway.role(address).is_neighbor() {
-                let waiting = waiting.entry(address).or_default();
-                waiting.ports.push(port);
-                waiting.longest_wait_ms = waiting.longest_wait_ms.max(wait_ms);
+                let followers = waiting_by_address.entry(address).or_default();
+                followers.ports.push(port);
+                followers.longest_wait_ms = followers.longest_wait_ms.max(wait_ms);
             }
         }
 
-        let scanned = self.check_scans(&waiting, findings);
+        let scanned = self.check_scans(&waiting_by_address, findings);
         let Some(requests) = self.requests else {
             // No eBPF program is counting outgoing requests, so fall back to packet-ins.
-            let persistent = waiting
+            let persistent = waiting_by_address
                 .iter()
                 .filter(|(address, waiting)| waiting.is_repeated() && !scanned.contains(address));
             for (&address, waiting) in persistent {
@@ -98,7 +98,7 @@ impl Inspection<'_> {
             .targets()
             .filter(|(address, _)| !scanned.contains(address))
         {
-            let waiting = waiting.get(&address).unwrap_or(&none_waiting);
+            let waiting = waiting_by_address.get(&address).unwrap_or(&none_waiting);
             if let Some(series) = history
                 .unanswered
                 .filter(|series| self.indicates_packet_loss(address, series, waiting))
@@ -287,21 +287,22 @@ impl Inspection<'_> {
         let claim = self
             .neighbour(address)
             .and_then(|neighbour| neighbour.claims.first());
-        let mac = claim
+        let mac_suffix = claim
             .map(|claim| format!(" ({})", claim.mac))
             .unwrap_or_default();
         let (what, advice) = if claim.is_some_and(|claim| claim.last_answer.is_none()) {
             (
                 format!(
-                    "{name}{mac} only announces itself, from which OVN creates no MAC binding: \
-                     {sent}"
+                    "{name}{mac_suffix} only announces itself, from which OVN creates no MAC \
+                     binding: {sent}"
                 ),
                 "have the host send a reply to the requester".to_owned(),
             )
         } else {
             (
                 format!(
-                    "{name}{mac} answers, but OVN creates no MAC binding from its replies: {sent}"
+                    "{name}{mac_suffix} answers, but OVN creates no MAC binding from its \
+                     replies: {sent}"
                 ),
                 format!(
                     "`neighsteer why {} {address}` traces the reply",

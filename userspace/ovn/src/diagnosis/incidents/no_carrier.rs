@@ -84,14 +84,23 @@ impl Carrier {
         self.links = links;
         let previous_read_at = std::mem::replace(&mut self.read_at, now);
 
+        if is_down {
+            let was_down = matches!(self.state, Some(State::Down(_)));
+            if !was_down {
+                self.state = Some(State::Down(now));
+            }
+            return true;
+        }
+
         let state = match self.state {
-            Some(State::Down(since)) if is_down => State::Down(since),
-            _ if is_down => State::Down(now),
             Some(State::Down(_)) if last_frame.is_some_and(|at| at > previous_read_at) => {
                 State::Working(now)
             }
             Some(State::Down(_)) => State::AwaitingFrames(now),
-            _ if losses > 0 => State::AwaitingFrames(now),
+            // The carrier was lost and came back between two readings.
+            None | Some(State::AwaitingFrames(_) | State::Working(_)) if losses > 0 => {
+                State::AwaitingFrames(now)
+            }
             Some(State::AwaitingFrames(since)) if last_frame.is_some_and(|at| at >= since) => {
                 State::Working(now)
             }
@@ -141,52 +150,43 @@ impl Carrier {
     ) {
         let flaps: u64 = self.losses.iter().map(|(_, losses)| losses).sum();
         let interfaces = names(self.links.keys());
-        let check_cable =
+        let cable_advice =
             format!("check the cable, the transceiver and the switch port of {interfaces}");
-        let (what, advice, figures) = match self.state {
-            _ if flaps >= MIN_FLAPS => {
-                remove_symptoms(group, findings);
-                let seconds = FLAP_MS / 1_000;
-                let figures = Figures {
-                    seconds: Some(seconds),
-                    ..Figures::new(flaps, "losses")
-                };
-                (
-                    format!("has lost its carrier {flaps} times in {seconds} s"),
-                    check_cable,
-                    figures,
-                )
-            }
+        if flaps >= MIN_FLAPS {
+            remove_symptoms(group, findings);
+            let seconds = FLAP_MS / 1_000;
+            let problem = format!("has lost its carrier {flaps} times in {seconds} s");
+            let figures = Figures {
+                seconds: Some(seconds),
+                ..Figures::new(flaps, "losses")
+            };
+            findings.push(self.finding(group, &problem, cable_advice, figures));
+            return;
+        }
+
+        match self.state {
             Some(State::Down(since)) => {
                 remove_symptoms(group, findings);
-                if now.since(since) < MIN_DOWN_MS {
-                    return;
+                if now.since(since) >= MIN_DOWN_MS {
+                    let advice = format!("{cable_advice}; `ip link` shows whether it was set down");
+                    let figures = Figures::new(self.links.len(), "interfaces");
+                    findings.push(self.finding(group, "has lost its carrier", advice, figures));
                 }
-                let advice = format!("{check_cable}; `ip link` shows whether it was set down");
-                (
-                    "has lost its carrier".to_owned(),
-                    advice,
-                    Figures::new(self.links.len(), "interfaces"),
-                )
             }
             Some(State::AwaitingFrames(_)) => {
                 let had_symptoms = remove_symptoms(group, findings);
-                if !had_symptoms {
-                    return;
+                if had_symptoms {
+                    let problem = "has a carrier again, but no answer has come in since";
+                    let advice = "if the switch runs spanning tree, make its port an edge port \
+                        (portfast): otherwise it forwards only after 30 s";
+                    let figures = Figures::new(self.links.len(), "interfaces");
+                    findings.push(self.finding(group, problem, advice.to_owned(), figures));
                 }
-                (
-                    "has a carrier again, but no answer has come in since".to_owned(),
-                    "if the switch runs spanning tree, make its port an edge port (portfast): \
-                 otherwise it forwards only after 30 s"
-                        .to_owned(),
-                    Figures::new(self.links.len(), "interfaces"),
-                )
             }
             Some(State::Working(since))
                 if !sees_requests && now.since(since) <= BUFFER_TIMEOUT_MS =>
             {
                 remove_symptoms(group, findings);
-                return;
             }
             // BFD needs a handshake to come up again.
             Some(State::Working(since)) if now.since(since) <= BFD_START_MS => {
@@ -194,14 +194,22 @@ impl Carrier {
                     finding.cause() != Cause::BfdDown
                         || finding.diagnosis.bridge.as_ref() != Some(&group.bridge)
                 });
-                return;
             }
-            _ => return,
-        };
+            Some(State::Working(_)) | None => {}
+        }
+    }
 
+    /// Builds the `no-carrier` finding. `problem` completes the sentence "the uplink NAME ...".
+    fn finding(
+        &self,
+        group: &BridgeGroup,
+        problem: &str,
+        advice: String,
+        figures: Figures,
+    ) -> Finding {
         let uplink = group.uplink_name();
-        let members = if group.uplink_path.is_some() {
-            format!(" ({interfaces})")
+        let members_suffix = if group.uplink_path.is_some() {
+            format!(" ({})", names(self.links.keys()))
         } else {
             String::new()
         };
@@ -209,13 +217,13 @@ impl Carrier {
             cause: Cause::NoCarrier,
             bridge: Some(Arc::clone(&group.bridge)),
             subject: uplink.to_string().into(),
-            what: format!("the uplink {uplink}{members} {what}"),
+            what: format!("the uplink {uplink}{members_suffix} {problem}"),
             effect: "all networks on this bridge, and the host, lose their packets to \
                 and from other machines"
                 .to_owned(),
             advice,
         };
-        findings.push(diagnosis.with_figures(figures));
+        diagnosis.with_figures(figures)
     }
 }
 

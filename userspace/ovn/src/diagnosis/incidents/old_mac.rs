@@ -96,25 +96,29 @@ impl Inspection<'_> {
                 .max(holder.last_announcement())
                 .is_none_or(|at| at < changed_at);
 
-        let (effect, advice) = match stale_non_routers.first() {
-            _ if !routers.is_empty() => (
+        let (effect, advice) = if !routers.is_empty() {
+            (
                 self.stale_rows_effect(address, mac_in_kernel.is_some_and(is_old)),
                 self.stale_rows_advice(address, is_source_stale, has_only_solicited),
-            ),
-            Some((_, HOST)) => (
+            )
+        } else if let Some((_, HOST)) = stale_non_routers.first() {
+            (
                 format!("this node itself cannot reach {address}"),
                 format!(
                     "`ip neigh del {address} dev {}` makes the kernel resolve it again",
                     self.evidence.group.bridge
                 ),
-            ),
-            Some(_) => (
+            )
+        } else if !stale_non_routers.is_empty() {
+            // Only the Node object is stale.
+            (
                 format!("gateway routers with a static binding cannot reach {address}"),
                 "check the annotation k8s.ovn.org/l3-gateway-config of that node: ovnkube-node \
                  writes it"
                     .to_owned(),
-            ),
-            None => return None,
+            )
+        } else {
+            return None;
         };
 
         let old_macs: BTreeSet<Mac> = routers
@@ -212,17 +216,22 @@ impl Inspection<'_> {
              announce its address ({}); --heal repairs the paths that are in use",
             advice::announce_to_routers_command(address, are_requests_learnt)
         );
-        match self.mode {
-            _ if skip_reason == Some(Skip::BadMac) => {
-                "a MAC of all zeros or all ones is not mirrored: give the host another one"
-                    .to_owned()
-            }
-            // The agent corrects rows only from frames that OVN accepts.
-            _ if is_source_stale && !are_requests_learnt => manual_fix,
-            _ if is_source_stale && has_only_solicited => format!(
+        if skip_reason == Some(Skip::BadMac) {
+            return "a MAC of all zeros or all ones is not mirrored: give the host another one"
+                .to_owned();
+        }
+        // The agent corrects rows only from frames that OVN accepts.
+        if is_source_stale && !are_requests_learnt {
+            return manual_fix;
+        }
+        if is_source_stale && has_only_solicited {
+            return format!(
                 "the new MAC has only sent neighbour solicitations, and OVN ignores those for \
                  other hosts: {manual_fix}"
-            ),
+            );
+        }
+
+        match self.mode {
             AgentMode::Steering { .. } => {
                 format!(
                     "see `neighsteer status`: the mirror corrects followers' rows unless it \

@@ -110,8 +110,7 @@ impl FollowerReplies {
             .or_default()
             .insert(kind);
         // Traces that pass through conntrack are unreliable because they have to guess the
-        // connection state.
-        // Such a trace has more than one list of datapath actions.
+        // connection state. Such a trace has more than one list of datapath actions.
         let is_certain = translation.datapath_actions.len() == 1 && translation.failures.is_empty();
         let is_lost = is_certain
             && translation
@@ -209,10 +208,8 @@ mod tests {
             let mut faults = Vec::new();
             traces.add_faults(&subject, None, &mut faults);
             let [fault] = faults.try_into().unwrap();
-            assert_eq!(
-                (fault.networks.len(), fault.what.contains("at least")),
-                (networks, is_partial)
-            );
+            assert_eq!(fault.networks.len(), networks, "{fault}");
+            assert_eq!(fault.what.contains("at least"), is_partial, "{fault}");
         }
     }
 
@@ -247,8 +244,8 @@ mod tests {
             subject.group.followers.truncate(followers);
             with_all_replies_dropped(&subject).add_faults(&subject, None, &mut faults);
             let [fault] = faults.try_into().unwrap();
-            let found = (fault.networks.len(), fault.what.contains("at least"));
-            assert_eq!(found, (networks, is_partial), "{fault}");
+            assert_eq!(fault.networks.len(), networks, "{fault}");
+            assert_eq!(fault.what.contains("at least"), is_partial, "{fault}");
         }
     }
 

@@ -166,10 +166,11 @@ impl FaultHistory {
             let last_progress = old
                 .as_ref()
                 .and_then(|old| old.latest_progress_at(&fault, ended));
-            let grace = match last_progress {
-                Some(at) if ended.since(at) < GRACE_MS => BACKLOG_GRACE_MS,
-                _ if fault.certainty == Certainty::ExpectedAtStartup => BACKLOG_GRACE_MS,
-                _ => GRACE_MS,
+            let is_backlog_moving = last_progress.is_some_and(|at| ended.since(at) < GRACE_MS);
+            let grace = if is_backlog_moving || fault.certainty == Certainty::ExpectedAtStartup {
+                BACKLOG_GRACE_MS
+            } else {
+                GRACE_MS
             };
             let has_outlasted_grace = affected
                 .iter()

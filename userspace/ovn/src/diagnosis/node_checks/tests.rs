@@ -362,11 +362,8 @@ fn incident_stays_open_while_input_is_unreadable() {
             .messages(&incidents)
             .map(|(.., text)| text)
             .collect();
-        assert_eq!(
-            (incidents.open().count(), &*text),
-            (open_count, expected_text),
-            "{second}"
-        );
+        assert_eq!(incidents.open().count(), open_count, "{second}");
+        assert_eq!(text, expected_text, "{second}");
     }
 }
 
@@ -395,28 +392,28 @@ fn incident_stays_open_when_stall_resets_evidence() {
 
 #[test]
 fn database_rebuild_is_distinguished_from_single_stale_port() {
-    for (outputs, is_starting) in [
+    for (outputs, needs_restart) in [
         // All patch ports have been renumbered.
-        ("output:12,output:13,output:14", true),
+        ("output:12,output:13,output:14", false),
         // Only the default network has flows so far.
-        ("output:2", true),
+        ("output:2", false),
         // One follower's port number is stale.
-        ("output:2,output:3,output:14", false),
+        ("output:2,output:3,output:14", true),
     ] {
         let flow = format!(
             "cookie=0xdeff105, table=0, priority=10,dl_dst={BRIDGE_MAC} actions={outputs},NORMAL"
         );
         let fault = port_faults(&subject(), &parse_dump(&flow).unwrap()).remove(0);
-        assert_eq!(fault.advice.contains("restart"), !is_starting, "{fault}");
+        assert_eq!(fault.advice.contains("restart"), needs_restart, "{fault}");
         let mut history = FaultHistory::default();
-        for (second, is_open) in [(0, false), (60, !is_starting), (LONG_GRACE_SECS + 1, true)] {
-            let reported_causes = reported_causes(
+        for (second, is_open) in [(0, false), (60, needs_restart), (LONG_GRACE_SECS + 1, true)] {
+            let causes = reported_causes(
                 &mut history,
                 &Incidents::default(),
                 second,
                 Some(fault.clone()),
             );
-            assert_eq!(reported_causes.contains("stale-flows"), is_open, "{fault}");
+            assert_eq!(causes.contains("stale-flows"), is_open, "{fault}");
         }
     }
 }

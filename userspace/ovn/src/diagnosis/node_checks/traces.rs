@@ -71,16 +71,17 @@ impl TraceSummary {
 
     fn advice(&self) -> String {
         const SPREAD: &str = need::SPREAD_LOCALNETS;
-        match (self.follower_count, self.follower_lookups) {
-            _ if !self.is_localnet_flood() => {
-                "turn steering on, or if it is on, see `neighsteer audit`".to_owned()
-            }
-            (0, _) => format!("steering does not fix localnet floods: {SPREAD}"),
-            (_, lookups) => format!(
-                "steering does not fix localnet floods, and saves only the UDNs' {lookups} \
-                 resubmits: {SPREAD}"
-            ),
+        if !self.is_localnet_flood() {
+            return "turn steering on, or if it is on, see `neighsteer audit`".to_owned();
         }
+        if self.follower_count == 0 {
+            return format!("steering does not fix localnet floods: {SPREAD}");
+        }
+        format!(
+            "steering does not fix localnet floods, and saves only the UDNs' {} resubmits: \
+             {SPREAD}",
+            self.follower_lookups
+        )
     }
 }
 
@@ -429,10 +430,10 @@ impl Traces {
                 }
 
                 // Skip routers whose loss is explained by a no-flood flag or a port fault.
-                let flags = flags
+                let blocking_flags = flags
                     .filter(|flags| probe.router.is_none() && flags.traffic.contains(&probe.kind));
                 affected.retain(|router| {
-                    flags.is_none_or(|flags| !flags.ofports.contains(&router.ofport))
+                    blocking_flags.is_none_or(|flags| !flags.ofports.contains(&router.ofport))
                         && !faults
                             .iter()
                             .take(port_fault_count)
@@ -465,8 +466,11 @@ fn frames_dropped_fault(
     routers: Vec<&GatewayRouter>,
     is_partial: bool,
 ) -> Option<Fault> {
+    if routers.is_empty() {
+        return None;
+    }
+    // A probe without a router comes from the uplink.
     let (frames, family) = match (probe.router, probe.kind) {
-        _ if routers.is_empty() => return None,
         (None, TrafficKind::UnicastArp) => (ARP_REPLIES, "IPv4"),
         (None, TrafficKind::UnicastNa) => (ADVERTISEMENTS, "IPv6"),
         (Some(_), TrafficKind::BroadcastArp) => ("ARP requests", "IPv4"),
@@ -509,18 +513,17 @@ fn frames_dropped_fault(
             ),
         },
         effect,
-        advice: match &summary.flow {
-            _ if summary.is_lost_behind_patch => {
-                "the frames are lost behind the patch port: look for a foreign flow on br-int \
-                 and for a disabled router port, or else read the log of ovn-controller, and \
-                 restart it"
-                    .to_owned()
-            }
-            Some(flow) => format!(
+        advice: if summary.is_lost_behind_patch {
+            "the frames are lost behind the patch port: look for a foreign flow on br-int and for \
+             a disabled router port, or else read the log of ovn-controller, and restart it"
+                .to_owned()
+        } else if let Some(flow) = &summary.flow {
+            format!(
                 "they match the flow `{flow}`: remove it if it is foreign, or else restart \
                  ovnkube-node"
-            ),
-            None => "no flow matches them: restart ovnkube-node".to_owned(),
+            )
+        } else {
+            "no flow matches them: restart ovnkube-node".to_owned()
         },
         networks,
         ..Fault::for_bridge(bridge, Cause::FramesDropped, frames)

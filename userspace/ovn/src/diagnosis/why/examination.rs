@@ -88,11 +88,11 @@ impl Evidence<'_> {
         let ip = self.neighbor;
         let router = &self.router;
         let Some((mac, static_row)) = self.bound_mac() else {
-            let source = self.before[SOURCE]
+            let source_clause = self.before[SOURCE]
                 .map(|mac| format!("; the source has {mac}"))
                 .unwrap_or_default();
             return Part::Binding.ok(format!(
-                "{router} had no MAC for {ip}, and resolves it when a pod sends{source}"
+                "{router} had no MAC for {ip}, and resolves it when a pod sends{source_clause}"
             ));
         };
         let (table, mac_after_probe) = match (static_row, self.shared) {
@@ -153,41 +153,43 @@ impl Evidence<'_> {
         )
     }
 
+    /// Returns advice for a stale learnt row. `is_corrected` means that the probe has updated it.
     fn stale_row_advice(&self, is_corrected: bool) -> String {
         let ip = self.neighbor;
+        let reply_reaches_router = self.reply.router;
         // Without steering, the bridge copies each announcement to every router.
-        let has_fan_out =
-            self.reply.steering == Steering::None && self.reply.router && self.no_flood.is_none();
-        let remedy = match self.agent {
-            Agent::Absent | Agent::Observing
-                if has_fan_out && ip.is_ipv4() && self.current_routers > 0 =>
-            {
-                format!(
-                    "{} of {} gateway routers had the new MAC, as when OVN's meter drops the \
+        let has_fan_out = self.reply.steering == Steering::None
+            && reply_reaches_router
+            && self.no_flood.is_none();
+        let is_agent_passive = matches!(self.agent, Agent::Absent | Agent::Observing);
+        let routers_with_new_mac = self.current_routers;
+        let remedy = if is_agent_passive && has_fan_out && ip.is_ipv4() && routers_with_new_mac > 0
+        {
+            format!(
+                "{} of {} gateway routers had the new MAC, as when OVN's meter drops the \
                      other copies of an announcement: start the agent with --steer, or at least \
                      with --heal",
-                    self.current_routers,
-                    self.group.routers().count()
-                )
-            }
-            _ if is_corrected => {
-                let command = if !self.gateway.learns_from_requests_of(ip) {
-                    "`arping -A`; OVN ignores ARP requests from outside the node's subnet"
-                } else if ip.is_ipv4() {
-                    "`sysctl net.ipv4.conf.INTERFACE.arp_notify=1`"
-                } else {
-                    "`sysctl net.ipv6.conf.INTERFACE.ndisc_notify=1`"
-                };
-                format!(
-                    "have the host announce a new MAC (on Linux: {command}); --heal repairs the \
+                routers_with_new_mac,
+                self.group.routers().count()
+            )
+        } else if is_corrected {
+            let command = if !self.gateway.learns_from_requests_of(ip) {
+                "`arping -A`; OVN ignores ARP requests from outside the node's subnet"
+            } else if ip.is_ipv4() {
+                "`sysctl net.ipv4.conf.INTERFACE.arp_notify=1`"
+            } else {
+                "`sysctl net.ipv6.conf.INTERFACE.ndisc_notify=1`"
+            };
+            format!(
+                "have the host announce a new MAC (on Linux: {command}); --heal repairs the \
                      paths that are in use"
-                )
-            }
-            Agent::Steering if !self.is_standing_down => {
-                "see `neighsteer status` for why the agent does not correct it".to_owned()
-            }
-            Agent::Paused => "run `neighsteer resume`".to_owned(),
-            _ => "run the agent with --heal, which repairs the paths that are in use".to_owned(),
+            )
+        } else if self.agent == Agent::Steering && !self.is_standing_down {
+            "see `neighsteer status` for why the agent does not correct it".to_owned()
+        } else if self.agent == Agent::Paused {
+            "run `neighsteer resume`".to_owned()
+        } else {
+            "run the agent with --heal, which repairs the paths that are in use".to_owned()
         };
         if is_corrected {
             format!("the probe has corrected the row; {remedy}")
@@ -208,44 +210,50 @@ impl Evidence<'_> {
             request_ports,
             ..
         } = &self.egress;
-        let misses_neighbour = |ports: &[Arc<str>]| {
-            self.port
-                .as_ref()
-                .map_or(ports.is_empty(), |port| !ports.contains(port))
-        };
 
-        let problem = match (&self.port, self.egress.untranslated) {
-            _ if ports.is_empty() => format!("packets of {router} for {ip} do not leave {bridge}"),
-            (Some(port), _) if misses_neighbour(ports) => {
-                return Part::Flows.failed(
-                    format!(
-                        "packets of {router} leave {bridge} by {}, but {ip} is behind {port}",
-                        comma_separated(ports)
-                    ),
-                    "no flow takes this network's packets to a localnet pod or another port of \
-                     the same bridge: move one of the two to another node",
-                );
-            }
-            (_, Some(source)) => format!(
-                "packets of {router} leave {bridge} with the masquerade address {source}: no \
-                 flow translates it"
-            ),
-            _ if self.bound_mac().is_none() && misses_neighbour(request_ports) => {
-                let kind = if ip.is_ipv4() {
-                    "ARP requests"
-                } else {
-                    "neighbour solicitations"
-                };
-                format!("{kind} of {router} for {ip} do not leave {bridge} towards it")
-            }
-            _ => {
-                return Part::Flows.ok(format!(
-                    "packets of {router} leave {bridge} by {}",
+        if ports.is_empty() {
+            let problem = format!("packets of {router} for {ip} do not leave {bridge}");
+            return Part::Flows.failed(problem, advice);
+        }
+        if let Some(neighbour_port) = &self.port
+            && !ports.contains(neighbour_port)
+        {
+            return Part::Flows.failed(
+                format!(
+                    "packets of {router} leave {bridge} by {}, but {ip} is behind {neighbour_port}",
                     comma_separated(ports)
-                ));
-            }
+                ),
+                "no flow takes this network's packets to a localnet pod or another port of \
+                 the same bridge: move one of the two to another node",
+            );
+        }
+        if let Some(masquerade_ip) = self.egress.untranslated {
+            let problem = format!(
+                "packets of {router} leave {bridge} with the masquerade address {masquerade_ip}: \
+                 no flow translates it"
+            );
+            return Part::Flows.failed(problem, advice);
+        }
+
+        let requests_reach_neighbour = match &self.port {
+            Some(neighbour_port) => request_ports.contains(neighbour_port),
+            None => !request_ports.is_empty(),
         };
-        Part::Flows.failed(problem, advice)
+        if self.bound_mac().is_none() && !requests_reach_neighbour {
+            let requests = if ip.is_ipv4() {
+                "ARP requests"
+            } else {
+                "neighbour solicitations"
+            };
+            let problem = format!(
+                "{requests} of {router} do not leave {bridge} by a port that leads to {ip}"
+            );
+            return Part::Flows.failed(problem, advice);
+        }
+        Part::Flows.ok(format!(
+            "packets of {router} leave {bridge} by {}",
+            comma_separated(ports)
+        ))
     }
 
     /// Checks that the neighbour's replies reach the router, directly or through the source.
@@ -255,6 +263,9 @@ impl Evidence<'_> {
         let reply = self.reply;
         let reaches_router = reply.router;
         let reaches_source = reply.source && !reply.is_over_limit;
+        // Without a static FDB entry, `NORMAL` sends the reply to wherever it last saw the MAC
+        // that the host and the routers share.
+        let follows_learnt_fdb_entry = reply.is_switched && !reply.is_pinned;
         let has_binding = self.bound_mac().is_some() || self.after[ROUTER].is_some();
         let blocks_reply = |flags: &&FollowerNoFlood| {
             reaches_source
@@ -302,7 +313,7 @@ impl Evidence<'_> {
                 return Part::Answer
                     .unknown(found, "run this command again, and see `neighsteer status`");
             }
-            Steering::None if reply.is_switched && !reply.is_pinned && !reply.is_over_limit => {
+            Steering::None if follows_learnt_fdb_entry && !reply.is_over_limit => {
                 let found = "its replies go to the port that last used the shared MAC".to_owned();
                 return if has_binding {
                     Part::Answer.note(found)
@@ -313,28 +324,7 @@ impl Evidence<'_> {
                     )
                 };
             }
-            _ => {
-                let advice = if reply.is_over_limit {
-                    self.steer_advice("the bridge has too many routers for a fan-out")
-                } else if self.is_reply_output {
-                    "they are lost behind the patch port: look for a foreign flow on br-int and \
-                     for a disabled router port"
-                        .to_owned()
-                } else if reaches_source {
-                    self.steer_advice("the flow for replies omits this router")
-                } else if let Some(flow) = &self.reply_flow {
-                    format!("find out who installed the flow they match: {flow}")
-                } else {
-                    "find the flow they match with `neighsteer trace`".to_owned()
-                };
-                let limit = if reply.is_over_limit {
-                    ": Open vSwitch stops at its limit of 4,096 resubmits"
-                } else {
-                    ""
-                };
-                return Part::Answer
-                    .failed(format!("its replies do not reach {router}{limit}"), advice);
-            }
+            _ => return self.lost_reply_failure(reaches_source),
         };
 
         if !has_binding && self.awaits_learning() {
@@ -348,6 +338,30 @@ impl Evidence<'_> {
         } else {
             Part::Answer.ok(found)
         }
+    }
+
+    /// Builds the failed check for replies that do not reach the router.
+    fn lost_reply_failure(&self, reaches_source: bool) -> Check {
+        let problem = format!("its replies do not reach {}", self.router);
+        if self.reply.is_over_limit {
+            return Part::Answer.failed(
+                format!("{problem}: Open vSwitch stops at its limit of 4,096 resubmits"),
+                self.steer_advice("the bridge has too many routers for a fan-out"),
+            );
+        }
+        let reaches_patch_port = self.is_reply_output;
+        let advice = if reaches_patch_port {
+            "they are lost behind the patch port: look for a foreign flow on br-int and for a \
+             disabled router port"
+                .to_owned()
+        } else if reaches_source {
+            self.steer_advice("the flow for replies omits this router")
+        } else if let Some(flow) = &self.reply_flow {
+            format!("find out who installed the flow they match: {flow}")
+        } else {
+            "find the flow they match with `neighsteer trace`".to_owned()
+        };
+        Part::Answer.failed(problem, advice)
     }
 
     /// Appends to `cause` what the user must do to get the bridge steered.

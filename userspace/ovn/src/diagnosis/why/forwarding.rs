@@ -64,13 +64,13 @@ impl Evidence<'_> {
         let bridge = &self.group.bridge;
         let (before, current) = self.port_change()?;
         let is_localnet = self.group.secondary.iter().any(|port| port.name == *before);
-        let kind = if is_localnet {
+        let port_prefix = if is_localnet {
             "the localnet port "
         } else {
             ""
         };
         let found = format!(
-            "the FDB of {bridge} had {mac} on {kind}{before}, but {ip} answers from behind \
+            "the FDB of {bridge} had {mac} on {port_prefix}{before}, but {ip} answers from behind \
              {current}"
         );
         if !self.egress.is_switched {
@@ -103,32 +103,39 @@ impl Evidence<'_> {
         // router's MAC that way.
         let is_ovnkube_flow = self.is_managers_flow;
         let is_expected = is_ovnkube_flow && !reply.is_over_limit;
-        let flow = self
+        let flow_suffix = self
             .reply_flow
             .as_ref()
             .map(|flow| format!(" ({flow})"))
             .unwrap_or_default();
         let cause = format!(
-            "the flow matching its replies lacks NORMAL{flow}, so the bridge does not learn it"
+            "the flow matching its replies lacks NORMAL{flow_suffix}, so the bridge does not learn it"
         );
-        match (self.egress.is_switched, is_never_learnt) {
-            (true, true) if reply_reaches_a_router && !is_expected => Part::Forwarding.failed(
-                format!("{bridge} floods every packet for {mac}: {cause}"),
-                self.steer_advice("the flow for replies must end with NORMAL"),
-            ),
-            (true, true) => {
-                Part::Forwarding.note(format!("{bridge} floods every packet for {mac}: {cause}"))
-            }
-            (true, false) => Part::Forwarding.note(format!(
+
+        if !self.egress.is_switched {
+            return if is_never_learnt {
+                Part::Forwarding.note(format!(
+                    "{bridge} floods the packets for {mac} that it switches (this router's are \
+                     not switched): {cause}"
+                ))
+            } else {
+                Part::Forwarding.ok(format!(
+                    "{bridge} has no forwarding entry for {mac}, and this router's packets need \
+                     none"
+                ))
+            };
+        }
+        if !is_never_learnt {
+            return Part::Forwarding.note(format!(
                 "{bridge} has no forwarding entry for {mac}, and floods packets for it"
-            )),
-            (false, true) => Part::Forwarding.note(format!(
-                "{bridge} floods the packets for {mac} that it switches (this router's are not \
-                 switched): {cause}"
-            )),
-            (false, false) => Part::Forwarding.ok(format!(
-                "{bridge} has no forwarding entry for {mac}, and this router's packets need none"
-            )),
+            ));
+        }
+        let found = format!("{bridge} floods every packet for {mac}: {cause}");
+        if reply_reaches_a_router && !is_expected {
+            let advice = self.steer_advice("the flow for replies must end with NORMAL");
+            Part::Forwarding.failed(found, advice)
+        } else {
+            Part::Forwarding.note(found)
         }
     }
 

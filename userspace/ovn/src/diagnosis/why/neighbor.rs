@@ -312,9 +312,13 @@ impl Evidence<'_> {
             steering,
             ..
         } = self.reply;
+        if reaches_router {
+            return true;
+        }
+        if !reaches_source {
+            return false;
+        }
         match steering {
-            _ if reaches_router => true,
-            _ if !reaches_source => false,
             Steering::None => false,
             Steering::Theirs => true,
             Steering::Ours | Steering::Incomplete => !source_has_mac || will_agent_correct_row,

@@ -75,11 +75,13 @@ pub(super) enum ProbePolicy {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    Delay {
-        until: Millis,
-    },
+    /// Waiting before the first probe.
+    Delay { until: Millis },
+    /// Sending unicast probes.
     Probe,
+    /// The probes timed out, so requests go to all hosts.
     Incomplete,
+    /// A host has replied, and the routers' rows are being checked.
     Reachable {
         since: Millis,
         check_rows_at: Millis,
@@ -188,9 +190,9 @@ impl Neighbours {
             self.next_forced_probe_at = now.after(REACHABLE_TIME_MS);
         }
 
-        let is_retry_due = |replaced| {
+        let is_retry_due = |replaced_mac| {
             self.history
-                .get(&(ip, replaced))
+                .get(&(ip, replaced_mac))
                 .is_some_and(|last| last.is_retry_due(now))
         };
         let probed_mac = match last.map(|last| last.kind) {
@@ -212,6 +214,7 @@ impl Neighbours {
             .get(&mac)
             .is_some_and(|hops| hops.contains(&ip));
         let answers = if has_new_answers { traffic.answers } else { 0 };
+        // More urgent classes may fill the table further.
         let (class, max_entries) = if is_next_hop && failed_since.is_none() {
             (Class::NextHop, usize::MAX)
         } else if answers >= TWO_WAY_ANSWERS {
@@ -490,14 +493,14 @@ impl Neighbours {
 
     /// The neighbours that are being healed, or were healed after `since`.
     pub(super) fn addresses_under_repair(&self, since: Millis) -> impl Iterator<Item = IpAddr> {
-        let running = self.table.iter().filter(|(_, entry)| match entry.owner {
+        let in_progress = self.table.iter().filter(|(_, entry)| match entry.owner {
             Some(owner) => owner != entry.replies.old_mac,
             None => entry.failed_since.is_none(),
         });
         let healed = self.history.iter().filter(move |(_, last)| {
             last.at > since && matches!(last.kind, ResultKind::Recovered { replaced: Some(_) })
         });
-        running
+        in_progress
             .map(|(ip, _)| *ip)
             .chain(healed.map(|((ip, _), _)| *ip))
     }
@@ -515,6 +518,7 @@ impl Neighbours {
     }
 }
 
+/// Returns the outcome of a probe to `mac`, given that `owner` answers for the address.
 fn probe_outcome((ip, mac): Target, owner: Mac) -> Outcome {
     if mac == owner {
         Outcome::Reachable(ip, mac)

@@ -124,8 +124,8 @@ impl Requests {
     pub(super) fn copies_delayed_until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
         // Only the first `COPY_DELAY_MS` of each learning period delay the copies.
         let is_learning = self.waiting.range(keys_for(ip)).any(|(_, request)| {
-            request.learning_deadline.since(now) > LEARNING_MS - COPY_DELAY_MS
-                && request.is_pending(now)
+            let remaining_ms = request.learning_deadline.since(now);
+            remaining_ms > LEARNING_MS - COPY_DELAY_MS && request.is_pending(now)
         });
         let last_activity = if is_learning {
             now
@@ -223,10 +223,8 @@ mod tests {
         );
         assert!(requests.record_request(key(7, other), now).is_some());
         requests.purge(now.after(BUFFER_TIMEOUT_MS));
-        assert_eq!(
-            (requests.len(), requests.untracked_counts().count()),
-            (0, 0)
-        );
+        assert_eq!(requests.len(), 0);
+        assert_eq!(requests.untracked_counts().count(), 0);
     }
 
     #[test]
@@ -237,6 +235,7 @@ mod tests {
                 .record_request(key(1, Slot::FIRST), Millis(ms))
                 .is_some()
         });
-        assert!(accepted && requests.len() == 1);
+        assert!(accepted);
+        assert_eq!(requests.len(), 1);
     }
 }

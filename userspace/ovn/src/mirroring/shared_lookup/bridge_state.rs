@@ -155,24 +155,33 @@ impl Lookup {
                 return Ok(false);
             }
         };
-        match (flow.cookie, PortKeys::from_fields(&flow.fields)) {
-            // One of our own flows.
-            (COOKIE | LEASE_COOKIE, _) if is_present => Ok(self.installed.insert(flow)),
-            (COOKIE | LEASE_COOKIE, _) => Err(LookupError::FlowsDeleted),
-            // OVN's output flow for a port, which links the port's cookie to its tunnel keys.
-            _ if flow.table == self.port_table => Ok(match PortKeys::from_output_flow(&flow) {
-                Some(keys) if is_present => {
-                    self.port_cookies.insert(keys, flow.cookie) != Some(flow.cookie)
-                }
-                Some(keys) => self.port_cookies.remove(&keys).is_some(),
-                None => false,
-            }),
-            // One of a source's MAC bindings.
-            (_, Some(source)) if flow.table == self.binding_table => {
-                Ok(self.apply_binding(source, &flow, is_present))
+
+        // One of our own flows.
+        if matches!(flow.cookie, COOKIE | LEASE_COOKIE) {
+            if !is_present {
+                return Err(LookupError::FlowsDeleted);
             }
-            _ => Err(LookupError::TableTaken(flow.table)),
+            return Ok(self.installed.insert(flow));
         }
+        // OVN's output flow for a port, which links the port's cookie to its tunnel keys.
+        if flow.table == self.port_table {
+            let Some(keys) = PortKeys::from_output_flow(&flow) else {
+                return Ok(false);
+            };
+            let has_changed = if is_present {
+                self.port_cookies.insert(keys, flow.cookie) != Some(flow.cookie)
+            } else {
+                self.port_cookies.remove(&keys).is_some()
+            };
+            return Ok(has_changed);
+        }
+        // One of a source's MAC bindings.
+        if flow.table == self.binding_table
+            && let Some(source) = PortKeys::from_fields(&flow.fields)
+        {
+            return Ok(self.apply_binding(source, &flow, is_present));
+        }
+        Err(LookupError::TableTaken(flow.table))
     }
 
     fn apply_packet_in(&mut self, fields: &Fields, now: Millis) {
@@ -266,17 +275,17 @@ impl Lookup {
         // An addition replaces a flow in place.
         let flow_key = |flow: &'a PipelineFlow| (flow.table, flow.priority, &flow.fields);
         let wanted_keys: BTreeSet<_> = flows.iter().map(flow_key).collect();
-        let delete = self
+        let deletions = self
             .installed
             .iter()
             .filter(|flow| !wanted_keys.contains(&flow_key(flow)));
 
         let needs_install = |flow: &PipelineFlow| reinstall_all || !self.installed.contains(flow);
         let has_additions = flows.iter().any(needs_install);
-        let add = flows
+        let additions = flows
             .iter()
             .filter(|flow| needs_install(flow) || (has_additions && flow.cookie == LEASE_COOKIE));
-        (delete.collect(), add.collect())
+        (deletions.collect(), additions.collect())
     }
 
     /// The external bridges whose followers have flows in the plan.

@@ -83,36 +83,33 @@ impl Confirmations {
                     .map(|(ip, _)| ip.is_ipv4())
                     .collect()
             };
-            let suspect_families =
-                &families_with(State::Contradicted) | &families_with(State::Proxied);
-            let trusted_families = &families_with(State::Confirmed) - &suspect_families;
+            let confirmed = families_with(State::Confirmed);
+            let contradicted = families_with(State::Contradicted);
+            let proxied = families_with(State::Proxied);
+            let is_family_trusted = |ip: &IpAddr| {
+                let family = ip.is_ipv4();
+                confirmed.contains(&family)
+                    && !contradicted.contains(&family)
+                    && !proxied.contains(&family)
+            };
 
             let addresses = self.bridges.entry(Arc::clone(bridge)).or_default();
             // Carry over each address's state, freeze unconfirmed addresses and drop proxied ones.
-            bindings.bindings.retain(|ip, wanted| {
+            bindings.bindings.retain(|ip, binding| {
                 let mut state = previous
                     .get(ip)
                     .map(|address| address.state)
                     .unwrap_or_default();
-                if state == State::Unknown
-                    && trusted_families.contains(&ip.is_ipv4())
-                    && uses_static_rows(bridge)
-                {
+                if state == State::Unknown && is_family_trusted(ip) && uses_static_rows(bridge) {
                     state = State::Presumed;
                 }
-                let mac = match *wanted {
+                let node_mac = match *binding {
                     WantedBinding::Binding(mac) => Some(mac),
                     WantedBinding::Keep => None,
                 };
-                addresses.insert(
-                    *ip,
-                    NodeAddress {
-                        node_mac: mac,
-                        state,
-                    },
-                );
+                addresses.insert(*ip, NodeAddress { node_mac, state });
                 if state.withholds_rows() {
-                    *wanted = WantedBinding::Keep;
+                    *binding = WantedBinding::Keep;
                 }
                 state != State::Proxied
             });
@@ -154,22 +151,24 @@ impl Confirmations {
         let Some(addresses) = self.bridges.get_mut(bridge) else {
             return false;
         };
-        let resolved = |ip| resolved(ip).into_iter().flatten();
-        let next_hop_macs: BTreeSet<Mac> = next_hops.flat_map(resolved).collect();
+        let resolved_macs = |ip| resolved(ip).into_iter().flatten();
+        let next_hop_macs: BTreeSet<Mac> = next_hops.flat_map(resolved_macs).collect();
 
         // Maps each potential proxy MAC to the node MACs it answers for.
         let mut proxied_nodes: BTreeMap<Mac, BTreeSet<Mac>> = BTreeMap::new();
         let mut is_changed = false;
         for (ip, NodeAddress { node_mac, state }) in &mut *addresses {
             let Some(node_mac) = *node_mac else { continue };
-            for mac in resolved(*ip).filter(|mac| *mac != node_mac) {
+            for mac in resolved_macs(*ip).filter(|mac| *mac != node_mac) {
                 proxied_nodes.entry(mac).or_default().insert(node_mac);
             }
-            let has_other_mac = resolved(*ip).any(|mac| mac != node_mac);
-            let next = match *state {
-                State::Unknown if has_other_mac => State::Contradicted,
-                _ if !has_other_mac && resolved(*ip).next().is_some() => State::Confirmed,
-                state => state,
+            let has_other_mac = resolved_macs(*ip).any(|mac| mac != node_mac);
+            let next = if has_other_mac && *state == State::Unknown {
+                State::Contradicted
+            } else if !has_other_mac && resolved_macs(*ip).next().is_some() {
+                State::Confirmed
+            } else {
+                *state
             };
             is_changed |= *state != next;
             *state = next;
@@ -256,7 +255,7 @@ mod tests {
                 .iter()
                 .find(|(address, _)| *address == ip.to_string())
         };
-        let next_hops = NEXT_HOP.parse().into_iter();
+        let next_hops = std::iter::once(NEXT_HOP.parse().unwrap());
         confirmations.observe("breth0", next_hops, &failovers, |ip| {
             [resolution(ip).map(|(_, mac)| *mac), None]
         });
@@ -295,12 +294,12 @@ mod tests {
 
     #[test]
     fn rows_are_removed_only_when_probe_finds_shared_mac() {
-        let failed_node = Some((B, MAC_B));
+        let b_fails_over = Some((B, MAC_B));
         for (resolved, failed_node, expected) in [
             (&[(NEXT_HOP, FABRIC), (B, FABRIC)][..], None, &[A, B][..]),
-            (&[(B, FABRIC)], failed_node, &[A, B]),
-            (&[(NEXT_HOP, FABRIC), (B, FABRIC)], failed_node, &[A]),
-            (&[(A, FABRIC), (B, FABRIC)], failed_node, &[A]),
+            (&[(B, FABRIC)], b_fails_over, &[A, B]),
+            (&[(NEXT_HOP, FABRIC), (B, FABRIC)], b_fails_over, &[A]),
+            (&[(A, FABRIC), (B, FABRIC)], b_fails_over, &[A]),
         ] {
             let mut confirmations = Confirmations::default();
             bound_addresses(&mut confirmations, &[(A, MAC_A)], None);

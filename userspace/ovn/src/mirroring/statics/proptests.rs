@@ -10,7 +10,6 @@ use super::{
     tests::{Harness, MAC_A, MAC_B, target, uuid, wanted_bindings},
 };
 use crate::{
-    ids::Mac,
     mirroring::{
         statics::{RowWrite, Target, tests::server::Notification},
         writer::FailureKind,
@@ -30,6 +29,8 @@ const ADDRESSES: [&str; 7] = [
 ];
 /// Three gateway router ports, and one port that the agent must never touch.
 const PORTS: [&str; 4] = ["rtoe-GR_0", "rtoe-GR_1", "rtoe-GR_2", "rtos-node"];
+/// How many of `PORTS` are gateway router ports.
+const GATEWAY_PORTS: usize = 3;
 const TREATMENTS: [Treatment; 8] = [
     Treatment::Follower,
     Treatment::UplinkSource,
@@ -42,14 +43,14 @@ const TREATMENTS: [Treatment; 8] = [
 ];
 
 /// One event of a generated history. `address`, `port` and `treatment` index the constants above.
-/// `wanted`, `mode` and `kind` index the choices in `World::step`.
+/// `wanted`, `mac`, `mode` and `kind` index the choices in `World::step`.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     /// A node address is assigned a MAC, marked as `Keep`, or removed.
     SetNodeAddress { address: usize, wanted: usize },
     /// The node inventory is lost or restored.
     ToggleInventory,
-    /// Another client writes a row. A `mac` of 0 means that the MAC is missing.
+    /// Another client writes a row. `overrides` is its `override_dynamic_mac` column.
     ForeignWrite {
         port: usize,
         address: usize,
@@ -90,9 +91,9 @@ fn step() -> impl Strategy<Value = Step> {
             |(port, address, mac, overrides)| Step::ForeignWrite { port, address, mac, overrides }
         ),
         3 => (port, address).prop_map(|(port, address)| Step::ForeignDelete { port, address }),
-        3 => (0..3_usize, 0..TREATMENTS.len())
+        3 => (0..GATEWAY_PORTS, 0..TREATMENTS.len())
             .prop_map(|(port, treatment)| Step::SetTreatment { port, treatment }),
-        1 => (0..3_usize).prop_map(|port| Step::DeletePort { port }),
+        1 => (0..GATEWAY_PORTS).prop_map(|port| Step::DeletePort { port }),
         1 => (0..6_usize).prop_map(|mode| Step::SetMode { mode }),
         4 => prop_oneof![0..300_u32, 0..20_000_u32].prop_map(|ms| Step::Advance { ms }),
         8 => (0..8_usize).prop_map(|messages| Step::Read { messages }),
@@ -107,9 +108,9 @@ struct World {
     harness: Harness,
     nodes: Vec<(IpAddr, WantedBinding)>,
     has_inventory: bool,
-    treatments: [Treatment; 3],
+    treatments: [Treatment; GATEWAY_PORTS],
     /// Each port's generation, which gives a recreated port a new UUID.
-    generation: [u128; 3],
+    generation: [u128; GATEWAY_PORTS],
 }
 
 impl World {
@@ -124,8 +125,8 @@ impl World {
             harness,
             nodes: Vec::new(),
             has_inventory: true,
-            treatments: [Treatment::Follower; 3],
-            generation: [0; 3],
+            treatments: [Treatment::Follower; GATEWAY_PORTS],
+            generation: [0; GATEWAY_PORTS],
         };
         world.set_targets();
         world.set_wanted();
@@ -165,11 +166,6 @@ impl World {
     }
 
     fn step(&mut self, step: Step) {
-        // 1 gives `MAC_A` and 2 gives `MAC_B`.
-        let mac = |number: u8| match number {
-            0 => None,
-            _ => Some(Mac([2, 0, 0, 0, 0, 9 + number])),
-        };
         match step {
             Step::SetNodeAddress { address, wanted } => {
                 let ip: IpAddr = ADDRESSES[address].parse().unwrap();
@@ -192,11 +188,17 @@ impl World {
             Step::ForeignWrite {
                 port,
                 address,
-                mac: number,
+                mac,
                 overrides,
             } => {
+                let macs = [None, Some(MAC_A), Some(MAC_B)];
                 let server = &mut self.harness.server;
-                server.put(PORTS[port], ADDRESSES[address], mac(number), overrides);
+                server.put(
+                    PORTS[port],
+                    ADDRESSES[address],
+                    macs[usize::from(mac)],
+                    overrides,
+                );
             }
             Step::ForeignDelete { port, address } => {
                 if let Some(uuid) = self.harness.server.find(PORTS[port], ADDRESSES[address]) {
@@ -254,7 +256,8 @@ impl World {
         }
     }
 
-    /// Sends one transaction, asserting that it only touches our own rows.
+    /// Sends one transaction, asserting that it only touches our own rows. Returns `false` if there
+    /// was nothing to send.
     fn send(&mut self) -> bool {
         let Some(batch) = self.harness.take_batch() else {
             return false;
@@ -304,10 +307,10 @@ impl World {
     /// Reads notifications and sends transactions until none is left, and runs all timers.
     fn converge(&mut self) {
         self.harness.server.next_failure = None;
-        for (port, treatment) in PORTS.iter().zip(self.treatments) {
-            if treatment != Treatment::Gone && !self.harness.server.ports.contains_key(*port) {
+        for (index, treatment) in self.treatments.into_iter().enumerate() {
+            let port = PORTS[index];
+            if treatment != Treatment::Gone && !self.harness.server.ports.contains_key(port) {
                 // Recreate the deleted port.
-                let index = PORTS.iter().position(|name| name == port).unwrap();
                 self.generation[index] += 1;
             }
         }
@@ -358,7 +361,7 @@ proptest! {
     }
 
     /// Once the batching window closes, the planned writes match the recomputed ones, except for
-    /// rows that are held back.
+    /// rows in backoff.
     #[test]
     fn incremental_plan_matches_recomputation(steps in prop::collection::vec(step(), 1..60)) {
         let reports_faulty_rows = true;

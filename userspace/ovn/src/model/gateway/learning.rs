@@ -14,6 +14,15 @@ use neighsteer_common::{Bytes, Kind, ParsedHeaders};
 use super::{Gateway, Role};
 use crate::ids::Mac;
 
+// The layout of the Ethernet header.
+const SOURCE_MAC_OFFSET: usize = 6;
+const ETHERTYPE_OFFSET: usize = 12;
+const UNTAGGED_HEADER_LEN: usize = 14;
+const TAGGED_HEADER_LEN: usize = 18;
+
+/// The Ethernet types of 802.1Q and 802.1ad tags.
+const VLAN_ETHERTYPES: [u16; 2] = [0x8100, 0x88a8];
+
 // Offsets from the end of the Ethernet header.
 const ARP_OPCODE_LOW_BYTE: usize = 7;
 const ARP_TARGET_IP_OFFSET: usize = 24;
@@ -85,8 +94,13 @@ impl ReceivedFrame {
         let destination = Mac(*frame.first_chunk()?);
 
         // Skip the Ethernet header, including an 802.1Q or 802.1ad tag.
-        let is_tagged = matches!(frame.get(12..14)?, [0x81, 0] | [0x88, 0xa8]);
-        let body = frame.get(if is_tagged { 18 } else { 14 }..)?;
+        let ethertype = u16::from_be_bytes(*frame.get(ETHERTYPE_OFFSET..)?.first_chunk()?);
+        let header_len = if VLAN_ETHERTYPES.contains(&ethertype) {
+            TAGGED_HEADER_LEN
+        } else {
+            UNTAGGED_HEADER_LEN
+        };
+        let body = frame.get(header_len..)?;
         let kind = match headers.kind() {
             Kind::ArpReply => FrameKind::Reply,
             // A gratuitous ARP can be sent as either a reply or a request.
@@ -113,7 +127,7 @@ impl ReceivedFrame {
         };
         Some(Self {
             vlan: headers.vlan(&bytes),
-            source: Mac(*frame.get(6..)?.first_chunk()?),
+            source: Mac(*frame.get(SOURCE_MAC_OFFSET..)?.first_chunk()?),
             destination,
             form: kind,
             address: Ipv6Addr::from(sender.address).to_canonical(),
@@ -140,11 +154,14 @@ impl Gateway {
     /// # Errors
     /// Fails if the routers are on a different VLAN or `address` isn't a neighbour.
     pub fn accepts(&self, vlan: u16, address: IpAddr) -> Result<(), Rejection> {
-        match self.role(address) {
-            role if !role.is_neighbor() => Err(Rejection::NoNeighbor(role)),
-            _ if vlan != self.vlan => Err(Rejection::OtherVlan(vlan)),
-            _ => Ok(()),
+        let role = self.role(address);
+        if !role.is_neighbor() {
+            return Err(Rejection::NoNeighbor(role));
         }
+        if vlan != self.vlan {
+            return Err(Rejection::OtherVlan(vlan));
+        }
+        Ok(())
     }
 
     /// Returns `true` if routers learn from requests sent by `address`, including gratuitous ones.

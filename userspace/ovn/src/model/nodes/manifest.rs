@@ -74,10 +74,16 @@ impl Manifest {
     /// Adds an object or list. Items in a typed list may omit their kind, in which case `item_kind`
     /// supplies it.
     fn add_value(&mut self, object: &Value, item_kind: Option<Kind>) {
+        if object.is_null() {
+            return;
+        }
+        if object.is_array() {
+            self.add_items(Some(object), item_kind);
+            return;
+        }
+
         let field = |name| object.get(name).and_then(Value::as_str);
         match (field("apiVersion"), field("kind"), item_kind) {
-            _ if object.is_null() => {}
-            _ if object.is_array() => self.add_items(Some(object), item_kind),
             (Some("v1"), Some("List"), _) => self.add_items(object.get("items"), None),
             (Some("v1"), Some("NodeList"), _) => {
                 self.add_items(object.get("items"), Some(Kind::Node))

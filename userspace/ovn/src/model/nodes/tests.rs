@@ -82,6 +82,7 @@ fn parses_dual_stack_node() {
 
 #[test]
 fn dpu_host_address_must_be_ipv4() {
+    // Returns the parsed address, and the problems that mention this annotation.
     let parse = |text: Value| {
         let annotations = json!({"k8s.ovn.org/primary-dpu-host-addr": text});
         let node = node(annotations, json!([]));
@@ -110,7 +111,8 @@ fn dpu_host_address_must_be_ipv4() {
         json!("[]"),
     ] {
         let (address, problems) = parse(bad.clone());
-        assert_eq!((address, problems.len()), (None, 1), "{bad}");
+        assert_eq!(address, None, "{bad}");
+        assert_eq!(problems.len(), 1, "{bad}");
     }
 }
 
@@ -174,10 +176,8 @@ fn non_gateway_address_is_rejected_and_reported() {
     // Clouds may also list an egress IP or an address from another interface. Neither is an error.
     for good in [&[][..], &["172.18.0.50"], &["172.28.0.2"]] {
         let actual = parse(good);
-        assert_eq!(
-            (actual.internal_ips, actual.problems),
-            (ips(&gateway_ips), vec![])
-        );
+        assert_eq!(actual.internal_ips, ips(&gateway_ips));
+        assert_eq!(actual.problems, []);
     }
     let with_extra_ips = parse(&["172.18.0.9", "172.18.0.1", "172.18.0.7"]);
     assert_eq!(with_extra_ips.internal_ips, ips(&gateway_ips));

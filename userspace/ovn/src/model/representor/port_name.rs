@@ -46,10 +46,13 @@ impl PortName {
         };
         let leads_to = if let Some(rest) = text.strip_prefix("pf") {
             let (pf, rest) = leading_number(rest)?;
-            match (rest, rest.strip_prefix("vf")) {
-                ("" | "hpf", _) => PortEndpoint::Pf(pf),
-                (_, Some(vf)) => PortEndpoint::Vf(Some(pf), number(vf)?),
-                _ => PortEndpoint::Sf(pf, number(rest.strip_prefix("sf")?)?),
+            if rest.is_empty() || rest == "hpf" {
+                PortEndpoint::Pf(pf)
+            } else if let Some(vf) = rest.strip_prefix("vf") {
+                PortEndpoint::Vf(Some(pf), number(vf)?)
+            } else {
+                let sf = rest.strip_prefix("sf")?;
+                PortEndpoint::Sf(pf, number(sf)?)
             }
         } else if controller.is_some() {
             // Only `pf…` names can have a controller prefix.

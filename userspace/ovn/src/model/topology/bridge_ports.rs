@@ -158,52 +158,60 @@ impl<'a> BridgeView<'a> {
     /// that doesn't face the host, then for the port the bridge is named after (`eth0` for
     /// `breth0`), and finally try [`Self::dpdk_uplink`].
     pub(super) fn uplink(&self, faces_host: impl Fn(&str) -> bool) -> Result<&'a str, SkipReason> {
-        let no_uplink = |reason| Err(SkipReason::NoUplink(reason));
-        let name = if let Some(configured_name) = self.bridge.external_ids.get("bridge-uplink") {
-            let message_prefix =
-                format!("external_ids:bridge-uplink names {configured_name}, which is");
-            match self.port_rows.get(&**configured_name) {
-                None => return no_uplink(format!("{message_prefix} not a port of this bridge")),
-                Some(port)
-                    if *configured_name == self.bridge.name
-                        || port.external_ids.contains_key(LOCALNET_PORT_KEY) =>
-                {
-                    return no_uplink(format!(
-                        "{message_prefix} a patch port to OVN or the bridge's own port: it does not lead \
-                         to an external network"
-                    ));
-                }
-                Some(_) => &**configured_name,
+        let uplink = match self.bridge.external_ids.get("bridge-uplink") {
+            Some(name) => self.configured_uplink(name),
+            None => self.inferred_uplink(faces_host),
+        };
+        uplink.map_err(SkipReason::NoUplink)
+    }
+
+    /// Checks that the port named in `external_ids:bridge-uplink` can be an uplink.
+    fn configured_uplink(&self, configured_name: &'a str) -> Result<&'a str, String> {
+        let message_prefix =
+            format!("external_ids:bridge-uplink names {configured_name}, which is");
+        let Some(port) = self.port_rows.get(configured_name) else {
+            return Err(format!("{message_prefix} not a port of this bridge"));
+        };
+        if configured_name == self.bridge.name.as_ref()
+            || port.external_ids.contains_key(LOCALNET_PORT_KEY)
+        {
+            return Err(format!(
+                "{message_prefix} a patch port to OVN or the bridge's own port: it does not lead \
+                 to an external network"
+            ));
+        }
+        Ok(configured_name)
+    }
+
+    /// Infers the uplink of a bridge without `external_ids:bridge-uplink`.
+    fn inferred_uplink(&self, faces_host: impl Fn(&str) -> bool) -> Result<&'a str, String> {
+        let implied_name = self.bridge.name.strip_prefix("br").unwrap_or_default();
+        let devices = self.device_ports().into_iter();
+        let (host_ports, mut system_ports): (Vec<_>, Vec<_>) =
+            devices.partition(|name| faces_host(name));
+        system_ports.retain(|name| self.is_system(name));
+        let name = match system_ports.as_slice() {
+            [only] => *only,
+            _ if self.ports.contains_key(implied_name) => implied_name,
+            [] if let Some(name) = self.dpdk_uplink(&host_ports) => name,
+            [] if host_ports.is_empty() => {
+                let reason = "it has no uplink: name one in \
+                    external_ids:bridge-uplink, or add one port of type system";
+                return Err(reason.to_owned());
             }
-        } else {
-            let implied_name = self.bridge.name.strip_prefix("br").unwrap_or_default();
-            let devices = self.device_ports().into_iter();
-            let (host_ports, mut system_ports): (Vec<_>, Vec<_>) =
-                devices.partition(|name| faces_host(name));
-            system_ports.retain(|name| self.is_system(name));
-            match system_ports.as_slice() {
-                [only] => *only,
-                _ if self.ports.contains_key(implied_name) => implied_name,
-                [] if let Some(name) = self.dpdk_uplink(&host_ports) => name,
-                [] if host_ports.is_empty() => {
-                    let reason = "it has no uplink: name one in \
-                        external_ids:bridge-uplink, or add one port of type system";
-                    return no_uplink(reason.to_owned());
-                }
-                [] => {
-                    let host = host_ports.join(", ");
-                    return no_uplink(format!(
-                        "it has no uplink, only host-facing ports ({host}): name the uplink \
-                         in external_ids:bridge-uplink, and check --host-representor and \
-                         phys_port_name"
-                    ));
-                }
-                several => {
-                    let several = several.join(", ");
-                    return no_uplink(format!(
-                        "its uplink is one of {several}: name it in external_ids:bridge-uplink"
-                    ));
-                }
+            [] => {
+                let host = host_ports.join(", ");
+                return Err(format!(
+                    "it has no uplink, only host-facing ports ({host}): name the uplink \
+                     in external_ids:bridge-uplink, and check --host-representor and \
+                     phys_port_name"
+                ));
+            }
+            several => {
+                let several = several.join(", ");
+                return Err(format!(
+                    "its uplink is one of {several}: name it in external_ids:bridge-uplink"
+                ));
             }
         };
         Ok(name)

@@ -83,15 +83,17 @@ impl Builder<'_> {
             let owner = owners
                 .entry(router.ofport)
                 .or_insert_with(|| Arc::clone(&router.name));
-            if *owner != router.name {
+            let owns_port = *owner == router.name;
+            if !owns_port {
                 let reason = format!("router {owner} uses the same patch port");
                 self.skip(member.name(), SkipReason::Other(reason));
             }
-            *owner == router.name
+            owns_port
         });
         members
     }
 
+    /// Builds the group for `bridge`. Each of `others` becomes a follower or is skipped.
     fn build_group(
         &mut self,
         bridge: &Arc<str>,
@@ -107,14 +109,18 @@ impl Builder<'_> {
         // Prefer the routers' MAC over the local port's. Routers keep their MAC when the bridge's
         // changes, and on a DPU they use the host's MAC instead.
         let is_valid_mac = |mac: &Mac| !mac.is_zero() && !mac.is_multicast();
-        let no_mac = || SkipReason::Other("its Ethernet address is not known (yet)".to_owned());
+        let unknown_mac_error =
+            || SkipReason::Other("its Ethernet address is not known (yet)".to_owned());
         let router_mac = source.router.external_mac.filter(is_valid_mac);
         let (host, uplink, local_port_mac) = if let Some(dpu) = self.dpu {
             let (host, uplink) = dpu.ports(view, is_default)?;
             (host, uplink, None)
         } else {
             let no_port_faces_host = |_: &str| false;
-            let local_mac = view.mac().filter(is_valid_mac).ok_or_else(no_mac)?;
+            let local_mac = view
+                .mac()
+                .filter(is_valid_mac)
+                .ok_or_else(unknown_mac_error)?;
             (
                 HostEndpoint::Local,
                 view.uplink(no_port_faces_host)?,
@@ -122,7 +128,9 @@ impl Builder<'_> {
             )
         };
         let (uplink, uplink_path) = uplink::resolve(self.rows, view, uplink)?;
-        let bridge_mac = router_mac.or(local_port_mac).ok_or_else(no_mac)?;
+        let bridge_mac = router_mac
+            .or(local_port_mac)
+            .ok_or_else(unknown_mac_error)?;
         let datapath_type = Arc::clone(&view.bridge.datapath_type);
 
         // Secondary localnet ports only join the default network's group.
@@ -149,9 +157,10 @@ impl Builder<'_> {
         let mut followers = Vec::with_capacity(others.len());
         for other in others {
             let reason = if other.is_default() {
-                let source = &source.router.name;
+                let source_name = &source.router.name;
                 SkipReason::Other(format!(
-                    "router {source} is already the default network's gateway router on this bridge"
+                    "router {source_name} is already the default network's gateway router on this \
+                     bridge"
                 ))
             } else if other.vlan != source.vlan {
                 let format_vlan =
@@ -224,9 +233,10 @@ impl Builder<'_> {
     fn skip_unclaimed_patch_ports(&mut self, default_bridges: &BTreeSet<Arc<str>>) {
         for (bridge, view) in &self.bridges {
             for (localnet, names) in &view.patches_by_localnet {
-                let reason = if self.claimed_localnets.contains(localnet) {
+                if self.claimed_localnets.contains(localnet) {
                     continue;
-                } else if !self.secondary_localnets.contains(localnet) {
+                }
+                let reason = if !self.secondary_localnets.contains(localnet) {
                     format!(
                         "it is the patch port of {localnet}, which belongs to no gateway router \
                          and no secondary localnet network"
@@ -248,6 +258,7 @@ impl Builder<'_> {
 }
 
 impl Member {
+    /// Whether this is the default network's router.
     const fn is_default(&self) -> bool {
         self.router.network.is_none()
     }
@@ -278,7 +289,7 @@ fn node_addresses(source: &Member) -> Vec<IpAddr> {
     };
     let is_link_local = |ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local());
     let is_masquerade = |network: &Prefix| {
-        source.router.network.is_some()
+        !source.is_default()
             && network.is_host()
             && (family_has_subnet(network) || is_link_local(network.address))
     };

@@ -1,5 +1,8 @@
 //! Tracks the followers' outstanding requests so that each external reply can be relayed to every
 //! follower waiting for it.
+//!
+//! The source is the gateway router that learns neighbours from the wire, and followers are the
+//! bridge's other routers.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -72,12 +75,12 @@ impl Relay {
         if now.since(self.last_purge) >= BUFFER_TIMEOUT_MS {
             self.purge(now);
         }
-        let early_reply = self
+        let recent_reply = self
             .recent_replies
             .iter_mut()
             .rev()
             .find(|reply| reply.ip == ip && now.since(reply.at) < REORDER_MS);
-        let early_reply = match early_reply {
+        let early_reply = match recent_reply {
             Some(reply) if !reply.sent_to.contains(&port) => {
                 reply.sent_to.push(port);
                 Some(Arc::clone(&reply.frame))
@@ -92,7 +95,8 @@ impl Relay {
         };
         let ips = self.by_port.entry(port).or_default();
         let ports = self.requests.entry(ip).or_default();
-        if ports.insert(port, request).is_some() {
+        let is_repeat = ports.insert(port, request).is_some();
+        if is_repeat {
             ips.retain(|other| *other != ip);
         }
         ips.push_back(ip);
@@ -258,7 +262,8 @@ mod tests {
         let later = NOW.after(BUFFER_TIMEOUT_MS);
         assert_eq!(relay.reply(ip(1), &frame(1), later), []);
         relay.request(port(2), ip(2), later);
-        assert_eq!((relay.requests.len(), relay.by_port.len()), (1, 1));
+        assert_eq!(relay.requests.len(), 1);
+        assert_eq!(relay.by_port.len(), 1);
     }
 
     #[test]
@@ -286,9 +291,9 @@ mod tests {
     #[test]
     fn flood_is_detected_near_meter_rate_and_then_clears() {
         let mut relay = Relay::default();
-        for (interval_ms, is_flood) in [(10, false), (2, true)] {
-            // Start the second case well after the first has ended.
-            let start = NOW.after(100_000 / interval_ms);
+        // The second case starts well after the first has ended.
+        for (start_ms, interval_ms, is_flood) in [(10_000, 10, false), (50_000, 2, true)] {
+            let start = NOW.after(start_ms);
             for number in 0..1_000 {
                 relay.count_unicast(start.after(number * interval_ms));
             }

@@ -77,6 +77,7 @@ fn mirror(group: &BridgeGroup, rows: &[(&GatewayRouter, Mac)]) -> Mirror {
     mirror
 }
 
+/// Builds a packet-in for a frame sent by `NEW_MAC`.
 fn packet_in(port: OfPort, message: Message, from: IpAddr, to: IpAddr) -> FrameCopy {
     let frame = NeighbourMessage {
         message,
@@ -96,9 +97,9 @@ fn port(number: i64) -> OfPort {
     OfPort::from_column(Some(number)).unwrap()
 }
 
-fn inject_request(inbox: &mut Inbox, from: i64, host: u16) {
+fn inject_request(inbox: &mut Inbox, in_port: i64, host: u16) {
     inbox.request(
-        &packet_in(port(from), Message::ArpRequest, ip(NODE), ip(host)),
+        &packet_in(port(in_port), Message::ArpRequest, ip(NODE), ip(host)),
         NOW.at,
     );
 }
@@ -136,7 +137,8 @@ fn external_replies_are_relayed_but_requests_only_recorded() {
         [port(FOLLOWER_PORT)]
     );
     assert_eq!(inbox.take_announcements().len(), 2);
-    assert!(inbox.take_requests().is_some() && inbox.is_empty());
+    assert!(inbox.take_requests().is_some());
+    assert!(inbox.is_empty());
 }
 
 #[test]
@@ -188,15 +190,11 @@ fn known_neighbour_is_offered_only_on_first_request() {
     let group = group();
     let mut mirror = mirror(&group, &[(&group.source, OLD_MAC)]);
     let mut serve = |router: &GatewayRouter, host, is_probe| {
-        let requests = [(
-            router.ofport,
-            [NeighborRequest {
-                ip: ip(host),
-                is_probe,
-            }]
-            .into(),
-        )]
-        .into();
+        let request = NeighborRequest {
+            ip: ip(host),
+            is_probe,
+        };
+        let requests = [(router.ofport, [request].into())].into();
         serve_requests(&group, &requests, Some(&mut mirror), None, NOW)
     };
     let probe = true;
@@ -315,29 +313,34 @@ fn bypassed_request_corrects_source_unless_superseded() {
 
     // A correction is sent once, and is reversed if the neighbour returns to its old MAC.
     let mut corrections = SourceCorrections::default();
-    let expected = |mac| Offer::Forward(vec![group.source.ofport], reply_frame(&group, mac));
-    let before = mirror(&group, &stale);
-    let after = mirror(&group, &[(&group.source, NEW_MAC)]);
+    let correction_to = |mac| Offer::Forward(vec![group.source.ofport], reply_frame(&group, mac));
+    let stale_mirror = mirror(&group, &stale);
+    let updated_mirror = mirror(&group, &[(&group.source, NEW_MAC)]);
     for (mac, target, is_sent) in [
         (NEW_MAC, service, true),
         (NEW_MAC, service, false),
         (OLD_MAC, other, true),
     ] {
         let frames = [request(mac, target)];
-        let offers = corrections.offers((&group, &before), &[service].into(), &frames, Millis(0));
+        let offers = corrections.offers(
+            (&group, &stale_mirror),
+            &[service].into(),
+            &frames,
+            Millis(0),
+        );
         if is_sent {
-            assert_eq!(offers, [expected(mac)]);
+            assert_eq!(offers, [correction_to(mac)]);
         } else {
             assert_eq!(offers, []);
         }
     }
 
     // The row ended up with the superseded MAC, so the reversal is resent once, after it expires.
-    let mut settle = |ms| corrections.settle(|_| Some((&group, &after)), Millis(ms));
+    let mut settle = |ms| corrections.settle(|_| Some((&group, &updated_mirror)), Millis(ms));
     assert_eq!(settle(100), []);
     assert_eq!(
         settle(1_000),
-        [(Arc::clone(&group.bridge), expected(OLD_MAC))]
+        [(Arc::clone(&group.bridge), correction_to(OLD_MAC))]
     );
     assert_eq!(settle(2_000), []);
 }

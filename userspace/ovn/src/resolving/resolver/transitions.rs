@@ -3,7 +3,8 @@
 //!
 //! A claim is the MAC that a frame's sender reports for its IP address. It is parsed as an
 //! `Announcement`, even from an ordinary request or reply. A stray is a request that would not
-//! reach the followers even without steering.
+//! reach the followers even without steering. The lease is the flow that diverts requests to the
+//! agent; without it, the agent only receives copies.
 
 use std::{
     collections::BTreeMap,
@@ -153,8 +154,9 @@ impl Resolver {
 
     /// Replaces the group. Cached replies are dropped if the shared MAC or the VLAN has changed.
     pub fn set_group(&mut self, group: Arc<BridgeGroup>) {
-        let identity = |group: &BridgeGroup| (group.bridge_mac, group.gateway_vlan);
-        if identity(&group) != identity(&self.group) {
+        if group.bridge_mac != self.group.bridge_mac
+            || group.gateway_vlan != self.group.gateway_vlan
+        {
             self.reply_cache.clear();
         }
         self.gateway = Gateway::for_group(&group);
@@ -214,9 +216,8 @@ impl Resolver {
     fn report_request(&mut self, port: OfPort, frame: &[u8]) -> Option<IpAddr> {
         let bytes = Bytes::from(frame);
         let ip = ParsedHeaders::parse(&bytes).target(&bytes)?;
-        let has_room = self
-            .report
-            .add_request(port, ip, unicast_destination(frame).is_some());
+        let is_unicast = unicast_destination(frame).is_some();
+        let has_room = self.report.add_request(port, ip, is_unicast);
         if !has_room {
             self.counters.unreported_requests += 1;
         }
@@ -500,5 +501,9 @@ fn replies(ports: Vec<OfPort>, frame: &Frame) -> Vec<PacketOut> {
 }
 
 fn unicast_destination(frame: &[u8]) -> Option<Mac> {
-    Some(Mac(*frame.first_chunk()?)).filter(|mac| !mac.is_multicast())
+    let destination = Mac(*frame.first_chunk()?);
+    if destination.is_multicast() {
+        return None;
+    }
+    Some(destination)
 }

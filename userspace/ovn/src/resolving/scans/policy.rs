@@ -57,12 +57,12 @@ pub fn difference(
     wanted: &Routers,
     mut new_uuid: impl FnMut() -> Uuid,
 ) -> Difference {
-    let is_ours = |row: &Row| external_id(row, CHASSIS_KEY).is_some_and(|owner| *owner == *chassis);
+    let is_ours = |row: &Row| is_owned_by(row, chassis);
     let our_rows = |table| rows.rows(table).filter(|(_, row)| is_ours(row));
     let mut additions = Vec::new();
     let mut removals = Vec::new();
 
-    // Each of our policies has the same name as its meter.
+    // Keep or add a limit for each wanted router. A limit's policy and meter share one name.
     let mut kept_names = BTreeSet::new();
     for (router, row) in rows.rows(ROUTER) {
         if !wanted.contains(&name(row)) {
@@ -136,13 +136,13 @@ fn limit_operations(
     new_policy: Uuid,
     new_band: Uuid,
 ) -> [Operation; 4] {
-    let name: Arc<str> = format!("neighsteer-{new_policy}").into();
+    let new_name: Arc<str> = format!("neighsteer-{new_policy}").into();
     let mut meters = meters(original_row);
-    meters.insert(ARP_RESOLVE.into(), Arc::clone(&name));
+    meters.insert(ARP_RESOLVE.into(), Arc::clone(&new_name));
     let ids = [
         (CHASSIS_KEY, chassis.into()),
         (ROUTER_KEY, router.to_string().into()),
-        (ORIGINAL_POLICY_KEY, self::name(original_row)),
+        (ORIGINAL_POLICY_KEY, name(original_row)),
     ];
     [
         Operation::insert("Meter_Band")
@@ -151,14 +151,14 @@ fn limit_operations(
             .set("rate", i64::from(RATE))
             .into(),
         Operation::insert(METER)
-            .set("name", &name)
+            .set("name", &new_name)
             .set("unit", "pktps")
             .set("bands", new_band)
             .set("external_ids", Datum::map(ids.clone()))
             .into(),
         Operation::insert(POLICY)
             .uuid(new_policy)
-            .set("name", name)
+            .set("name", new_name)
             .set("meters", Datum::map(meters))
             .set("external_ids", Datum::map(ids))
             .into(),
@@ -177,7 +177,7 @@ fn limit_operations(
 pub fn limited(rows: &Snapshot, chassis: &str) -> Routers {
     let ours: BTreeSet<Uuid> = rows
         .rows(POLICY)
-        .filter(|(_, row)| external_id(row, CHASSIS_KEY).is_some_and(|owner| *owner == *chassis))
+        .filter(|(_, row)| is_owned_by(row, chassis))
         .map(|(uuid, _)| uuid)
         .collect();
     let uses_our_policy = |row: &Row| {
@@ -195,6 +195,10 @@ pub fn limited(rows: &Snapshot, chassis: &str) -> Routers {
 /// Returns a `Copp` row's meter names, keyed by protocol.
 fn meters(policy: &Row) -> BTreeMap<Arc<str>, Arc<str>> {
     policy.string_map("meters").unwrap_or_default()
+}
+
+fn is_owned_by(row: &Row, chassis: &str) -> bool {
+    external_id(row, CHASSIS_KEY).as_deref() == Some(chassis)
 }
 
 fn name(row: &Row) -> Arc<str> {

@@ -43,6 +43,10 @@ pub(super) enum Sign {
 }
 
 impl Sign {
+    const fn is_fan_out(self) -> bool {
+        matches!(self, Self::FanOut | Self::FanOutWithoutTag)
+    }
+
     fn from_flow(flow: &Flow) -> Option<Self> {
         if flow.cookie != MANAGER_COOKIE {
             return None;
@@ -51,12 +55,13 @@ impl Sign {
         let is_na = flow.matches.icmpv6_type == Some(NEIGHBOR_ADVERTISEMENT);
         let is_arp_or_ndp = matches!(flow.matches.protocol, Some(Protocol::Arp | Protocol::Icmp6));
         Some(match (flow.table, flow.priority) {
-            (0, FAN_OUT_PRIORITY)
-                if matches_destination_mac && flow.actions.contains(&Action::PopVlan) =>
-            {
-                Self::FanOutWithoutTag
+            (0, FAN_OUT_PRIORITY) if matches_destination_mac => {
+                if flow.actions.contains(&Action::PopVlan) {
+                    Self::FanOutWithoutTag
+                } else {
+                    Self::FanOut
+                }
             }
-            (0, FAN_OUT_PRIORITY) if matches_destination_mac => Self::FanOut,
             (0, ANNOUNCEMENT_PRIORITY | NODE_ADDRESS_PRIORITY | STEERING_PRIORITY)
                 if is_arp_or_ndp =>
             {
@@ -91,7 +96,7 @@ impl ManagerSigns {
             let Some(sign) = Sign::from_flow(flow) else {
                 continue;
             };
-            if matches!(sign, Sign::FanOut | Sign::FanOutWithoutTag) {
+            if sign.is_fan_out() {
                 manager.fan_out_ports.extend(outputs(flow));
             }
             manager.signs.insert(sign);
@@ -151,10 +156,11 @@ impl ManagerSigns {
         match event {
             FlowEvent::Deleted(flow) => Sign::from_flow(flow).is_some(),
             FlowEvent::Added(flow) | FlowEvent::Modified(flow) => {
-                let sign = Sign::from_flow(flow);
-                let is_fan_out = matches!(sign, Some(Sign::FanOut | Sign::FanOutWithoutTag));
-                sign.is_some_and(|sign| !self.has(sign))
-                    || (is_fan_out && outputs(flow).any(|port| !self.fan_out_includes(port)))
+                let Some(sign) = Sign::from_flow(flow) else {
+                    return false;
+                };
+                let has_new_port = || outputs(flow).any(|port| !self.fan_out_includes(port));
+                !self.has(sign) || (sign.is_fan_out() && has_new_port())
             }
             FlowEvent::Paused | FlowEvent::Resumed => false,
         }

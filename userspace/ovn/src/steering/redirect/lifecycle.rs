@@ -75,9 +75,9 @@ impl ActiveRedirect {
     fn update(&mut self, rows: &Bindings, now: Millis) -> Option<End> {
         let Redirect { from, to, .. } = &self.redirect;
         // An unexpected MAC means that OVN learnt from a frame that did not trigger a packet-in.
-        let previous = mem::replace(&mut self.source_mac, rows.source);
+        let previous_source_mac = mem::replace(&mut self.source_mac, rows.source);
         let is_unexpected = |mac: Mac| mac != *to && !self.earlier_macs.contains(&mac);
-        let has_source_changed = previous != rows.source;
+        let has_source_changed = previous_source_mac != rows.source;
         let source_learnt_other_mac = has_source_changed && rows.source.is_some_and(is_unexpected);
         let has_unrelated_row = rows.macs.iter().any(|mac| mac != to && !from.contains(mac));
         if rows.is_static || source_learnt_other_mac || has_unrelated_row {
@@ -203,8 +203,8 @@ impl Redirects {
         }
 
         self.update_routed(group, &gateway, routing, &lookup_rows, now);
-        let started = started.iter().filter_map(|ip| self.active.get(ip));
-        events.extend(started.map(|active| Event {
+        let new_redirects = started.iter().filter_map(|ip| self.active.get(ip));
+        events.extend(new_redirects.map(|active| Event {
             redirect: active.redirect.clone(),
             end: None,
         }));
@@ -321,7 +321,7 @@ impl Redirects {
         // Collect the MACs that each next hop may resolve to.
         let mut hop_states = Vec::new();
         if is_any_hop_redirected {
-            for (hop, is_ipv4) in &hops {
+            for (hop, routes_ipv4) in &hops {
                 let mut rows = lookup_rows(*hop);
                 let last_announced = self
                     .next_hops
@@ -332,9 +332,10 @@ impl Redirects {
                 }
                 let redirect = self.active.get(hop).map(|active| active.redirect.clone());
                 let moves = self.moves.get(hop).map_or(0, |moves| moves.count(now));
-                let is_mac_unknown = rows.is_static || (moves > MAX_MOVES && redirect.is_none());
+                let is_flapping = moves > MAX_MOVES;
+                let is_mac_unknown = rows.is_static || (is_flapping && redirect.is_none());
                 hop_states.push(NextHopState {
-                    routes_ipv4: *is_ipv4,
+                    routes_ipv4: *routes_ipv4,
                     macs: rows.macs,
                     redirect,
                     is_mac_unknown,
@@ -344,7 +345,7 @@ impl Redirects {
 
         // Rewrite routed packets only for old MACs that no other next hop may still be using.
         for (ip, ActiveRedirect { redirect, .. }) in &mut self.active {
-            let is_unambiguous = |old: &&Mac| {
+            let is_unambiguous = |old: &Mac| {
                 hop_states
                     .iter()
                     .filter(|hop| hop.routes_ipv4 == ip.is_ipv4())
@@ -352,7 +353,7 @@ impl Redirects {
                         // This hop also left `old`, so it must have moved to the same MAC.
                         Some(other) if other.from.contains(old) => other.to == redirect.to,
                         // Any other hop must not be using `old` now.
-                        Some(other) => other.to != **old,
+                        Some(other) => other.to != *old,
                         None => !hop.is_mac_unknown && !hop.macs.contains(old),
                     })
             };
@@ -362,8 +363,8 @@ impl Redirects {
                 redirect
                     .from
                     .iter()
-                    .filter(is_unambiguous)
                     .copied()
+                    .filter(is_unambiguous)
                     .collect()
             } else {
                 BTreeSet::new()

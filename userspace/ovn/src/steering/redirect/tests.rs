@@ -92,7 +92,7 @@ impl Node {
     }
 
     fn update(&mut self, announcements: &[Announcement]) {
-        let rows = |ip| {
+        let lookup_rows = |ip| {
             let rows = self.rows.get(&ip).copied().unwrap_or_default();
             let [source, _follower] = rows;
             Bindings {
@@ -101,9 +101,9 @@ impl Node {
                 is_static: self.statics.contains(&ip),
             }
         };
-        let events = self
-            .redirects
-            .update(&GROUP, &self.routing, announcements, rows, self.now);
+        let events =
+            self.redirects
+                .update(&GROUP, &self.routing, announcements, lookup_rows, self.now);
         self.end_reasons
             .extend(events.iter().filter_map(|event| event.end));
     }
@@ -180,7 +180,9 @@ impl Node {
                 Some(Rewrite::Keep) | None => {}
                 Some(Rewrite::Once(_)) => panic!("a resubmit from table {TABLE} may loop"),
             },
-            Some(other) => panic!("{other:?} in table 0 keeps the packet from the manager's flows"),
+            Some(other) => {
+                panic!("{other:?} in table 0 keeps the packet from ovnkube-node's flows")
+            }
         }
         mac
     }
@@ -238,11 +240,8 @@ fn rewritten_macs_agree_with_flows() {
         let is_rewritten = redirect
             .rewritten_macs(&GROUP, ip(address))
             .contains(&MAC_A);
-        assert_eq!(
-            is_rewritten,
-            node.send(address, MAC_A) == MAC_B,
-            "{address}"
-        );
+        let reaches_new_mac = node.send(address, MAC_A) == MAC_B;
+        assert_eq!(is_rewritten, reaches_new_mac, "{address}");
     }
 }
 
@@ -250,10 +249,8 @@ fn rewritten_macs_agree_with_flows() {
 fn routed_traffic_is_not_redirected_if_old_mac_is_ambiguous() {
     let mut node = Node::with_rows(&[(GATEWAY, MAC_A), (SECOND_GATEWAY, MAC_A)]);
     node.announce(GATEWAY, MAC_B);
-    assert_eq!(
-        [GATEWAY, REMOTE].map(|to| node.send(to, MAC_A)),
-        [MAC_B, MAC_A]
-    );
+    assert_eq!(node.send(GATEWAY, MAC_A), MAC_B);
+    assert_eq!(node.send(REMOTE, MAC_A), MAC_A);
     node.announce(SECOND_GATEWAY, MAC_B);
     assert_eq!(
         node.send(REMOTE, MAC_A),
@@ -324,10 +321,8 @@ fn redirect_is_removed_once_rows_converge_and_flows_are_idle() {
     }
     assert_eq!(node.send(HOST, MAC_A), MAC_B);
     node.read_counters(&[]);
-    assert_eq!(
-        (node.flows().len(), &*node.end_reasons),
-        (0, &[End::Followed][..])
-    );
+    assert_eq!(node.flows().len(), 0);
+    assert_eq!(node.end_reasons, [End::Followed]);
     assert_eq!(node.redirects.next_deadline(), None);
 }
 
@@ -368,12 +363,14 @@ fn flapping_address_is_not_redirected_until_stable() {
         let mac = [MAC_B, MAC_A][round % 2];
         node.announce(HOST, mac);
         node.set_rows(HOST, [Some(mac); 2]);
-        assert_eq!(node.flows().is_empty(), round >= 3, "{round}");
+        let is_flapping = round >= 3;
+        assert_eq!(node.flows().is_empty(), is_flapping, "{round}");
         node.wait(250);
     }
     assert_eq!(node.end_reasons, [End::Flapping]);
     let status = node.redirects.status();
-    assert_eq!((status.started, status.skipped), (3, 997));
+    assert_eq!(status.started, 3);
+    assert_eq!(status.skipped, 997);
     node.wait(60_000);
     node.announce(HOST, MAC_B);
     assert_eq!(node.send(HOST, MAC_A), MAC_B);
@@ -505,10 +502,8 @@ fn event_formats_and_accepts_unknown_end_reason() {
         "packets to 172.18.0.1 and through it go to 02:aa:00:00:00:02 instead of 02:aa:00:00:00:01"
     );
     let mut json = serde_json::to_value(&node.redirects.withdraw()[0]).unwrap();
-    assert_eq!(
-        (&json["ip"], &json["end"]),
-        (&GATEWAY.into(), &"withdrawn".into())
-    );
+    assert_eq!(json["ip"], GATEWAY);
+    assert_eq!(json["end"], "withdrawn");
     json["end"] = "new".into();
     let event: Event = serde_json::from_value(json).unwrap();
     assert_eq!(event.end, Some(End::Unknown));

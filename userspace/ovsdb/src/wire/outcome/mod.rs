@@ -184,13 +184,14 @@ pub fn parse_outcome(
             commit: commit_error,
         }));
     }
-    Ok(Ok(outcomes
+    let results = outcomes
         .into_iter()
         .filter_map(|outcome| match outcome {
             Outcome::Undone(result) => Some(result),
             Outcome::Failed(_) | Outcome::Skipped => None,
         })
-        .collect()))
+        .collect();
+    Ok(Ok(results))
 }
 
 /// One element of the reply's result array. Which fields are set depends on the operation.
@@ -209,13 +210,17 @@ impl From<RawResult> for Outcome {
         if let Some(error) = element.error {
             return Self::Failed(ServerError::new(error, element.details));
         }
+        let result = if let Some((_, uuid)) = element.uuid {
+            OperationResult::Inserted(uuid)
+        } else if let Some(count) = element.count {
+            OperationResult::Count(count)
+        } else if let Some(rows) = element.rows {
+            OperationResult::Rows(rows.into_iter().map(Row::from).collect())
+        } else {
+            OperationResult::Done
+        };
         // `Undone` is provisional: `parse_outcome` unwraps it if the transaction was committed.
-        Self::Undone(match (element.uuid, element.count, element.rows) {
-            (Some((_, uuid)), ..) => OperationResult::Inserted(uuid),
-            (_, Some(count), _) => OperationResult::Count(count),
-            (.., Some(rows)) => OperationResult::Rows(rows.into_iter().map(Row::from).collect()),
-            _ => OperationResult::Done,
-        })
+        Self::Undone(result)
     }
 }
 

@@ -309,11 +309,12 @@ async fn route<B>(request: &Request<B>, server: &Server) -> Reply {
     if request.method() != Method::GET {
         return Reply::plain(StatusCode::METHOD_NOT_ALLOWED, "only GET is allowed");
     }
+    let path = request.uri().path();
+    if is_public && path != "/metrics" {
+        return Reply::plain(StatusCode::NOT_FOUND, "try /metrics");
+    }
 
-    let command = match request.uri().path() {
-        path if is_public && path != "/metrics" => {
-            return Reply::plain(StatusCode::NOT_FOUND, "try /metrics");
-        }
+    let command = match path {
         "/" => return Reply::ok("text/html; charset=utf-8", PAGE.to_owned()),
         "/metrics" => Command::Metrics,
         "/healthz" => {
@@ -327,28 +328,7 @@ async fn route<B>(request: &Request<B>, server: &Server) -> Reply {
         "/neighbors" => Command::Neighbours,
         "/incidents" => Command::Incidents,
         "/rates" => Command::Rates,
-        "/why" => {
-            return match server.why.answer(query).await {
-                Ok(report) => {
-                    let answer = server
-                        .caller
-                        .call(Command::NodeName)
-                        .await
-                        .unwrap_or_default();
-                    let node = answer
-                        .get("node")
-                        .and_then(Value::as_str)
-                        .unwrap_or_default();
-                    // `/why` has no `Command` of its own. `NodeName` stands in for it, as a command
-                    // whose response gets a top-level `node` field.
-                    Reply::ok(
-                        JSON,
-                        with_node_name(Command::NodeName, report, node).to_string(),
-                    )
-                }
-                Err(error) => Reply::plain(StatusCode::UNPROCESSABLE_ENTITY, &chain(&*error)),
-            };
-        }
+        "/why" => return why_reply(server, query).await,
         _ => {
             return Reply::plain(
                 StatusCode::NOT_FOUND,
@@ -363,7 +343,7 @@ async fn route<B>(request: &Request<B>, server: &Server) -> Reply {
             return Reply::plain(StatusCode::SERVICE_UNAVAILABLE, &chain(&*error));
         }
     };
-    match (request.uri().path(), value) {
+    match (path, value) {
         ("/metrics", Value::String(text)) => Reply::ok(OPENMETRICS, text),
         ("/readyz", status) => {
             match AgentStatus::deserialize(status).map(|status| status.not_ready_reason()) {
@@ -383,6 +363,26 @@ async fn route<B>(request: &Request<B>, server: &Server) -> Reply {
         }
         (_, value) => Reply::ok(JSON, value.to_string()),
     }
+}
+
+/// Runs the diagnosis for `/why` and adds the node name to its report.
+async fn why_reply(server: &Server, query: Option<&str>) -> Reply {
+    let report = match server.why.answer(query).await {
+        Ok(report) => report,
+        Err(error) => return Reply::plain(StatusCode::UNPROCESSABLE_ENTITY, &chain(&*error)),
+    };
+    let name_response = server
+        .caller
+        .call(Command::NodeName)
+        .await
+        .unwrap_or_default();
+    let node = name_response
+        .get("node")
+        .and_then(Value::as_str)
+        .unwrap_or_default();
+    // `/why` has no `Command` of its own. Passing `NodeName` adds a top-level `node` field.
+    let named_report = with_node_name(Command::NodeName, report, node);
+    Reply::ok(JSON, named_report.to_string())
 }
 
 /// Returns `true` if `wanted` matches the neighbour's IP, the MAC in the source's binding, or any
@@ -422,22 +422,18 @@ mod tests {
         let accepts = |host: &'static str| {
             is_local_host_header(Some(&header::HeaderValue::from_static(host)))
         };
-        assert!(
-            [
-                "127.0.0.1:9477",
-                "127.0.0.1",
-                "localhost:80",
-                "[::1]:9477",
-                "[::1]"
-            ]
-            .into_iter()
-            .all(accepts)
-        );
-        assert!(
-            !["evil.example", "evil.example:9477", ""]
-                .into_iter()
-                .any(accepts)
-        );
+        for host in [
+            "127.0.0.1:9477",
+            "127.0.0.1",
+            "localhost:80",
+            "[::1]:9477",
+            "[::1]",
+        ] {
+            assert!(accepts(host), "{host}");
+        }
+        for host in ["evil.example", "evil.example:9477", ""] {
+            assert!(!accepts(host), "{host}");
+        }
         assert!(is_local_host_header(None));
     }
 

@@ -62,7 +62,7 @@ pub(super) struct Task {
     resolver: Resolver,
     resolver_lease: LeaseHolder,
     broadcast_lease: LeaseHolder,
-    /// Flows that let a follower bypass the agent while it floods it with requests.
+    /// Flows that let a follower's requests bypass the agent while there are too many of them.
     bypasses: Bypasses,
     mac_changes: MacChangeReader,
     setup: watch::Receiver<Setup>,
@@ -297,11 +297,12 @@ impl Task {
         connection: &mut FrameWatch,
     ) -> Result<(), SwitchError> {
         for packet_out in packet_outs {
+            if connection.backlog() >= MAX_BACKLOG {
+                self.status
+                    .send_modify(|status| status.dropped_packet_outs += 1);
+                continue;
+            }
             match packet_out {
-                _ if connection.backlog() >= MAX_BACKLOG => {
-                    self.status
-                        .send_modify(|status| status.dropped_packet_outs += 1);
-                }
                 PacketOut::Request(port, frame) => connection.output_normal(port, &frame)?,
                 PacketOut::Reply(port, frame) => {
                     connection.output(port, &frame)?;

@@ -65,7 +65,7 @@ pub enum InterfacePeer {
 /// The result of a background job.
 #[derive(Debug)]
 pub enum Outcome {
-    /// An attempt to attach.
+    /// The options and result of an attempt to attach the program to one interface.
     Attempted(AttachOptions, Result<Attached, DatapathError>),
     /// The result of checking in the kernel which programs are still attached.
     Surveyed(Survey),
@@ -203,7 +203,7 @@ impl Attachments {
             direction,
             policy,
             tag: if policy.is_some() { self.tag } else { None },
-            // Never drop frames from local hosts, even if they are invalid.
+            // Only uplinks have a policy. Never drop frames from local hosts, even invalid ones.
             validate: match self.validate {
                 Validate::Drop if policy.is_none() => Validate::Count,
                 validate => validate,
@@ -247,21 +247,17 @@ impl Attachments {
         let shared_maps = bond
             .first()
             .and_then(|first| self.attempts.get(first)?.maps);
-        let should_skip = self.attempts.get(interface).is_some_and(|attempt| {
-            attempt.options == *options
-                && match attempt.result {
-                    Ok(_) => {
-                        attempt.bond == bond
-                            && (shared_maps.is_none() || attempt.maps == shared_maps)
-                    }
-                    Err(_) => Instant::now() < attempt.retry_at,
-                }
+        let is_due = self.attempts.get(interface).is_none_or(|attempt| {
+            if attempt.options != *options {
+                return true;
+            }
+            if attempt.result.is_err() {
+                return Instant::now() >= attempt.retry_at;
+            }
+            let has_outdated_maps = shared_maps.is_some() && attempt.maps != shared_maps;
+            attempt.bond != bond || has_outdated_maps
         });
-        if should_skip {
-            None
-        } else {
-            Some(options.clone())
-        }
+        if is_due { Some(options.clone()) } else { None }
     }
 
     /// Returns the members of the bond containing `interface`, or an empty slice if it is not
@@ -462,7 +458,8 @@ impl Attachments {
 
         let absent = expected
             .iter()
-            .filter(|name| !self.attempts.contains_key(&***name))
+            .map(Arc::as_ref)
+            .filter(|&name| !self.attempts.contains_key(name))
             .map(|interface| DatapathStatus {
                 error: Some("the interface does not exist".to_owned()),
                 ..base_status(interface, Direction::Ingress)

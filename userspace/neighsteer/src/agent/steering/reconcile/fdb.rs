@@ -29,8 +29,8 @@ impl Bridge<'_> {
         if plan.static_fdb.is_none() && record.static_fdb.is_empty() {
             return Ok(());
         }
-        let present = self.connect_unixctl().await?.fdb_show(self.name).await?;
-        let present: Vec<FdbEntry> = present
+        let listing = self.connect_unixctl().await?.fdb_show(self.name).await?;
+        let present: Vec<FdbEntry> = listing
             .iter()
             .filter_map(|installed| self.to_state_entry(installed))
             .collect();
@@ -54,9 +54,14 @@ impl Bridge<'_> {
             }
             // Restore the entry that ours replaced, if its port still exists.
             let has_port = |port: &str| port == self.name || self.desired.ports.contains_key(port);
-            let theirs = replaced
+            let original = replaced
                 .iter()
                 .find(|candidate| candidate.has_same_key(entry) && has_port(&candidate.port));
+            if let Some(original) = original {
+                difference.fdb_reverts.push(FdbWrite::Add(original.clone()));
+                continue;
+            }
+
             // Up to v1.3, ovnkube-node puts its entry in VLAN 0 even when a gateway VLAN is
             // configured.
             let manager_has_own_entry = !difference.manager.uses_no_flood()
@@ -66,11 +71,10 @@ impl Bridge<'_> {
             // Without an entry of its own, ovnkube-node (the manager) may depend on ours, which
             // must then stay.
             let may_be_shared = wanted.is_none() && !manager_has_own_entry;
-            difference.fdb_reverts.push(match theirs {
-                Some(theirs) => FdbWrite::Add(theirs.clone()),
-                None if may_be_shared && self.manager_relies_on_entry().await? => continue,
-                None => FdbWrite::Delete(entry.clone()),
-            });
+            let must_stay = may_be_shared && self.manager_relies_on_entry().await?;
+            if !must_stay {
+                difference.fdb_reverts.push(FdbWrite::Delete(entry.clone()));
+            }
         }
 
         // Install the planned entry, and remember any entry that it replaces.
@@ -82,15 +86,15 @@ impl Bridge<'_> {
             // Another program installed the same entry, so it is not ours to remove later.
             return Ok(());
         }
-        let theirs = present
+        let foreign_entry = present
             .iter()
             .find(|candidate| candidate.has_same_key(&entry) && !own_entries.contains(candidate));
-        let replaced = replaced
+        let replaced_earlier = replaced
             .into_iter()
             .filter(|candidate| candidate.has_same_key(&entry));
-        record.static_fdb_replaced = match theirs {
-            Some(theirs) if !is_installed => [theirs.clone()].into(),
-            _ => replaced.collect(),
+        record.static_fdb_replaced = match foreign_entry {
+            Some(foreign) if !is_installed => [foreign.clone()].into(),
+            _ => replaced_earlier.collect(),
         };
         record.static_fdb = [entry.clone()].into();
         difference.fdb_addition = if is_installed {

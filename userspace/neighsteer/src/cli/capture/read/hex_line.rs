@@ -13,6 +13,7 @@ const MAX_ASCII_COLUMN: usize = 18;
 pub(super) struct Row<'a> {
     /// The offset digits, in hex or (for od) octal.
     pub(super) offset: &'a str,
+    /// Everything after the offset, including the gap.
     rest: &'a str,
 }
 
@@ -45,6 +46,7 @@ impl<'a> Row<'a> {
             // hexdump and od end with a row that contains only the total length.
             0 => in_dump,
             _ if !is_hex(group) => false,
+            // Plain hex has no such offset.
             _ if first.ends_with(':') || offset.len() == OD_OFFSET_DIGITS => true,
             // Single bytes, as in Wireshark and `hexdump -C`.
             2 => in_dump || has_wide_gap || (is_zero_offset && has_only_short_groups),
@@ -119,22 +121,20 @@ pub(super) fn parse_plain(text: &str) -> Result<Vec<u8>, String> {
         {
             continue;
         }
-        match (character.to_digit(16), high_nibble.take()) {
-            (Some(digit), None) => high_nibble = Some(digit),
-            // Two hex digits are at most 0xff.
-            (Some(low_nibble), Some(high_nibble)) => {
-                bytes.push(u8::try_from(high_nibble * 16 + low_nibble).unwrap_or(u8::MAX))
+        let is_separator = character.is_whitespace() || ":-.,".contains(character);
+        if let Some(digit) = character.to_digit(16) {
+            match high_nibble.take() {
+                None => high_nibble = Some(digit),
+                // Two hex digits are at most 0xff.
+                Some(high) => bytes.push(u8::try_from(high * 16 + digit).unwrap_or(u8::MAX)),
             }
-            (None, _) if !character.is_whitespace() && !":-.,".contains(character) => {
-                return Err(format!("column {column} holds {character:?}"));
-            }
-            (None, Some(_)) => {
-                let column: usize = column - 1;
-                return Err(format!(
-                    "the byte that ends at column {column} has one digit"
-                ));
-            }
-            (None, None) => {}
+        } else if !is_separator {
+            return Err(format!("column {column} holds {character:?}"));
+        } else if high_nibble.is_some() {
+            let digit_column: usize = column - 1;
+            return Err(format!(
+                "the byte that ends at column {digit_column} has one digit"
+            ));
         }
     }
     Ok(bytes)

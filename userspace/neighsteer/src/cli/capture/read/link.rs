@@ -9,6 +9,7 @@ use crate::ids::Mac;
 const LINKTYPE_ETHERNET: i32 = 1;
 const LINKTYPE_LINUX_SLL: i32 = 113;
 const LINKTYPE_LINUX_SLL2: i32 = 276;
+const IPV6_HEADER_BYTES: usize = 40;
 
 /// A frame read from a capture.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,8 +59,8 @@ impl Link {
     /// Guesses a hex dump's link type from its first bytes. Returns `None` if it starts directly
     /// with an ARP or IP header. None of these patterns resembles a real MAC address.
     pub(super) fn detect(bytes: &[u8], is_cut: bool) -> Option<Self> {
-        let length_matches = |high, low, header: usize| {
-            let length = header + usize::from(u16::from_be_bytes([high, low]));
+        let ipv6_length_matches = |high, low| {
+            let length = IPV6_HEADER_BYTES + usize::from(u16::from_be_bytes([high, low]));
             length == bytes.len() || (is_cut && length > bytes.len())
         };
         // IPv4, ARP, IPv6, 802.1Q or 802.1ad.
@@ -67,14 +68,18 @@ impl Link {
             bytes.get(12..14),
             Some([0x08, 0x00 | 0x06] | [0x86, 0xdd] | [0x81, 0x00] | [0x88, 0xa8])
         );
+        // SLL2: protocol (2 bytes), reserved (2), interface index (4), hardware type (2),
+        // packet type (1) and address length (1).
+        let starts_like_sll2 = matches!(bytes, [0x08 | 0x81 | 0x86 | 0x88, _, 0, 0, 0, ..]);
+        let has_sll2_type_and_length = matches!(bytes.get(10..12), Some([0..=4, 0 | 6]));
         match *bytes {
-            // A bare ARP header.
+            // A bare ARP header: Ethernet, IPv4, and their address lengths.
             [0, 1, 8, 0, 6, 4, 0, ..] => None,
-            // A bare IPv4 header.
+            // A bare IPv4 header, unfragmented and without options.
             [0x45, _, _, _, _, _, 0 | 0x40, 0, ..] if !has_ethertype => None,
-            // A bare IPv6 header, which is 40 bytes long and contains the payload length.
+            // A bare IPv6 header. `high` and `low` are the bytes of its payload length.
             [0x60..=0x6f, _, _, _, high, low, ..]
-                if !has_ethertype && length_matches(high, low, 40) =>
+                if !has_ethertype && ipv6_length_matches(high, low) =>
             {
                 None
             }
@@ -82,23 +87,7 @@ impl Link {
             [0, 0..=4, 0, 1, 0, 6, ..]
             | [0, 0..=4, 3, 4, 0, 6, ..]
             | [0, 0..=4, 0xff, 0xfe, 0, 0, ..] => Some(Self::Sll),
-            // SLL2: protocol (2 bytes), reserved (2), interface index (4), hardware type (2),
-            // packet type (1) and address length (1).
-            [
-                0x08 | 0x81 | 0x86 | 0x88,
-                _,
-                0,
-                0,
-                0,
-                _,
-                _,
-                _,
-                _,
-                _,
-                0..=4,
-                0 | 6,
-                ..,
-            ] => Some(Self::Sll2),
+            _ if starts_like_sll2 && has_sll2_type_and_length => Some(Self::Sll2),
             _ => Some(Self::Ethernet),
         }
     }

@@ -68,13 +68,14 @@ impl<'a> RecordReader<'a> {
             .take(missing)
             .read_to_end(&mut self.record)
             .map_err(|error| self.fatal(&format!("cannot be read: {error}")))?;
-        match self.record.len() {
-            available if (1..needed).contains(&available) => Err(CaptureError::File(format!(
+        let available = self.record.len();
+        if available > 0 && available < needed {
+            return Err(CaptureError::File(format!(
                 "the {} file is cut short: the record at offset {} needs {needed} bytes, {available} are left",
                 self.format, self.offset
-            ))),
-            available => Ok(available > 0),
+            )));
         }
+        Ok(available > 0)
     }
 
     /// Fails if a record claims more than `limit` bytes. Called before the record's content is
@@ -94,6 +95,7 @@ impl<'a> RecordReader<'a> {
         format!("the {format} record at offset {offset} {problem}")
     }
 
+    /// An error that ends the reading of the whole file.
     fn fatal(&self, problem: &str) -> CaptureError {
         CaptureError::File(self.describe(problem))
     }
@@ -143,12 +145,13 @@ impl<'a> Pcap<'a> {
     pub(super) fn next_frame(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
         let Self { file, header } = self;
         // The "modified" pcap format of some old Linux tools has a longer record header.
-        let (parse, header_length): (ParseRecord, _) =
-            match (header.is_modified_format(), header.is_bigendian()) {
-                (true, _) => (parse_pcap_frame_modified, 24),
-                (false, true) => (parse_pcap_frame_be, 16),
-                (false, false) => (parse_pcap_frame, 16),
-            };
+        let (parse, header_length): (ParseRecord, _) = if header.is_modified_format() {
+            (parse_pcap_frame_modified, 24)
+        } else if header.is_bigendian() {
+            (parse_pcap_frame_be, 16)
+        } else {
+            (parse_pcap_frame, 16)
+        };
         if !file.advance(header_length)? {
             return Ok(None);
         }
@@ -229,12 +232,12 @@ impl<'a> Pcapng<'a> {
         }
         // The type of a section header reads the same in either byte order.
         let kind = self.u32_at(0);
-        match (kind, self.u32_at(BOM_OFFSET)) {
-            (SHB_MAGIC, SWAPPED_BOM_MAGIC) => self.big_endian = !self.big_endian,
-            (SHB_MAGIC, magic) if magic != pcap_parser::BOM_MAGIC => {
-                return Err(self.file.malformed("its byte-order magic is unknown"));
+        if kind == SHB_MAGIC {
+            match self.u32_at(BOM_OFFSET) {
+                pcap_parser::BOM_MAGIC => {}
+                SWAPPED_BOM_MAGIC => self.big_endian = !self.big_endian,
+                _ => return Err(self.file.malformed("its byte-order magic is unknown")),
             }
-            _ => {}
         }
         let length = self.u32_at(LENGTH_OFFSET) as usize;
         self.file.check_length(length, MAX_BLOCK)?;

@@ -82,6 +82,7 @@ pub(super) async fn run(
     watchdog::start().context("cannot start the watchdog's thread")?;
     // In standby, an agent that has handed over waits to take the node back.
     let enter_standby = Cell::new(false);
+    // The locked request file, which reserves the node lock across a reload.
     let lock_request = Cell::new(None);
 
     // If another agent follows this one, our flows are left in place for it.
@@ -102,14 +103,15 @@ pub(super) async fn run(
                 () = &mut stop => {
                     // After a reload, an agent in standby must not request the lock from its
                     // successor.
-                    enter_standby.set(should_restart.get() && std::env::var_os(STANDBY_VARIABLE).is_some());
+                    let was_in_standby = || std::env::var_os(STANDBY_VARIABLE).is_some();
+                    enter_standby.set(should_restart.get() && was_in_standby());
                     return Ok(());
                 }
             }
-            let has_stopped = Cell::new(false);
-            let stop = async {
+            let stopped_by_signal = Cell::new(false);
+            let stop_or_handover = async {
                 tokio::select! {
-                    () = &mut stop => has_stopped.set(true),
+                    () = &mut stop => stopped_by_signal.set(true),
                     () = handover.wait_for_request() => enter_standby.set(true),
                 }
                 if should_restart.get() {
@@ -123,10 +125,16 @@ pub(super) async fn run(
             let is_lock_conflict = |error: &anyhow::Error| {
                 matches!(error.downcast_ref(), Some(LockError::Held { .. }))
             };
-            match agent::run_with(config.clone(), why::run_passive, stop, has_successor).await {
+            let agent_run = agent::run_with(
+                config.clone(),
+                why::run_passive,
+                stop_or_handover,
+                has_successor,
+            );
+            match agent_run.await {
                 // Another agent grabbed the lock after we saw that it was free, so go back to
                 // waiting.
-                Err(error) if is_lock_conflict(&error) && !has_stopped.get() => {}
+                Err(error) if is_lock_conflict(&error) && !stopped_by_signal.get() => {}
                 result => return result,
             }
         }

@@ -197,11 +197,8 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         }
         sleep(SETTLE_TIME).await;
         let previous = std::mem::replace(&mut audits, audit_once(&source, bridge_filter).await?);
-        if previous
-            .iter()
-            .map(Report::comparison_key)
-            .eq(audits.iter().map(Report::comparison_key))
-        {
+        let previous_keys = previous.iter().map(Report::comparison_key);
+        if previous_keys.eq(audits.iter().map(Report::comparison_key)) {
             break;
         }
     }
@@ -302,7 +299,7 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
     let groups = match select_groups(model.topology(), bridge_filter) {
         // The findings already explain why there is no group.
         Err(_) if !skipped_bridges.is_empty() => Vec::new(),
-        chosen => chosen?,
+        result => result?,
     };
     let mut control = source.control().await?;
     let gates = steering_gates()?;
@@ -325,13 +322,13 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
                 ));
                 Vec::new()
             }
-            lookups => lookups?,
+            result => result?,
         };
 
-        // Audit against the complete plan. The same rules apply when a manager is present; it just
+        // Audit against the complete plan. The same rules apply when ovnkube-node is present; it just
         // installs everything except the steering flows.
-        let plan = plan(group, gates, Install::Complete);
-        let mut audit = audit::audit(group, &plan, &observed, lookups);
+        let complete_plan = plan(group, gates, Install::Complete);
+        let mut audit = audit::audit(group, &complete_plan, &observed, lookups);
         let mut has_only_service_fan_out = false;
         let mut bypass_costs = Vec::new();
         if is_steered_by_others(&observed.flows) {
@@ -352,20 +349,15 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
             // ARP requests for service addresses still fan out. That is only a fault once it
             // exceeds the resubmit limit.
             let service_requests = audit::bypass_probes(group, &audit.findings);
-            bypass_costs = match measure_frames(
-                group,
-                &observed.names,
-                service_requests,
-                &mut control,
-            )
-            .await
-            {
+            let measured =
+                measure_frames(group, &observed.names, service_requests, &mut control).await;
+            bypass_costs = match measured {
                 Err(error) if error.is::<NotTraced>() => Vec::new(),
-                bypass_costs => bypass_costs?,
+                result => result?,
             };
-            has_only_service_fan_out = !bypass_costs.is_empty();
+            has_only_service_fan_out =
+                !bypass_costs.is_empty() && !bypass_costs.iter().any(|cost| cost.over_limit);
             for cost in bypass_costs.iter().filter(|cost| cost.over_limit) {
-                has_only_service_fan_out = false;
                 audit.findings.push(audit::Finding::LookupLimit {
                     frame: cost.frame,
                     lookups: cost.lookups,
@@ -381,10 +373,11 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
         subject.observed = status.observed(&group.bridge);
         let (mut traces, mut node_faults) =
             bridge_faults(&subject, &observed.flows, no_flood.as_ref(), &mut control).await?;
-        match trace_node_requests(&subject, &mut traces, &mut control).await {
-            // Bundles from older releases don't contain these traces.
-            Err(error) if !error.is::<NotTraced>() => return Err(error),
-            _ => {}
+        // Bundles from older releases don't contain these traces.
+        if let Err(error) = trace_node_requests(&subject, &mut traces, &mut control).await
+            && !error.is::<NotTraced>()
+        {
+            return Err(error);
         }
         // On a steered bridge, the audit findings explain dropped frames more precisely.
         if audit.steered && !audit.findings.is_empty() && !has_only_service_fan_out {

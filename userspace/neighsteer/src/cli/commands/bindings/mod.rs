@@ -75,7 +75,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     let node_addresses = &*args.node_address;
 
     let mut reports = read_reports(&source, bridge, node_addresses).await?;
-    let is_unmirrored = is_unmirrored(&source, &reports).await;
+    let is_unmirrored = is_mirroring_off(&source, &reports).await;
     let mut persistent_faults = faulty_rows(&reports, is_unmirrored);
 
     // A difference may be a write in flight, so reread and keep only those that persist.
@@ -88,7 +88,8 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
             break;
         }
         reports = read_reports(&source, bridge, node_addresses).await?;
-        persistent_faults = &persistent_faults & &differences(&reports);
+        let still_differing = differences(&reports);
+        persistent_faults.retain(|row| still_differing.contains(row));
     }
 
     let valid_rows = rows_with_valid_other_mac(&source, &reports, is_unmirrored).await;
@@ -129,14 +130,17 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
 /// be read.
 pub(super) async fn has_differences(source: &Source) -> bool {
     let reports = read_reports(source, None, &[]).await.unwrap_or_default();
-    !faulty_rows(&reports, is_unmirrored(source, &reports).await).is_empty()
+    let is_unmirrored = is_mirroring_off(source, &reports).await;
+    !faulty_rows(&reports, is_unmirrored).is_empty()
 }
 
 fn faulty_rows(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<DifferingRow> {
     let mut faults = differences(reports);
     // Without a mirror each router resolves only what it needs, so missing and stale rows are
     // normal.
-    faults.retain(|row| !is_unmirrored || row.state == RowState::Wrong);
+    if is_unmirrored {
+        faults.retain(|row| row.state == RowState::Wrong);
+    }
     faults
 }
 
@@ -167,6 +171,7 @@ async fn rows_with_valid_other_mac(
             if let Some(mac) = entry.record.shared_lookup {
                 valid_bindings.insert((entry.address, Some(mac)));
             }
+            // If the source's MAC is one of the neighbour's current MACs, all of them are valid.
             if is_unmirrored && entry.source.is_some_and(|mac| current_macs.contains(&mac)) {
                 valid_bindings.extend(current_macs.iter().map(|mac| (entry.address, Some(*mac))));
             }
@@ -198,15 +203,17 @@ fn differences(reports: &[BindingsReport]) -> BTreeSet<DifferingRow> {
 
 /// Whether mirroring is off, meaning that the agent is only observing and no bridge has steering
 /// flows. Returns `false` if the agent or a bridge is unreachable.
-async fn is_unmirrored(source: &Source, reports: &[BindingsReport]) -> bool {
+async fn is_mirroring_off(source: &Source, reports: &[BindingsReport]) -> bool {
     let status = source.query_agent::<AgentStatus>(Command::Status).await;
     let is_only_observing = status.is_ok_and(|status| !status.steering_gate);
     if !is_only_observing {
         return false;
     }
     for report in reports {
-        let flows = source.flows(&report.bridge).await;
-        if !flows.is_ok_and(|flows| flows.iter().all(|installed| !is_steering(&installed.flow))) {
+        let Ok(flows) = source.flows(&report.bridge).await else {
+            return false;
+        };
+        if flows.iter().any(|installed| is_steering(&installed.flow)) {
             return false;
         }
     }
@@ -229,25 +236,27 @@ async fn read_reports(
     );
     // Read the other bridges too. We need their source rows to spot bindings that a router learned
     // there.
-    let members: BTreeMap<&str, GroupMembers> = model
+    let members_by_bridge: BTreeMap<&str, GroupMembers> = model
         .topology()
         .groups
         .iter()
         .map(|group| (&*group.bridge, exclusions.members(group, node_addresses)))
         .collect();
-    let rows = source.binding_rows(&model, members.values()).await?;
+    let rows = source
+        .binding_rows(&model, members_by_bridge.values())
+        .await?;
     let rows: Vec<&BindingRow> = rows.iter().collect();
     let now = source.now();
     let reports = groups.into_iter().filter_map(|group| {
         let bridge = &*group.bridge;
-        let others: Vec<_> = members
+        let other_sources: Vec<_> = members_by_bridge
             .iter()
             .filter(|(other, _)| **other != bridge)
             .filter_map(|(other, members)| Some((*other, members.source.as_ref()?)))
             .collect();
         let is_default = group.source.network.is_none();
-        let others = OtherSources::new(&others, &rows).with_default_router(is_default);
-        let members = members.get(bridge)?;
+        let others = OtherSources::new(&other_sources, &rows).with_default_router(is_default);
+        let members = members_by_bridge.get(bridge)?;
         let mut report = report(
             bridge,
             members,

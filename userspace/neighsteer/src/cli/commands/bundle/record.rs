@@ -52,7 +52,10 @@ pub(super) async fn record_node(
     let mut bundle = Bundle::new(String::new(), Clock::start().now().wall_ms);
     record_agent(&mut bundle, state_dir).await;
     let status = bundle.answer::<Value>(Command::Status);
-    let status_field = |field| Some(status.as_ref().ok()?.get(field)?.as_str()?.to_owned());
+    let status_field = |field| {
+        let value = status.as_ref().ok()?.get(field)?;
+        value.as_str().map(str::to_owned)
+    };
     let name = status_field("node").or_else(|| NodeName::from_args(parsed).explicit);
     bundle.manifest.node = name.unwrap_or_else(host_name);
 
@@ -71,19 +74,25 @@ pub(super) async fn record_node(
     let model = rows::record(&mut bundle, connection).await;
     let missing = &bundle.manifest.missing;
     let ovs_error = missing.get(parts::database(Database::OpenVSwitch));
-    if let (Some(ovs_error), Some(agent_error)) = (ovs_error, missing.get(parts::STATUS)) {
+    if let Some(ovs_error) = ovs_error
+        && let Some(agent_error) = missing.get(parts::STATUS)
+    {
         bail!("there is nothing to record: {agent_error}; {ovs_error}");
     }
     let host = parts::json(&describe_host(connection, &model));
     add_part(&mut bundle, parts::HOST, host.map_err(describe_error));
 
     let northd = northd_version(model.rows());
-    let linux = plain_file::read_text(Path::new("/proc/sys/kernel/osrelease"), MAX_RELEASE_BYTES);
+    let kernel_release =
+        plain_file::read_text(Path::new("/proc/sys/kernel/osrelease"), MAX_RELEASE_BYTES);
     let versions = [
         ("neighsteer", Some(env!("CARGO_PKG_VERSION").to_owned())),
         ("agent", status_field("version")),
         ("ovn-northd", northd.map(ToString::to_string)),
-        ("linux", linux.ok().map(|release| release.trim().to_owned())),
+        (
+            "linux",
+            kernel_release.ok().map(|release| release.trim().to_owned()),
+        ),
     ];
     for (program, version) in versions {
         if let Some(version) = version {

@@ -17,11 +17,15 @@ fn read_fixture(name: &str) -> Vec<u8> {
 fn classify_to_json(bytes: &[u8]) -> (Vec<Value>, String) {
     let (output, result) = run_classify(&[BRIDGE], Format::Json, bytes);
     let frames = output.lines().map(|line| line.parse().unwrap()).collect();
-    let error = result.map(|summary| summary.error.unwrap_or_default());
-    (frames, error.unwrap_or_else(|error| format!("{error:#}")))
+    let error = match result {
+        Ok(summary) => summary.error.unwrap_or_default(),
+        Err(error) => format!("{error:#}"),
+    };
+    (frames, error)
 }
 
-/// Summarises each frame as its kind, decision, failed checks, length and target.
+/// Summarises each frame as its kind, decision, failed checks, length and target. An error message
+/// follows as the last line.
 fn summary(bytes: &[u8]) -> Vec<String> {
     let (frames, error) = classify_to_json(bytes);
     let fields = ["kind", "decision", "notes", "captured", "target_ip"];
@@ -30,8 +34,11 @@ fn summary(bytes: &[u8]) -> Vec<String> {
             .map(|field| frame[field].to_string().replace('"', ""))
             .join(" ")
     };
-    let error = Some(error).filter(|error| !error.is_empty());
-    frames.iter().map(line).chain(error).collect()
+    let mut lines: Vec<String> = frames.iter().map(line).collect();
+    if !error.is_empty() {
+        lines.push(error);
+    }
+    lines
 }
 
 const ARP: &str = "arp-request flood [] 42 172.18.0.1";
@@ -141,7 +148,8 @@ fn parsing_resumes_after_dump_with_missing_row() {
         // Remove the first frame's row at offset 0x10.
         lines.remove(lines.iter().position(|line| line.contains("0010")).unwrap());
         let summaries = summary(lines.join("\n").as_bytes());
-        assert_eq!((summaries.len(), &*summaries[0]), (2, NS));
+        assert_eq!(summaries.len(), 2, "{summaries:?}");
+        assert_eq!(summaries[0], NS);
         assert!(
             summaries[1].ends_with("its offset is 0020, but 16 bytes come before"),
             "{summaries:?}"

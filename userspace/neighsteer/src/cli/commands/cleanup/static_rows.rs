@@ -30,7 +30,8 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
     let state = StateFile::open(&args.state.state_dir).ok();
     report.may_have_rows = report.bridges.iter().any(|bridge| bridge.flows_deleted > 0);
     let recorded_ports = state.as_ref().map(StateFile::static_ports);
-    match delete(args, &recorded_ports.clone().unwrap_or_default(), report).await {
+    let has_empty_record = recorded_ports.as_ref().is_some_and(BTreeSet::is_empty);
+    match delete(args, &recorded_ports.unwrap_or_default(), report).await {
         Ok(may_forget_ports) => {
             if let Some(state) = state
                 && may_forget_ports
@@ -40,9 +41,7 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
             }
         }
         // Nothing suggests that we wrote any rows, so only note that they were not checked.
-        Err(error)
-            if recorded_ports.is_some_and(|ports| ports.is_empty()) && !report.may_have_rows =>
-        {
+        Err(error) if has_empty_record && !report.may_have_rows => {
             report.static_bindings_unknown = Some(chain(error.as_ref()));
         }
         Err(error) => report.errors.push(chain(error.as_ref())),
@@ -60,14 +59,14 @@ async fn delete(
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_up_to(Database::Northbound, &connection).await?;
     // Infer from each bridge's flows whether OVN-Kubernetes' own steering feature gate is on.
-    let mut gates = gates(&connection, &model).await;
+    let mut feature_gates = gates(&connection, &model).await;
     for cleaned in report
         .bridges
         .iter()
         .filter(|bridge| bridge.flows_deleted > 0)
     {
         // The bridge is only empty because we just deleted our flows.
-        if let Some(gate @ Gate::NoFlows) = gates.get_mut(&*cleaned.bridge) {
+        if let Some(gate @ Gate::NoFlows) = feature_gates.get_mut(&*cleaned.bridge) {
             *gate = Gate::Off;
         }
     }
@@ -76,7 +75,7 @@ async fn delete(
     let survey = Survey::read(
         &connection,
         model.local_routers(),
-        gates,
+        feature_gates,
         recorded_ports,
         &masquerade,
     )
@@ -107,23 +106,20 @@ async fn delete(
 
     // Each target is a router port. Pausing one excludes it from the plan, which keeps its rows
     // unless their removal is urgent.
-    let keep_rows = Target::pause_unless_urgent;
     for target in &mut targets {
-        match target
+        let gate = target
             .bridge
             .as_ref()
-            .and_then(|bridge| survey.gates.get(bridge))
-        {
-            // OVN-Kubernetes also relies on these rows and might not recreate them.
-            Some(Gate::On) => keep_rows(target),
-            Some(Gate::Unknown(error)) => {
-                anyhow::bail!(
-                    "static bindings of node IPs were not deleted: {}",
-                    chain(error)
-                );
-            }
-            _ if args.keep_rows => keep_rows(target),
-            _ => {}
+            .and_then(|bridge| survey.gates.get(bridge));
+        if let Some(Gate::Unknown(error)) = gate {
+            anyhow::bail!(
+                "static bindings of node IPs were not deleted: {}",
+                chain(error)
+            );
+        }
+        // If OVN-Kubernetes steers, it also relies on these rows and might not recreate them.
+        if args.keep_rows || matches!(gate, Some(Gate::On)) {
+            target.pause_unless_urgent();
         }
     }
 
@@ -134,5 +130,6 @@ async fn delete(
     }
     report.static_bindings_deleted = deletions.len();
     report.static_bindings_kept = our_row_count - deletions.len();
-    Ok(our_row_count == deletions.len() && survey.is_conclusive())
+    let may_forget_ports = report.static_bindings_kept == 0 && survey.is_conclusive();
+    Ok(may_forget_ports)
 }

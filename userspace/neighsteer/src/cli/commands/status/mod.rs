@@ -183,15 +183,18 @@ fn print_details(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()
 
 fn heading(status: &AgentStatus) -> String {
     // Older agents don't report their node name.
-    let node = match &*status.node {
+    let node_clause = match &*status.node {
         "" => String::new(),
         node => format!(" on {node}"),
     };
-    let mode = match status.mode {
+    let mode_clause = match status.mode {
         NodeMode::Full => String::new(),
         mode => format!(", mode {mode}"),
     };
-    format!("agent {}{node} (pid {}{mode})", status.version, status.pid)
+    format!(
+        "agent {}{node_clause} (pid {}{mode_clause})",
+        status.version, status.pid
+    )
 }
 
 /// Describes an interface's eBPF program. Returns `None` if attaching failed, since that is
@@ -214,14 +217,18 @@ fn datapath_line(datapath: &DatapathStatus) -> Option<String> {
 /// Describes our flows on one bridge. `lasting` says whether they survive ovnkube-node's periodic
 /// `replace-flows`.
 fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<String> {
-    let mut lines = vec![match (steering.flows, steering.no_flood_ports) {
-        (0, 0) => "the agent has no flows on this bridge".to_owned(),
-        (flows, ports) => format!(
+    let flows = steering.flows;
+    let ports = steering.no_flood_ports;
+    let totals = if flows == 0 && ports == 0 {
+        "the agent has no flows on this bridge".to_owned()
+    } else {
+        format!(
             "{} with the cookie {COOKIE} (without fallback flows; ovs-ofctl lists a lasting flow twice), {}",
             count(flows, "steering flow"),
             count(ports, "no-flood port")
-        ),
-    }];
+        )
+    };
+    let mut lines = vec![totals];
 
     let lasting_note = match lasting {
         Some(Lasting::Yes) => Some("no other program has removed these flows in the past minute"),
@@ -236,33 +243,32 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
         lines.push(note.to_owned());
     }
 
-    match (
-        steering.service_addresses,
-        steering.service_addresses_over_max,
-    ) {
-        (0, _) => {}
-        (addresses, 0) => lines.push(format!(
+    let addresses = steering.service_addresses;
+    let excess = steering.service_addresses_over_max;
+    if addresses > 0 && excess == 0 {
+        lines.push(format!(
             "service addresses whose requests reach no follower: {addresses}"
-        )),
-        (addresses, others) => lines.push(format!(
+        ));
+    } else if addresses > 0 {
+        lines.push(format!(
             "service addresses whose requests reach no follower: {addresses}, which is the \
-             maximum; requests for {others} more reach every gateway router"
-        )),
+             maximum; requests for {excess} more reach every gateway router"
+        ));
     }
 
     let added = steering.flows_added;
     let deleted = steering.flows_deleted;
     let lost = steering.flows_lost;
     if added > 0 || deleted > 0 || lost > 0 {
+        let loss_note = if lost > 0 && matches!(lasting, Some(Lasting::Off) | None) {
+            " (ovnkube-node regularly replaces all flows)"
+        } else {
+            ""
+        };
         lines.push(format!(
             "since startup, the agent has added {} and deleted {deleted}; other programs have \
-             removed {lost}{}",
-            count(added, "flow"),
-            if lost > 0 && matches!(lasting, Some(Lasting::Off) | None) {
-                " (ovnkube-node regularly replaces all flows)"
-            } else {
-                ""
-            }
+             removed {lost}{loss_note}",
+            count(added, "flow")
         ));
     }
     if steering.flows > 0 && !steering.watched {
@@ -442,8 +448,8 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
             ))
         };
         // Older agents report no `mode`, so the problem is inferred from their other fields.
-        let fine = json!({ "recipients": "askers" });
-        assert_eq!(problems_with(fine), Vec::<String>::new());
+        let with_packet_ins = json!({ "recipients": "askers" });
+        assert_eq!(problems_with(with_packet_ins), Vec::<String>::new());
         assert_eq!(problems_with(json!({ "pinned": 0 })), Vec::<String>::new());
         for mirror in [
             json!({ "recipients": "all", "most_neighbours": 9 }),

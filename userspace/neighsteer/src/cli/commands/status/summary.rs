@@ -35,8 +35,8 @@ pub(super) fn lines(
     verbosity: Verbosity,
 ) -> Vec<String> {
     let show_details = verbosity == Verbosity::Detailed;
-    let faults = faults(status, show_details);
-    let mut warnings = warnings(status);
+    let faults = fault_lines(status, show_details);
+    let mut warnings = warning_lines(status);
     warnings.extend(
         startup_faults
             .iter()
@@ -68,6 +68,7 @@ pub(super) fn lines(
     }
     for group in &status.groups {
         let bridge = &group.bridge;
+        // One network per follower, plus that of the source router.
         let networks = count(group.followers.len() + 1, "network");
         let uplink = group
             .uplink_path
@@ -99,7 +100,7 @@ pub(super) fn lines(
     lines
 }
 
-fn faults(status: &AgentStatus, show_details: bool) -> Vec<String> {
+fn fault_lines(status: &AgentStatus, show_details: bool) -> Vec<String> {
     let mut lines = Vec::new();
     let mut has_advice = !status.incidents.is_empty();
     for problem in problems(status)
@@ -140,7 +141,7 @@ fn faults(status: &AgentStatus, show_details: bool) -> Vec<String> {
 }
 
 /// Formats the warnings, which do not change the exit code.
-fn warnings(status: &AgentStatus) -> Vec<String> {
+fn warning_lines(status: &AgentStatus) -> Vec<String> {
     let mut lines = Vec::new();
     for (bridge, need) in status.need.iter().flatten() {
         if need.answer == Answer::Yes {
@@ -216,13 +217,18 @@ fn explanation(
         lines.push("  the agent is already healing".to_owned());
         return lines;
     }
-    let advice = match need.step {
-        Step::Nothing | Step::Unknown if need.answer != Answer::Yes => return lines,
-        _ if status.should_steer() => "see `neighsteer audit` for why the agent does not steer it",
-        _ if status.steering_gate => "run `neighsteer resume`",
-        Step::Heal if status.paused => "run `neighsteer resume`",
-        Step::Heal => "start the agent with --heal",
-        _ => "start the agent with --steer",
+    if matches!(need.step, Step::Nothing | Step::Unknown) && need.answer != Answer::Yes {
+        return lines;
+    }
+    let needs_healing = need.step == Step::Heal;
+    let advice = if status.should_steer() {
+        "see `neighsteer audit` for why the agent does not steer it"
+    } else if status.steering_gate || (needs_healing && status.paused) {
+        "run `neighsteer resume`"
+    } else if needs_healing {
+        "start the agent with --heal"
+    } else {
+        "start the agent with --steer"
     };
     lines.push(format!("  to do: {advice}"));
     lines
@@ -287,21 +293,21 @@ mod tests {
 
     #[test]
     fn summary_escalates_and_fits_on_one_screen() {
-        assert!(
-            lines(
-                &parse_status(json!({})),
-                &["startup fault"],
-                Verbosity::Brief
-            )[0]
-            .starts_with("WARNING: ")
+        let starting = lines(
+            &parse_status(json!({})),
+            &["startup fault"],
+            Verbosity::Brief,
         );
+        assert!(starting[0].starts_with("WARNING: "));
+
         let mut status = json!({ "need": { "br-ex": { "answer": "yes" } } });
-        assert!(
-            lines(&parse_status(status.clone()), &[], Verbosity::Brief)[0].starts_with("WARNING: ")
-        );
+        let needs_steering = lines(&parse_status(status.clone()), &[], Verbosity::Brief);
+        assert!(needs_steering[0].starts_with("WARNING: "));
+
         status["incidents"] = vec![json!({}); 50].into();
-        let lines = lines(&parse_status(status), &[], Verbosity::Brief);
-        assert!(lines[0].starts_with("NOT OK: ") && lines[1].starts_with("incident: "));
-        assert!(lines.len() < 24, "{lines:?}");
+        let with_incidents = lines(&parse_status(status), &[], Verbosity::Brief);
+        assert!(with_incidents[0].starts_with("NOT OK: "));
+        assert!(with_incidents[1].starts_with("incident: "));
+        assert!(with_incidents.len() < 24, "{with_incidents:?}");
     }
 }

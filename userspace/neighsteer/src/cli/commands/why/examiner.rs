@@ -105,9 +105,9 @@ impl<'a> Examiner<'a> {
             .or(static_binding.map(|row| row.mac))
             .or(bound_mac);
 
-        let entries = self.fdb_entries().await?;
+        let fdb_after = self.fdb_entries().await?;
         let mut tracer = self.tracer().await?;
-        let frames = Frames::new(group, router, neighbour, mac, &entries);
+        let frames = Frames::new(group, router, neighbour, mac, &fdb_after);
         let fdb_port_before = Frames::new(group, router, neighbour, mac, &fdb_before).port;
         let to_port_name = |port| port_name(group, &tracer.names.name(port));
         let agent_state = running::agent_state(self.source, group).await;
@@ -170,8 +170,8 @@ impl<'a> Examiner<'a> {
                     let source_request = tracer.trace(&frames.source_router_request()).await?;
                     // The agent's packet-out bypasses the flow tables, so it doesn't matter if a
                     // flow blocks the source's own request.
-                    let is_switched = source_request.has_action(|action| action == "NORMAL");
-                    let trace = if is_switched {
+                    let is_forwarded = source_request.has_action(|action| action == "NORMAL");
+                    let trace = if is_forwarded {
                         &source_request
                     } else {
                         &packet
@@ -206,6 +206,7 @@ impl<'a> Examiner<'a> {
         let has_snat = packet.has_action(|action| action.contains("nat(src="));
         evidence.egress = Egress {
             ports: packet.external_ports(group),
+            // "Switched" means forwarded by the `NORMAL` action, which uses the FDB.
             is_switched: packet.has_action(|action| action == "NORMAL"),
             // A masquerade address is internal to the node, so it must not leave without SNAT.
             untranslated: if has_snat {
@@ -216,11 +217,13 @@ impl<'a> Examiner<'a> {
             request_ports,
         };
         evidence.reply = ReplyPath {
+            // Whether the reply reaches this router, and whether it reaches the source router.
             router: reply.reaches(router),
             source: reply.reaches(&group.source),
             is_over_limit: reply.translation.over_limit,
             is_switched: reply.has_action(|action| action == "NORMAL"),
-            is_pinned: entries
+            // Whether the node's MAC has a static FDB entry.
+            is_pinned: fdb_after
                 .iter()
                 .any(|entry| entry.is_static && entry.mac == group.bridge_mac),
             steering: steering(&reply, request.as_ref()),
@@ -294,11 +297,10 @@ impl<'a> Examiner<'a> {
         let mut trace_result = tracer.trace(&frames.packet(source_ip, address)).await;
         let others = REMOTE_ADDRESSES.into_iter().chain([neighbour]);
         for other in others.filter(|other| other.is_ipv4() == address.is_ipv4()) {
-            if trace_result
+            let is_untraced = trace_result
                 .as_ref()
-                .is_err_and(anyhow::Error::is::<NotTraced>)
-                && self.match_same_flows(address, other).await?
-            {
+                .is_err_and(|error| error.is::<NotTraced>());
+            if is_untraced && self.have_same_trace(address, other).await? {
                 trace_result = tracer.trace(&frames.packet(source_ip, other)).await;
             }
         }
@@ -308,7 +310,7 @@ impl<'a> Examiner<'a> {
     /// Whether a trace for `one` is also valid for `other`. That is the case if every destination
     /// IP match on the router's bridge (and the physical bridge, if any) covers either both
     /// addresses or neither. This only inspects the flows and does not run a trace.
-    async fn match_same_flows(&self, one: IpAddr, other: IpAddr) -> anyhow::Result<bool> {
+    async fn have_same_trace(&self, one: IpAddr, other: IpAddr) -> anyhow::Result<bool> {
         let mut flows = self.source.flows(&self.group.bridge).await?;
         if let Some(bridge) = self.group.physical_bridge() {
             flows.extend(self.source.flows(bridge).await?);
@@ -329,7 +331,7 @@ impl<'a> Examiner<'a> {
         if verdict(&checks) != Outcome::Wrong {
             let router = &self.router.name;
             let address = self.query.address;
-            let reason = self
+            let reason_suffix = self
                 .source
                 .bundle()
                 .and_then(|bundle| bundle.manifest.traces_left_out.as_ref())
@@ -337,7 +339,7 @@ impl<'a> Examiner<'a> {
                 .unwrap_or_default();
             checks.push(Part::Flows.unknown(
                 format!(
-                    "the bundle has no trace of the frames between {router} and {address}{reason}"
+                    "the bundle has no trace of the frames between {router} and {address}{reason_suffix}"
                 ),
                 format!(
                     "record another with `neighsteer bundle --address {address}`, or run this \

@@ -1,5 +1,8 @@
 //! Merges node-level faults, such as a stopped ovn-controller or a missing port, into the `why`
 //! results for a neighbour.
+//!
+//! [`Part::Wire`] checks that the neighbour answers a probe, and [`Part::Answer`] that its reply
+//! reaches the router.
 
 use std::net::IpAddr;
 
@@ -38,15 +41,14 @@ pub(super) async fn add_node_faults(
         let bridge_state = read_subject(source, group, examiner.model.rows()).await;
         port_faults(&bridge_state, &flows)
     };
-    if let Some(fault) = bridge_faults
-        .iter()
-        .find(|fault| !flows.is_empty() && fault.affects(router))
+    if !flows.is_empty()
+        && let Some(fault) = bridge_faults.iter().find(|fault| fault.affects(router))
     {
         // A port that is blocked by its flags drops all packets, regardless of the flows.
         let is_blocked = fault.is(Cause::FramesDropped);
-        insert_fault(checks, fault, |check| match (check.part, check.outcome) {
-            (Part::Flows | Part::Answer, Outcome::Wrong) => true,
-            (Part::Wire, _) => is_blocked,
+        insert_fault(checks, fault, |check| match check.part {
+            Part::Flows | Part::Answer => check.outcome == Outcome::Wrong,
+            Part::Wire => is_blocked,
             _ => false,
         });
     }
@@ -109,18 +111,21 @@ pub(super) async fn explain_no_router(
 ) -> anyhow::Error {
     let faults = open_faults(source, Cause::PortMissing).await;
     let has_no_bridge = topology.groups.is_empty();
-    let cause = faults
+    let matching_fault = faults
         .iter()
         .find(|fault| has_no_bridge || fault.networks.iter().any(|network| network == name));
     let no_uplink = topology
         .skipped
         .iter()
         .find(|skipped| has_no_bridge && matches!(skipped.reason, SkipReason::NoUplink(_)));
-    match (cause, no_uplink, faults.first()) {
-        (Some(fault), ..) => anyhow!("cannot check {name}: {fault}"),
-        (None, Some(bridge), _) => anyhow!("cannot check {name}: bridge {bridge}"),
-        (None, None, Some(fault)) => anyhow!("{error}; also, {fault}"),
-        (None, None, None) => error,
+    if let Some(fault) = matching_fault {
+        anyhow!("cannot check {name}: {fault}")
+    } else if let Some(bridge) = no_uplink {
+        anyhow!("cannot check {name}: bridge {bridge}")
+    } else if let Some(fault) = faults.first() {
+        anyhow!("{error}; also, {fault}")
+    } else {
+        error
     }
 }
 

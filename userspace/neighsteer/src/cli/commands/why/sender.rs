@@ -93,38 +93,45 @@ pub(super) fn find<'a>(
         let (namespace, udn) = network.split_once('/')?;
         Some((namespace.to_owned(), udn.to_owned()))
     };
+    // `default` never refers to a tenant network, even if a tenant uses that name.
+    let may_name_tenant = name != "default";
+    let by_pod = |router: &GatewayRouter| pod.is_some_and(|pod| pod.network == router.network);
+    let by_full_name = |router: &GatewayRouter| {
+        *router.name == *name || is_network_named(router.network.as_deref(), name)
+    };
+    let by_udn_name = |router: &GatewayRouter| {
+        may_name_tenant && namespace_and_udn(router).is_some_and(|(_, udn)| udn == name)
+    };
+    let by_udn_namespace = |router: &GatewayRouter| {
+        may_name_tenant && namespace_and_udn(router).is_some_and(|(namespace, _)| namespace == name)
+    };
+    let by_pod_namespace =
+        |router: &GatewayRouter| namespace_pod.is_some_and(|pod| pod.network == router.network);
+
     // The first rule that matches any router decides. It must match exactly one.
     let rules: [&dyn Fn(&GatewayRouter) -> bool; 5] = [
-        &|router| pod.is_some_and(|pod| pod.network == router.network),
-        &|router| *router.name == *name || is_network_named(router.network.as_deref(), name),
-        // `default` never refers to a tenant network, even if a tenant uses that name.
-        &|router| {
-            name != "default" && namespace_and_udn(router).is_some_and(|(_, udn)| udn == name)
-        },
-        &|router| {
-            name != "default"
-                && namespace_and_udn(router).is_some_and(|(namespace, _)| namespace == name)
-        },
-        &|router| namespace_pod.is_some_and(|pod| pod.network == router.network),
+        &by_pod,
+        &by_full_name,
+        &by_udn_name,
+        &by_udn_namespace,
+        &by_pod_namespace,
     ];
     for rule in rules {
         let mut matching = routers.iter().copied().filter(|(_, router)| rule(router));
-        match (matching.next(), matching.next()) {
-            (None, _) => {}
-            (Some((group, router)), None) => {
-                return Ok(Sender {
-                    group,
-                    router,
-                    addresses: pod.map_or(&[], |pod| &pod.addresses),
-                    has_other_networks: !pod_ports.iter().all(has_router),
-                });
-            }
-            (Some((_, one)), Some((_, other))) => {
-                let one = network_name(one.network.as_deref());
-                let other = network_name(other.network.as_deref());
-                bail!("{name} may be the network {one} or {other}: give its full name");
-            }
+        let Some((group, router)) = matching.next() else {
+            continue;
+        };
+        if let Some((_, other_router)) = matching.next() {
+            let one = network_name(router.network.as_deref());
+            let other = network_name(other_router.network.as_deref());
+            bail!("{name} may be the network {one} or {other}: give its full name");
         }
+        return Ok(Sender {
+            group,
+            router,
+            addresses: pod.map_or(&[], |pod| &pod.addresses),
+            has_other_networks: !pod_ports.iter().all(has_router),
+        });
     }
     bail!(
         "no gateway router of this node on a shared bridge belongs to {name}: give a UDN as \

@@ -112,7 +112,7 @@ impl Trace {
         let table = step.table;
         let priority = step.priority?;
         let cookie = step.cookie.0;
-        let matched = [format!("priority={priority}"), step.matched.clone()].join(",");
+        let matched = format!("priority={priority},{}", step.matched);
         let mut actions: Vec<_> = step
             .actions
             .iter()
@@ -135,7 +135,13 @@ impl Trace {
         let is_output = |port: &Arc<str>| {
             let actions = self.translation.datapath_actions.iter();
             let mut words = actions.flat_map(|text| text.split(|c| !is_name_char(c)));
+            let is_in_datapath_actions = words.any(|word| *word == **port);
             // Patch ports don't appear in datapath actions, so check for them separately.
+            let is_delivered = || {
+                self.deliveries
+                    .iter()
+                    .any(|delivery| delivery.port == *port)
+            };
             let is_uplink = *port == group.uplink.name;
             let is_visited = |bridge: &Arc<str>| {
                 self.translation
@@ -143,12 +149,8 @@ impl Trace {
                     .iter()
                     .any(|visit| visit.bridge == **bridge)
             };
-            let is_in_datapath_actions = words.any(|word| *word == **port);
             is_in_datapath_actions
-                || self
-                    .deliveries
-                    .iter()
-                    .any(|delivery| delivery.port == *port)
+                || is_delivered()
                 || (is_uplink && group.physical_bridge().is_some_and(is_visited))
         };
         let mut ports: Vec<_> = group

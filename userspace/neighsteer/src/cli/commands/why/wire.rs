@@ -90,8 +90,11 @@ impl ProbeResult {
         if let Some(note) = &self.host_change {
             checks.push(note.clone());
         }
-        match self.confirmed {
-            Some(confirmed) if self.restore_failed => checks.push(Part::Probe.unknown(
+        let Some(confirmed) = self.confirmed else {
+            return checks;
+        };
+        if self.restore_failed {
+            checks.push(Part::Probe.unknown(
                 format!(
                     "OVN has not caught up with the probe, so routers may end up with a \
                      different MAC than {}, which they had",
@@ -99,16 +102,13 @@ impl ProbeResult {
                 ),
                 "check that ovn-controller runs, and then the routers' MACs with \
                  `neighsteer neighbors`",
-            )),
-            Some(confirmed) if confirmed.has_other_replier => {
-                checks.push(restored_note(self.neighbour, confirmed.mac))
-            }
+            ));
+        } else if confirmed.has_other_replier {
+            checks.push(restored_note(self.neighbour, confirmed.mac));
+        } else {
             // The neighbour only answers unicast requests. That finding replaces the path checks.
-            Some(confirmed) => {
-                checks.retain(|check| check.part == Part::Probe);
-                checks.insert(0, unicast_only(self.neighbour, confirmed.mac));
-            }
-            None => {}
+            checks.retain(|check| check.part == Part::Probe);
+            checks.insert(0, unicast_only(self.neighbour, confirmed.mac));
         }
         checks
     }
@@ -133,7 +133,7 @@ impl Examiner<'_> {
             };
             Ok(ProbeResult::without_probe(neighbour, wire))
         };
-        let has_other_ports = !(group.secondary.is_empty() && group.other_ports.is_empty());
+        let has_other_ports = !group.secondary.is_empty() || !group.other_ports.is_empty();
         let is_uplink_down = probe::is_uplink_down(group, &self.source.without_carrier()?);
         let is_passive = self.query.passive || self.source.bundle().is_some();
         if is_uplink_down && (is_passive || !has_other_ports) {
@@ -194,7 +194,8 @@ impl Examiner<'_> {
         }
 
         running::report_probe(self.source, probe_report).await;
-        result.restore_failed = !self.restore_rows(&prober, &result).await?;
+        let is_restored = self.restore_rows(&prober, &result).await?;
+        result.restore_failed = !is_restored;
         result.host_change = prober.host_entry.change_note(&result.macs);
         Ok(result)
     }
@@ -295,14 +296,17 @@ impl Examiner<'_> {
             }
             // The less we know about ovn-controller, the more clean reads we require.
             let replied_promptly = start.elapsed() < RESTORE_PAUSE * 3 / 2;
-            let required_reads = match (state_before, state_after) {
-                (DaemonState::Works, DaemonState::Works) if replied_promptly => 1,
-                (DaemonState::Works, DaemonState::Works) | (_, DaemonState::Gone) => 2,
-                (_, DaemonState::Unknown) => READS_WITHOUT_CONTROLLER,
-                _ => {
-                    clean_reads = 0;
-                    continue;
-                }
+            let was_working =
+                state_before == DaemonState::Works && state_after == DaemonState::Works;
+            let required_reads = if was_working && replied_promptly {
+                1
+            } else if was_working || state_after == DaemonState::Gone {
+                2
+            } else if state_after == DaemonState::Unknown {
+                READS_WITHOUT_CONTROLLER
+            } else {
+                clean_reads = 0;
+                continue;
             };
             clean_reads += 1;
             if clean_reads >= required_reads {

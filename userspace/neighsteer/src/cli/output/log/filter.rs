@@ -156,29 +156,33 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
         .map(str::trim)
         .filter(|directive| !directive.is_empty())
     {
-        explicit.push(match directive.split_once('=') {
+        let normalised = if text.contains('[') {
             // Pass span and field filters through unchanged.
-            _ if text.contains('[') => directive.to_owned(),
-            Some((target, word)) => match parse_level(word) {
+            directive.to_owned()
+        } else if let Some((target, word)) = directive.split_once('=') {
+            match parse_level(word) {
                 Some(level) => format!("{}={level}", target.trim()),
                 None if word.is_empty() => directive.to_owned(),
                 None => bail!("--log: {word} is not a log level; the levels are {LEVELS}"),
-            },
-            None => match parse_level(directive) {
-                Some(level) => level.to_string(),
-                None => {
-                    if !directive.starts_with("neighsteer") && !directive.contains("::") {
-                        unknown_word = Some(directive);
-                    }
-                    directive.to_owned()
-                }
-            },
-        });
+            }
+        } else if let Some(level) = parse_level(directive) {
+            level.to_string()
+        } else {
+            let looks_like_target = directive.starts_with("neighsteer") || directive.contains("::");
+            if !looks_like_target {
+                unknown_word = Some(directive);
+            }
+            directive.to_owned()
+        };
+        explicit.push(normalised);
     }
 
     // Keep an unknown word in case it is a crate name, but add the default level so that it doesn't
     // silence all other crates.
-    let default = (unknown_word.is_some() || explicit.is_empty()).then(|| default.to_owned());
+    let mut all = Vec::new();
+    if unknown_word.is_some() || explicit.is_empty() {
+        all.push(default.to_owned());
+    }
     let warning = unknown_word.map(|word| {
         format!(
             "--log: {word} is not a log level and is taken as the name of a crate; the levels \
@@ -189,14 +193,11 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
     // Translate longer targets last, so that the more specific directive wins.
     let mut by_length: Vec<&String> = explicit.iter().collect();
     by_length.sort_by_key(|directive| target_of(directive).len());
-    let moved: Vec<String> = by_length
-        .into_iter()
-        .flat_map(|directive| translate_moved(directive))
-        .collect();
-    Ok((
-        default.into_iter().chain(moved).chain(explicit).collect(),
-        warning,
-    ))
+    for directive in by_length {
+        all.extend(translate_moved(directive));
+    }
+    all.extend(explicit);
+    Ok((all, warning))
 }
 
 /// Parses a log level. Also accepts `warning`, `err` and `dbg`, as syslog and Open vSwitch spell
@@ -253,10 +254,10 @@ mod tests {
 
     #[test]
     fn level_aliases_are_accepted() {
-        assert_eq!(
-            ["warning", "WARN", " dbg\r", ""].map(expand),
-            ["warn", "warn", "debug", "info"]
-        );
+        assert_eq!(expand("warning"), "warn");
+        assert_eq!(expand("WARN"), "warn");
+        assert_eq!(expand(" dbg\r"), "debug");
+        assert_eq!(expand(""), "info");
         assert_eq!(expand("info, kube=Warning"), "info,kube=warn");
     }
 

@@ -221,8 +221,9 @@ fn mac_change_raises_old_mac_with_family_specific_advice() {
             segment.run_readings(4);
             let incident = segment.only_incident();
             assert_eq!(incident.cause, Cause::OldMac);
-            let commands = ["arping", "ndptool"].map(|name| incident.advice.contains(name));
-            assert_eq!(commands, [ip(address).is_ipv4(), ip(address).is_ipv6()]);
+            let advice = &incident.advice;
+            assert_eq!(advice.contains("arping"), ip(address).is_ipv4());
+            assert_eq!(advice.contains("ndptool"), ip(address).is_ipv6());
         });
     }
 }

@@ -233,7 +233,7 @@ fn single_reply_satisfies_entire_why_probe() {
 
 #[test]
 fn incident_closes_on_ip_traffic_but_not_on_probe_reply() {
-    for (family, protocol) in FAMILIES.into_iter().zip(["ARP", "NDP"]) {
+    for (family, protocol) in [(IPV4, "ARP"), (IPV6, "NDP")] {
         for (neighbour, address) in family.paths() {
             let mut segment = Segment::with_resolved(neighbour);
             let first = segment.now.at;
@@ -357,7 +357,7 @@ fn stray_request_does_not_make_working_mac_stale() {
         for (neighbour, address) in family.paths() {
             // An answer does not prove that the old MAC is alive if it came from the new MAC or
             // predates the request.
-            for (answered_by, is_later, is_old) in [
+            for (answered_by, is_after_request, expects_old_mac) in [
                 (MAC_A, true, false),
                 (MAC_B, true, true),
                 (MAC_A, false, true),
@@ -369,7 +369,11 @@ fn stray_request_does_not_make_working_mac_stale() {
                 let mut reading = answered(
                     address,
                     MAC_A,
-                    if is_later { segment.now.at } else { before },
+                    if is_after_request {
+                        segment.now.at
+                    } else {
+                        before
+                    },
                 );
                 reading.answered_by = Some(answered_by);
                 segment.destinations.update(vec![reading]);
@@ -383,7 +387,7 @@ fn stray_request_does_not_make_working_mac_stale() {
                     .into_iter()
                     .map(|(cause, ..)| cause)
                     .collect();
-                let expected = if is_old {
+                let expected = if expects_old_mac {
                     vec![Cause::OldMac]
                 } else {
                     Vec::new()
@@ -512,10 +516,8 @@ fn record_separates_neighbour_replies_from_ip_answers() {
             };
             let before = record(&segment);
             assert!(before.replied_ms.is_some(), "{before:?}");
-            assert_eq!(
-                (before.answered_ms, before.answered_from),
-                (None, [].into())
-            );
+            assert_eq!(before.answered_ms, None);
+            assert_eq!(before.answered_from, [].into());
 
             let answered_ms = segment.now.wall_ms;
             let mut reading = answered(address, MAC_A, segment.now.at);
@@ -524,10 +526,9 @@ fn record_separates_neighbour_replies_from_ip_answers() {
             segment.run_readings(1);
             let after = record(&segment);
             assert_eq!(after.answered_ms, Some(answered_ms));
-            assert_eq!(
-                [after.sent_to, after.replied_from, after.answered_from],
-                [[MAC_A].into(), [MAC_A].into(), [MAC_B].into()]
-            );
+            assert_eq!(after.sent_to, [MAC_A].into());
+            assert_eq!(after.replied_from, [MAC_A].into());
+            assert_eq!(after.answered_from, [MAC_B].into());
         }
     }
 }

@@ -36,15 +36,17 @@ impl Mirror {
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, now: Now) -> bool {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
         let exclusion = self.group.members.exclusion_reason(ip, mac);
-        let skip = match exclusion {
-            Some(_) => {
-                self.schedule_admission_expiry(ip, now);
-                exclusion
+        let skip = if exclusion.is_some() {
+            self.schedule_admission_expiry(ip, now);
+            exclusion
+        } else {
+            let is_admitted = self.admission.admit(ip, mac, is_next_hop);
+            // Exceeding the limit only counts as a skip if the row would have been copied.
+            if !is_admitted && self.group.members.is_for_all(ip) {
+                Some(Skip::NoPlace)
+            } else {
+                None
             }
-            None if self.admission.admit(ip, mac, is_next_hop) => None,
-            // Over the limit. That only counts as a skip if the row would have been copied.
-            None if self.group.members.is_for_all(ip) => Some(Skip::NoPlace),
-            None => None,
         };
         if let Some(skip) = skip {
             // One row is skipped on each follower.

@@ -31,11 +31,12 @@ pub(super) struct NeighbourView {
     pub(super) now: Now,
 }
 
-/// Either a write to perform now, or a reason to skip the row and an optional time to re-evaluate
-/// it.
+/// What to do with one row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
+    /// Write the row now.
     Write(Need),
+    /// Skip the row for this reason. If a time is given, evaluate it again then.
     Skip(Skip, Option<Millis>),
 }
 
@@ -107,17 +108,20 @@ impl Mirror {
         let need = decide(&binding, row, follower.datapath, ages, view.now);
 
         // Wrong MACs are always corrected. Other writes are only for followers that receive copies.
-        let is_in_scope = match need {
-            Need::Correct(_) => true,
-            _ if !view.has_source_row || self.group.source == Some(key.slot) => false,
-            Need::Insert if self.next_follower_needing_copy(key) == Some(key.slot) => true,
-            _ => self.is_copied_to_all(key.ip),
+        let is_in_scope = if matches!(need, Need::Correct(_)) {
+            true
+        } else if !view.has_source_row || self.group.source == Some(key.slot) {
+            false
+        } else {
+            let needs_own_copy =
+                need == Need::Insert && self.next_follower_needing_copy(key) == Some(key.slot);
+            needs_own_copy || self.is_copied_to_all(key.ip)
         };
         if !is_in_scope {
             return Decision::Skip(Skip::NotAsked, None);
         }
-        if let Need::Nothing(skip, due) = need {
-            let retry_at = due.map(|due| {
+        if let Need::Nothing(skip, due_wall_ms) = need {
+            let retry_at = due_wall_ms.map(|due| {
                 let wait_ms = due.saturating_sub(view.now.wall_ms);
                 at.after(u64::try_from(wait_ms).unwrap_or(0))
             });
@@ -139,11 +143,8 @@ impl Mirror {
                 .held_until(key, need, self.settings.correction_ms, at),
         };
         let refused_until = self.writer.refused.until(&key, at);
-        match [held_until, neighbour_delayed_until, refused_until]
-            .into_iter()
-            .flatten()
-            .max()
-        {
+        let delays = [neighbour_delayed_until, held_until, refused_until];
+        match delays.into_iter().flatten().max() {
             Some(until) => Decision::Skip(Skip::HeldBack, Some(until)),
             None => Decision::Write(need),
         }

@@ -147,7 +147,7 @@ impl Mirror {
         if !self.synced {
             return None;
         }
-        let next_batch = if self.has_queued_work() && self.can_start_batch() {
+        let next_batch_at = if self.has_queued_work() && self.can_start_batch() {
             Some(self.writer.pause_until)
         } else {
             None
@@ -156,7 +156,7 @@ impl Mirror {
             self.recheck_timers.next_deadline(),
             self.writer.next_deadline(),
             self.macs.timers.next_deadline(),
-            next_batch,
+            next_batch_at,
         ];
         timers.into_iter().flatten().chain([self.compare_at]).min()
     }
@@ -176,7 +176,8 @@ impl Mirror {
     }
 
     fn can_start_batch(&self) -> bool {
-        self.writer.in_flight().count() < self.settings.in_flight
+        let max_in_flight = self.settings.in_flight;
+        self.writer.in_flight().count() < max_in_flight
     }
 
     /// The mirror's mode, row counts, queue depths and counters, for `neighsteer status` and the
@@ -198,12 +199,14 @@ impl Mirror {
             source: source.map(|source| source.port.to_string()),
             followers: self.group.followers.len(),
             bindings: self.table.source_binding_count(),
+            // The neighbour limit, and how many neighbours it excludes.
             most_neighbours: self.admission.max,
             left_out: excluded_neighbours,
             moving: self.flapping_neighbours(now),
             rows: self.table.len(),
             recipients: self.group.members.recipients,
             mode: self.mode_status(),
+            // Follower requests that have not produced a row yet.
             unanswered: self.requests.len(),
             // Routers that requested more new addresses than the mirror tracks.
             ask_too_much: self.ignored_requests(),
@@ -212,6 +215,7 @@ impl Mirror {
                 backfill: self.queue.len(Lane::Backfill),
                 repair: self.queue.len(Lane::Repair),
                 refresh: self.queue.len(Lane::Refresh),
+                // Rejected rows that await a retry.
                 suspect: self.rejected_rows.len(),
             },
             in_flight: self.writer.in_flight().count(),

@@ -105,7 +105,7 @@ impl StaticBindings {
         let can_send_normal = has_normal_work && !self.writer.has_pending(Urgency::Normal);
         let can_send_urgent =
             !self.urgent_ports.is_empty() && !self.writer.has_pending(Urgency::Urgent);
-        let next_batch = if can_send_normal || can_send_urgent {
+        let next_batch_at = if can_send_normal || can_send_urgent {
             Some(self.writer.pause_until)
         } else {
             None
@@ -117,7 +117,7 @@ impl StaticBindings {
             .values()
             .filter_map(|port| port.backoff_until);
         [
-            next_batch,
+            next_batch_at,
             self.window_end(),
             self.retry_timers.next_deadline(),
             self.writer.next_deadline(),
@@ -128,6 +128,8 @@ impl StaticBindings {
         .min()
     }
 
+    /// Returns when the batching window closes: `gather_ms` after the last change, but no later
+    /// than `most_gather_ms` (the maximum batching delay) after the first.
     fn window_end(&self) -> Option<Millis> {
         let window = self.window?;
         let quiet_period_end = window.last.after(self.settings.gather_ms);
@@ -189,16 +191,17 @@ impl StaticBindings {
         self.table.ips().filter(is_bound_on_all_followers).collect()
     }
 
-    /// Searches the `Owner::Ours` rows for `ip` on `bridge` for a MAC other than `mac`.
+    /// Checks whether our rows on `bridge` all bind `ip` to `mac`, and returns the first MAC that
+    /// differs. Only [`Owner::Ours`] rows are checked.
     #[must_use]
     pub fn other_mac(&self, bridge: &str, ip: IpAddr, mac: Mac) -> Option<Mac> {
         self.table.rows_for(ip).iter().find_map(|(port, row)| {
-            let other = row
-                .mac
-                .filter(|other| *other != mac && row.owner == Owner::Ours)?;
+            if row.owner != Owner::Ours || row.mac == Some(mac) {
+                return None;
+            }
             let target = self.ports.by_id.get(port)?.target.as_ref()?;
             if target.bridge.as_deref() == Some(bridge) {
-                Some(other)
+                row.mac
             } else {
                 None
             }
@@ -275,10 +278,13 @@ impl StaticBindings {
             rows: self.table.len(),
             ours: our_rows,
             unreadable: self.unparseable_rows.len(),
+            // Other programs' rows that bind a node to the wrong MAC.
             in_the_way: self.conflicting_rows().count(),
             waiting: self.has_queued_work(),
             in_flight: self.writer.in_flight().count(),
+            // Rows that the server refused, or that another client keeps changing.
             held: rows_in_backoff,
+            // Ports that get no inserts for now, because they were missing at the last attempt.
             barred_ports: ports_in_backoff,
             counters: self.counters,
         }

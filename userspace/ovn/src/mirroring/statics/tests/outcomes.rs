@@ -45,6 +45,7 @@ fn unseen_duplicate_does_not_block_other_rows() {
 fn repeatedly_rejected_row_backs_off() {
     let mut harness = Harness::settled(wanted_bindings([]));
     harness.server.put_ours(BLUE, NODE_IP, MAC_B);
+    // The row is never reported, so every insert collides with it.
     harness.server.outbox.clear();
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
     harness.advance_ms(600_000);
@@ -99,6 +100,7 @@ fn row_deleted_before_update_is_reinserted() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_B)])));
     let row = harness.server.find(BLUE, NODE_IP).unwrap();
+    // Delete the row without a notification.
     harness.server.rows.remove(&row);
     harness.advance_ms(3_000);
     assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_B));
@@ -139,6 +141,7 @@ fn late_notification_of_own_write_is_not_contention() {
         harness.now = harness.now.after(1_000);
         let batch = harness.take_batch().unwrap();
         harness.server.transact(&batch);
+        // Deliver the outcome ahead of the row changes.
         let outcome = harness.server.outbox.pop_back().unwrap();
         harness.server.outbox.push_front(outcome);
         // The node's MAC changes again before the monitor reports the rows.
@@ -265,7 +268,8 @@ fn legacy_row_is_replaced_in_one_transaction() {
         .rows
         .values()
         .filter(|(row, _)| row.owner == Owner::Ours);
-    assert_eq!((ours.count(), harness.server.transactions), (2, 1));
+    assert_eq!(ours.count(), 2);
+    assert_eq!(harness.server.transactions, 1);
     assert_eq!(harness.machine.counters.writes.updated, 1);
 }
 
@@ -315,14 +319,12 @@ fn mac_parsing_is_case_insensitive() {
         parsed,
         parse_row(BLUE, "fd00:0::4", "02:00:00:00:00:0a").unwrap()
     );
-    assert_eq!(
-        (parsed.mac, parsed.override_dynamic_mac),
-        (Some(MAC_A), true)
-    );
-    assert_eq!(
-        parse_row(BLUE, "fd00::4/64", "router").map(|parsed| (parsed.ip, parsed.mac)),
-        Ok((None, None))
-    );
+    assert_eq!(parsed.mac, Some(MAC_A));
+    assert!(parsed.override_dynamic_mac);
+
+    let invalid = parse_row(BLUE, "fd00::4/64", "router").unwrap();
+    assert_eq!(invalid.ip, None);
+    assert_eq!(invalid.mac, None);
     assert_eq!(
         parse_row("", "fd00::4", "02:00:00:00:00:0a"),
         Err(RowSkip::NoPort)
@@ -342,10 +344,8 @@ fn duplicate_index_error_identifies_offending_row() {
         identical values (rtoe-GR_green and \"172.18.0.5\") for index on columns";
     let [position] = batch.blame(details).try_into().unwrap();
     let operation = &batch.operations[position];
-    assert_eq!(
-        (&*operation.port, operation.ip.to_string()),
-        (GREEN, OTHER_IP.to_owned())
-    );
+    assert_eq!(&*operation.port, GREEN);
+    assert_eq!(operation.ip.to_string(), OTHER_IP);
     assert_eq!(operation.write, RowWrite::Insert { mac: MAC_A });
 }
 

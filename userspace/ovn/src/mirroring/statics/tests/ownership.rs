@@ -1,6 +1,7 @@
 //! Table-driven tests for how a row is handled depending on its owner, port and address, and on the
-//! mode. Each table has one line per port and one column per address. A cell reading `fixed` means
-//! that the MAC was corrected.
+//! mode. Each table has one line per port and one column per address. Every existing row starts
+//! with a wrong MAC, and a cell shows what the agent does: `repair` the MAC, `keep` the row as it
+//! is, `delete` it, or `insert` a missing row. A `-` means that there is no row before or after.
 
 use std::collections::BTreeSet;
 
@@ -15,22 +16,25 @@ use crate::{
     },
 };
 
-/// The ports, each with its label in the tables below.
+/// The router ports under test: label in the tables below, port name, and addresses.
 const PORTS: [(&str, &str, Addresses); 9] = [
     ("follower", "rtoe-GR_blue_node-1", ON_DEFAULT),
     ("default source", "rtoe-GR_node-1", ON_DEFAULT),
     ("uplink source", "rtoe-GR_amber_node-1", ON_UPLINK),
     ("uplink follower", "rtoe-GR_navy_node-1", ON_UPLINK),
-    ("held", "rtoe-GR_held_node-1", ON_DEFAULT),
-    ("leaving", "rtoe-GR_vlan_node-1", ON_DEFAULT),
-    ("gone", "rtoe-GR_former_node-1", ON_DEFAULT),
+    ("no ofport", "rtoe-GR_held_node-1", ON_DEFAULT),
+    ("on a VLAN", "rtoe-GR_vlan_node-1", ON_DEFAULT),
+    ("deleted router", "rtoe-GR_former_node-1", ON_DEFAULT),
     ("other chassis", "rtoe-GR_node-2", ON_DEFAULT),
-    ("rtos-", "rtos-node-1", ON_DEFAULT),
+    ("internal port", "rtos-node-1", ON_DEFAULT),
 ];
 
-/// One address per table column: a node with a row, a node without a row, a removed node, the
-/// current and previous masquerade addresses, and an unrelated host.
+/// One address per table column: a node with a row, a new node without one, a removed node,
+/// masquerade addresses from the default (1) and configured (2) subnets, and an unrelated host.
 type Addresses = [&'static str; 6];
+
+/// The index of the "new node" column in `Addresses`.
+const NEW_NODE_COLUMN: usize = 1;
 
 const ON_DEFAULT: Addresses = [
     "172.18.0.4",
@@ -51,58 +55,59 @@ const ON_UPLINK: Addresses = [
 
 /// Expected results for `Mode::Write` once the nodes are known.
 const WRITING: &str = "
-    port              | node  no row | former node | masquerade former | unrelated
-    follower          | fixed insert | delete      | leave      leave  | delete
-    default source    | delete  -    | delete      | leave      leave  | delete
-    uplink source     | fixed   -    | delete      | leave      leave  | delete
-    uplink follower   | fixed insert | delete      | leave      leave  | delete
-    held              | fixed   -    | delete      | leave      leave  | delete
-    leaving           | delete  -    | delete      | leave      leave  | delete
-    gone              | delete  -    | delete      | leave      leave  | delete
-    other chassis     | leave   -    | leave       | leave      leave  | leave
-    rtos-             | leave   -    | leave       | leave      leave  | leave";
+    port            | node    | new node | removed node | masquerade 1 | masquerade 2 | unrelated
+    follower        | repair  | insert   | delete       | keep         | keep         | delete
+    default source  | delete  | -        | delete       | keep         | keep         | delete
+    uplink source   | repair  | -        | delete       | keep         | keep         | delete
+    uplink follower | repair  | insert   | delete       | keep         | keep         | delete
+    no ofport       | repair  | -        | delete       | keep         | keep         | delete
+    on a VLAN       | delete  | -        | delete       | keep         | keep         | delete
+    deleted router  | delete  | -        | delete       | keep         | keep         | delete
+    other chassis   | keep    | -        | keep         | keep         | keep         | keep
+    internal port   | keep    | -        | keep         | keep         | keep         | keep";
 
 /// Expected results before the inventory is loaded or after it is lost.
 const NODES_UNKNOWN: &str = "
-    port              | node  no row | former node | masquerade former | unrelated
-    follower          | leave   -    | leave       | leave      leave  | leave
-    default source    | leave   -    | leave       | leave      leave  | leave
-    uplink source     | leave   -    | leave       | leave      leave  | leave
-    uplink follower   | leave   -    | leave       | leave      leave  | leave
-    held              | leave   -    | leave       | leave      leave  | leave
-    leaving           | delete  -    | delete      | leave      leave  | delete
-    gone              | delete  -    | delete      | leave      leave  | delete
-    other chassis     | leave   -    | leave       | leave      leave  | leave
-    rtos-             | leave   -    | leave       | leave      leave  | leave";
+    port            | node    | new node | removed node | masquerade 1 | masquerade 2 | unrelated
+    follower        | keep    | -        | keep         | keep         | keep         | keep
+    default source  | keep    | -        | keep         | keep         | keep         | keep
+    uplink source   | keep    | -        | keep         | keep         | keep         | keep
+    uplink follower | keep    | -        | keep         | keep         | keep         | keep
+    no ofport       | keep    | -        | keep         | keep         | keep         | keep
+    on a VLAN       | delete  | -        | delete       | keep         | keep         | delete
+    deleted router  | delete  | -        | delete       | keep         | keep         | delete
+    other chassis   | keep    | -        | keep         | keep         | keep         | keep
+    internal port   | keep    | -        | keep         | keep         | keep         | keep";
 
 /// Expected results for `Mode::Retain`, while the mirror writes its own rows.
 const RETAINED: &str = "
-    port              | node  no row | former node | masquerade former | unrelated
-    follower          | fixed   -    | delete      | leave      leave  | delete
-    default source    | delete  -    | delete      | leave      leave  | delete
-    uplink source     | fixed   -    | delete      | leave      leave  | delete
-    uplink follower   | fixed   -    | delete      | leave      leave  | delete
-    held              | fixed   -    | delete      | leave      leave  | delete
-    leaving           | delete  -    | delete      | leave      leave  | delete
-    gone              | delete  -    | delete      | leave      leave  | delete
-    other chassis     | leave   -    | leave       | leave      leave  | leave
-    rtos-             | leave   -    | leave       | leave      leave  | leave";
+    port            | node    | new node | removed node | masquerade 1 | masquerade 2 | unrelated
+    follower        | repair  | -        | delete       | keep         | keep         | delete
+    default source  | delete  | -        | delete       | keep         | keep         | delete
+    uplink source   | repair  | -        | delete       | keep         | keep         | delete
+    uplink follower | repair  | -        | delete       | keep         | keep         | delete
+    no ofport       | repair  | -        | delete       | keep         | keep         | delete
+    on a VLAN       | delete  | -        | delete       | keep         | keep         | delete
+    deleted router  | delete  | -        | delete       | keep         | keep         | delete
+    other chassis   | keep    | -        | keep         | keep         | keep         | keep
+    internal port   | keep    | -        | keep         | keep         | keep         | keep";
 
 /// Expected results for `Mode::Withdraw`, as during cleanup or with too many rows. They do
 /// not depend on the inventory.
 const WITHDRAWN: &str = "
-    port              | node  no row | former node | masquerade former | unrelated
-    follower          | delete  -    | delete      | leave      leave  | delete
-    default source    | delete  -    | delete      | leave      leave  | delete
-    uplink source     | delete  -    | delete      | leave      leave  | delete
-    uplink follower   | delete  -    | delete      | leave      leave  | delete
-    held              | delete  -    | delete      | leave      leave  | delete
-    leaving           | delete  -    | delete      | leave      leave  | delete
-    gone              | delete  -    | delete      | leave      leave  | delete
-    other chassis     | leave   -    | leave       | leave      leave  | leave
-    rtos-             | leave   -    | leave       | leave      leave  | leave";
+    port            | node    | new node | removed node | masquerade 1 | masquerade 2 | unrelated
+    follower        | delete  | -        | delete       | keep         | keep         | delete
+    default source  | delete  | -        | delete       | keep         | keep         | delete
+    uplink source   | delete  | -        | delete       | keep         | keep         | delete
+    uplink follower | delete  | -        | delete       | keep         | keep         | delete
+    no ofport       | delete  | -        | delete       | keep         | keep         | delete
+    on a VLAN       | delete  | -        | delete       | keep         | keep         | delete
+    deleted router  | delete  | -        | delete       | keep         | keep         | delete
+    other chassis   | keep    | -        | keep         | keep         | keep         | keep
+    internal port   | keep    | -        | keep         | keep         | keep         | keep";
 
-/// The local node. The router "held" lacks an OpenFlow port, and "vlan" cannot be a follower.
+/// The local node. The network "held" has no OpenFlow port number (ofport). The network "vlan" is
+/// on a VLAN, so its router cannot be a follower.
 fn node_fixture() -> NodeFixture {
     let mut node = NodeFixture::new(&[
         Network::default_network(),
@@ -168,19 +173,20 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     let node = node_fixture();
     let rows = node.rows();
     let topology = node.topology();
+    // The port of the deleted router, which the fixture does not contain.
     let remembered = BTreeSet::from(["rtoe-GR_former_node-1".into()]);
     let own = OwnNode {
         name: None,
         masquerade: &masquerade,
     };
-    let wanted = wanted(inventory, &local_routers(&rows), &topology, own);
+    let bindings = wanted(inventory, &local_routers(&rows), &topology, own);
     let mut harness = Harness::new(Settings {
         masquerade: masquerade.clone(),
         ..Settings::default()
     });
     harness.set_mode(mode);
 
-    let starts_without_row = |column: usize| column == 1;
+    let starts_without_row = |column: usize| column == NEW_NODE_COLUMN;
     for (_, port, addresses) in PORTS {
         for (column, address) in addresses.iter().enumerate() {
             if !starts_without_row(column) {
@@ -189,7 +195,7 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
         }
     }
     while harness.deliver_next() {}
-    harness.set_wanted(wanted);
+    harness.set_wanted(bindings);
     harness.set_targets(targets(
         &local_routers(&rows),
         &rows,
@@ -205,8 +211,8 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
         None if starts_without_row(column) => "-",
         None => "delete",
         Some(MAC_A) if starts_without_row(column) => "insert",
-        Some(MAC_A) => "fixed",
-        Some(_) => "leave",
+        Some(MAC_A) => "repair",
+        Some(_) => "keep",
     };
     let mut table = String::new();
     for (name, port, addresses) in PORTS {
@@ -239,15 +245,15 @@ fn normalise(table: &str) -> String {
 fn own_rows_track_node_and_port_state() {
     let inventory = inventory();
     for owner in [Owner::Ours, Owner::Earlier] {
-        let outcome = |mode, inventory| outcome(owner, mode, inventory);
-        assert_eq!(outcome(Mode::Write, Some(&inventory)), normalise(WRITING));
-        assert_eq!(outcome(Mode::Write, None), normalise(NODES_UNKNOWN));
-        assert_eq!(outcome(Mode::Retain, Some(&inventory)), normalise(RETAINED));
+        let actual = |mode, inventory| outcome(owner, mode, inventory);
+        assert_eq!(actual(Mode::Write, Some(&inventory)), normalise(WRITING));
+        assert_eq!(actual(Mode::Write, None), normalise(NODES_UNKNOWN));
+        assert_eq!(actual(Mode::Retain, Some(&inventory)), normalise(RETAINED));
         assert_eq!(
-            outcome(Mode::Withdraw, Some(&inventory)),
+            actual(Mode::Withdraw, Some(&inventory)),
             normalise(WITHDRAWN)
         );
-        assert_eq!(outcome(Mode::Withdraw, None), normalise(WITHDRAWN));
+        assert_eq!(actual(Mode::Withdraw, None), normalise(WITHDRAWN));
     }
 }
 
@@ -258,7 +264,7 @@ fn foreign_rows_are_never_modified() {
         for inventory in [Some(&inventory), None] {
             let table = outcome(Owner::Foreign, mode, inventory);
             assert!(
-                !table.contains("delete") && !table.contains("fixed"),
+                !table.contains("delete") && !table.contains("repair"),
                 "{table}"
             );
         }

@@ -16,7 +16,8 @@ use crate::{
 const SWITCH_PORT: &str = Table::LogicalSwitchPort.name();
 const LOAD_BALANCER: &str = "Load_Balancer";
 
-/// Tables to read, each with a space-separated list of columns. Only the first is required.
+/// Tables to read, each with a space-separated list of columns. A table's first column must exist
+/// in the server's schema; its other columns are optional.
 const TABLES: [(&str, &str); 9] = [
     (
         routes::ROUTER,
@@ -82,35 +83,38 @@ impl Northbound {
     pub fn insert(&mut self, table: &str, uuid: Uuid, row: &Row) {
         self.routes.apply(table, uuid, Some(row));
         let column_strings = |column| row.strings(column).unwrap_or_default();
-        let ids: StringMap = row.string_map("external_ids").unwrap_or_default();
+        let external_ids: StringMap = row.string_map("external_ids").unwrap_or_default();
         let name = column_strings("name").pop().unwrap_or_default();
         match table {
             SWITCH_PORT => {
-                let words = column_strings("addresses").join(" ");
-                let addresses = words
+                // Each entry is a MAC followed by IP addresses. Only the IPs are kept.
+                let entries = column_strings("addresses").join(" ");
+                let addresses = entries
                     .split(' ')
                     .filter_map(|word| word.parse().ok())
                     .collect();
                 // A pod whose namespace starts with `k8s-` is not a management port.
                 if let Some(suffix) = name.strip_prefix("k8s-")
-                    && !ids.contains_key("pod")
+                    && !external_ids.contains_key("pod")
                 {
                     self.management.insert(suffix.to_owned(), addresses);
                 } else {
                     self.pods.push(Pod {
                         port: name,
-                        network: ids.get(NETWORK_KEY).cloned(),
+                        network: external_ids.get(NETWORK_KEY).cloned(),
                         addresses,
                     });
                 }
             }
             LOAD_BALANCER => {
-                let service = ids.get("k8s.ovn.org/owner").unwrap_or(&name);
-                let network = ids.get(NETWORK_KEY).filter(|name| &***name != "default");
+                let service = external_ids.get("k8s.ovn.org/owner").unwrap_or(&name);
+                let network = external_ids
+                    .get(NETWORK_KEY)
+                    .filter(|network| network.as_ref() != "default");
                 for vip in row.string_map("vips").unwrap_or_default().keys() {
                     // A VIP is either `IP:PORT` or a bare IP address.
-                    let with_port = vip.parse().map(|socket: SocketAddr| socket.ip());
-                    if let Ok(ip) = with_port.or_else(|_| vip.parse()) {
+                    let socket_ip = vip.parse().map(|socket: SocketAddr| socket.ip());
+                    if let Ok(ip) = socket_ip.or_else(|_| vip.parse()) {
                         let services = self.services.entry(ip).or_default();
                         services.insert(network.cloned(), Arc::clone(service));
                     }

@@ -33,19 +33,19 @@ impl Packet<'_> {
         let text = text.trim();
         let depth_left = depth_left.checked_sub(1)?;
         // Three-valued logic: `true || unknown` is true, and `false && unknown` is false.
-        for (operator, short_circuit) in [("||", true), ("&&", false)] {
-            let operands = operands(text, operator);
+        for (operator, deciding_value) in [("||", true), ("&&", false)] {
+            let operands = split_operands(text, operator);
             if operands.len() > 1 {
                 let values: Vec<_> = operands
                     .iter()
                     .map(|operand| self.evaluate(operand, sets, depth_left))
                     .collect();
-                return if values.contains(&Some(short_circuit)) {
-                    Some(short_circuit)
+                return if values.contains(&Some(deciding_value)) {
+                    Some(deciding_value)
                 } else if values.contains(&None) {
                     None
                 } else {
-                    Some(!short_circuit)
+                    Some(!deciding_value)
                 };
             }
         }
@@ -68,6 +68,7 @@ impl Packet<'_> {
         } else if let Some((field, value)) = text.split_once("!=") {
             (field, value, false)
         } else {
+            // A bare term, without an operator.
             return match text {
                 "1" | "ip" => Some(true),
                 "ip4" | "ip6" => Some(text == family),
@@ -86,14 +87,16 @@ impl Packet<'_> {
             "ip4.dst" | "ip6.dst" => contains(value, self.destination, sets),
             _ => None,
         };
-        match field.trim().split_once('.') {
-            // A field of the other IP family never matches, even with `!=`.
-            Some((other @ ("ip4" | "ip6"), _)) if other != family => Some(false),
-            _ => {
-                let results: Vec<_> = values.map(is_equal).collect::<Option<_>>()?;
-                Some(results.contains(&true) == expects_equal)
-            }
+        // A field of the other IP family never matches, even with `!=`.
+        if let Some((protocol, _)) = field.trim().split_once('.')
+            && matches!(protocol, "ip4" | "ip6")
+            && protocol != family
+        {
+            return Some(false);
         }
+        let results: Vec<_> = values.map(is_equal).collect::<Option<_>>()?;
+        let equals_any = results.contains(&true);
+        Some(equals_any == expects_equal)
     }
 }
 
@@ -106,7 +109,7 @@ fn contains(value: &str, ip: IpAddr, sets: &AddressSets) -> Option<bool> {
 }
 
 /// Splits an expression on `operator`, ignoring occurrences inside parentheses.
-fn operands(text: &str, operator: &str) -> Vec<String> {
+fn split_operands(text: &str, operator: &str) -> Vec<String> {
     let mut operands: Vec<String> = Vec::new();
     let mut open_parens = 0_usize;
     for part in text.split(operator) {
@@ -133,7 +136,7 @@ mod tests {
             destination: "192.0.2.1".parse().unwrap(),
         };
         let sets = AddressSets::from([("pods".into(), vec!["10.0.0.3".parse().unwrap()])]);
-        let deep = format!("{}1{}", "(".repeat(5_000), ")".repeat(5_000));
+        let deeply_nested = format!("{}1{}", "(".repeat(5_000), ")".repeat(5_000));
         for (text, expected) in [
             (
                 "inport == \"rtos\" && ip4.dst == 192.0.2.1 /* node */",
@@ -152,7 +155,7 @@ mod tests {
             ("!(ip4.src == 10.0.0.0/24) && tcp.dst == 80", Some(false)),
             ("ip4.src == 10.0.0.0/24 && tcp.dst == 80", None),
             (")(&&", None),
-            (&deep, None),
+            (&deeply_nested, None),
         ] {
             assert_eq!(packet.matches(text, &sets), expected, "{text:.80}");
         }

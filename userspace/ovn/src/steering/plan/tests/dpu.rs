@@ -55,19 +55,19 @@ fn dpu_with_address(address: Option<&str>) -> Dpu {
 
 #[test]
 fn dpu_flows_match_snapshots() {
-    let sets = [
+    let cases = [
         ("overlay_on", steering_on(), Install::Overlay),
         ("complete_on", steering_on(), Install::Complete),
         ("complete_off", Gates::default(), Install::Complete),
     ];
-    for (set, gates, install) in sets {
+    for (name, gates, install) in cases {
         let mut text = String::new();
         for (title, vlan) in [("no VLAN", NO_VLAN), ("a gateway VLAN", 1024)] {
             let topology = topology(&node(vlan), &default_dpu());
             let group = topology.group("breth0").unwrap();
             render(&mut text, title, &plan(group, gates, install));
         }
-        insta::assert_snapshot!(format!("dpu_{set}"), text);
+        insta::assert_snapshot!(format!("dpu_{name}"), text);
     }
 }
 
@@ -78,10 +78,8 @@ fn host_is_behind_representor_and_ipv4_only() {
     let HostEndpoint::Representor { name, ofport } = &group.host else {
         panic!("{:?}", group.host);
     };
-    assert_eq!(
-        (&**name, i64::from(ofport.get())),
-        ("pf0hpf", REPRESENTOR_PORT)
-    );
+    assert_eq!(name.as_ref(), "pf0hpf");
+    assert_eq!(i64::from(ofport.get()), REPRESENTOR_PORT);
     assert_eq!(
         &*group.uplink.name, "eth0",
         "uplink should be the other system port"
@@ -91,7 +89,8 @@ fn host_is_behind_representor_and_ipv4_only() {
         .map(|port| port.ofport.get())
         .collect();
     assert_eq!(ingress, [1, 7], "representor must not be an ingress port");
-    assert!(group.ipv4 && !group.ipv6);
+    assert!(group.ipv4);
+    assert!(!group.ipv6);
     assert_eq!(
         group.node_addresses,
         ["172.18.0.3".parse::<IpAddr>().unwrap()]
@@ -166,16 +165,17 @@ fn bridge_without_representor_is_skipped_with_reason() {
 #[test]
 fn uplink_configured_as_representor_is_reported() {
     let skip_reason = |node: &Node, host_representor: &str| {
-        let host_representor = std::iter::once(host_representor.parse().unwrap()).collect();
+        let configured = std::iter::once(host_representor.parse().unwrap()).collect();
         let mut dpu = Dpu {
-            representors: Representors::new(host_representor),
+            representors: Representors::new(configured),
             address: None,
         };
-        let vf = SwitchPort {
+        let virtual_function = SwitchPort {
             switch: None,
             name: PortName::parse("pf0vf0").unwrap(),
         };
-        dpu.representors.cache(&"pf0hpf".into(), Ok(Some(vf)));
+        dpu.representors
+            .cache(&"pf0hpf".into(), Ok(Some(virtual_function)));
         let topology = topology(node, &dpu);
         assert_eq!(topology.groups, []);
         let reason = topology

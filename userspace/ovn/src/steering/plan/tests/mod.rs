@@ -246,10 +246,10 @@ fn foreign_steering_is_detected_from_conflicting_flows() {
 #[test]
 fn equivalent_foreign_catch_all_is_accepted() {
     let planned = plan(&plain_group(), steering_on(), Install::Complete);
-    let count = planned.flows.len();
     let changes = diff(&planned.flows, &dump(&["priority=0, actions=NORMAL"]));
-    assert_eq!((changes.add.len(), changes.foreign.len()), (count - 1, 0));
-    let drops = dump(&["priority=0, actions=drop"]);
-    assert_eq!(diff(&planned.flows, &drops).foreign.len(), 1);
-    assert_eq!(conflicting_flows(&planned, &drops).len(), 1);
+    assert_eq!(changes.add.len(), planned.flows.len() - 1);
+    assert_eq!(changes.foreign.len(), 0);
+    let drop_all = dump(&["priority=0, actions=drop"]);
+    assert_eq!(diff(&planned.flows, &drop_all).foreign.len(), 1);
+    assert_eq!(conflicting_flows(&planned, &drop_all).len(), 1);
 }

@@ -131,18 +131,14 @@ fn new_service_does_not_evict_existing_ones_at_limit() {
     };
     let mut installed: Vec<String> = (1..=MAX_SERVICE_ADDRESSES).map(bypass).collect();
     let before = service_flows(&installed.join("\n"));
-    assert_eq!(
-        (before.addresses, before.over_max),
-        (MAX_SERVICE_ADDRESSES, 0)
-    );
+    assert_eq!(before.addresses, MAX_SERVICE_ADDRESSES);
+    assert_eq!(before.over_max, 0);
     installed.extend(before.flows.iter().map(ToString::to_string));
     // The new address sorts before all existing ones.
     installed.push(bypass(0));
     let after = service_flows(&installed.join("\n"));
-    assert_eq!(
-        (after.addresses, after.over_max),
-        (MAX_SERVICE_ADDRESSES, 1)
-    );
+    assert_eq!(after.addresses, MAX_SERVICE_ADDRESSES);
+    assert_eq!(after.over_max, 1);
     assert!(after.flows == before.flows);
 }
 

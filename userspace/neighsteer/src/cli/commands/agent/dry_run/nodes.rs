@@ -68,12 +68,12 @@ pub(super) async fn plan(
     let masquerade = &config.nodes.settings.masquerade;
 
     // Read the existing rows, and find the router ports whose rows we may change (the *targets*).
-    let gates = gates(connection, model).await;
+    let feature_gates = gates(connection, model).await;
     let legacy_ports = state.static_ports();
     let survey = Survey::read(
         connection,
         model.local_routers(),
-        gates,
+        feature_gates,
         &legacy_ports,
         masquerade,
     )
@@ -82,8 +82,8 @@ pub(super) async fn plan(
     let mut targets = targets(model.local_routers(), topology_rows, topology, &ports);
     for target in &mut targets {
         let bridge = target.bridge.as_ref();
-        if config.nodes.keep_rows || bridge.is_some_and(|bridge| steered_by_others.contains(bridge))
-        {
+        let is_steered_by_others = bridge.is_some_and(|bridge| steered_by_others.contains(bridge));
+        if config.nodes.keep_rows || is_steered_by_others {
             // Pausing a port keeps its rows as they are, unless they must be deleted at once.
             target.pause_unless_urgent();
         }
@@ -119,32 +119,31 @@ pub(super) async fn plan(
             name: model.node_name(config.nodes.name.as_deref()),
             masquerade,
         };
-        let wanted = wanted(Some(&inventory), model.local_routers(), topology, own_node);
-        let mut wanted = wanted.context("there is no node")?;
+        let mut bindings = wanted(Some(&inventory), model.local_routers(), topology, own_node)
+            .context("there is no node")?;
         if config.connection.host.mode == NodeMode::Dpu {
-            wanted = wanted.without_ipv6();
+            bindings = bindings.without_ipv6();
         }
         let version = northd_version(topology_rows).map(|version| &**version);
-        let needed_rows = rows_wanted(&targets, &wanted);
+        let needed_rows = rows_wanted(&targets, &bindings);
         let configured = config.nodes.bindings;
         let max_rows = config.nodes.static_rows;
         let current_strategy = None;
-        let (strategy, why) =
-            strategy(configured, version, needed_rows, max_rows, current_strategy);
-        if steering && strategy == Strategy::Static {
+        let (chosen, why) = strategy(configured, version, needed_rows, max_rows, current_strategy);
+        if steering && chosen == Strategy::Static {
             mode = Mode::Write;
         }
         planned.nodes = inventory.nodes.len();
-        planned.strategy = Some(strategy);
+        planned.strategy = Some(chosen);
         planned.why = why.to_string();
         planned.summary = if steering {
-            describe_strategy(strategy, &planned.why)
+            describe_strategy(chosen, &planned.why)
         } else {
             "node IPs: no bindings, since steering is off or paused".to_owned()
         };
         // `kept` holds the items of a `TruncatedList`; nothing is truncated here.
-        planned.changes.warnings.kept = wanted.warnings.iter().map(ToString::to_string).collect();
-        planned.wanted = Some(wanted);
+        planned.changes.warnings.kept = bindings.warnings.iter().map(ToString::to_string).collect();
+        planned.wanted = Some(bindings);
     } else if ports.is_empty() {
         return Ok(None);
     }
@@ -175,43 +174,31 @@ impl PlannedNodes {
 
     /// Renders the plan as lines of text.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
-        let warnings = self
-            .changes
-            .warnings
-            .kept
-            .iter()
-            .map(|warning| format!("nodes: {warning}"));
-        let rows = self
-            .changes
-            .static_rows
-            .rows_to_print()
-            .iter()
-            .filter_map(|row| {
-                let (verb, mac_suffix) = match (row.write, row.reason) {
-                    // Report a replaced row only once, when we reach its insert.
-                    (write, reason) if write.is_delete_for_replacement(reason) => return None,
-                    (RowWrite::Delete { .. }, _) => ("delete", String::new()),
-                    // A row from an earlier release only gains our ownership mark.
-                    (_, Reason::Unmarked) => ("mark", String::new()),
-                    (RowWrite::Insert { mac }, Reason::Missing) => ("insert", format!(" at {mac}")),
-                    (RowWrite::Insert { mac } | RowWrite::Update { mac, .. }, _) => {
-                        ("correct", format!(" to {mac}"))
-                    }
-                };
-                Some(format!(
-                    "{verb} static binding {} of {}{mac_suffix}",
-                    row.ip, row.port
-                ))
-            });
+        let warnings = &self.changes.warnings.kept;
+        let rows = &self.changes.static_rows;
         let summary = format!("known nodes: {}; {}", self.nodes, self.summary);
-        let count = self
-            .changes
-            .static_rows
-            .count_line("Static_MAC_Binding row");
         [summary]
             .into_iter()
-            .chain(warnings)
-            .chain(count)
-            .chain(rows)
+            .chain(warnings.iter().map(|warning| format!("nodes: {warning}")))
+            .chain(rows.count_line("Static_MAC_Binding row"))
+            .chain(rows.rows_to_print().iter().filter_map(describe_operation))
     }
+}
+
+/// Describes a write in one line. Returns `None` for the deletion of a replaced row, which is
+/// reported with its insert.
+fn describe_operation(row: &RowOperation) -> Option<String> {
+    if row.write.is_delete_for_replacement(row.reason) {
+        return None;
+    }
+    let binding = format!("static binding {} of {}", row.ip, row.port);
+    Some(match (row.write, row.reason) {
+        (RowWrite::Delete { .. }, _) => format!("delete {binding}"),
+        // A row from an earlier release only gains our ownership mark.
+        (_, Reason::Unmarked) => format!("mark {binding}"),
+        (RowWrite::Insert { mac }, Reason::Missing) => format!("insert {binding} at {mac}"),
+        (RowWrite::Insert { mac } | RowWrite::Update { mac, .. }, _) => {
+            format!("correct {binding} to {mac}")
+        }
+    })
 }

@@ -152,18 +152,21 @@ impl Watch {
                     Some(after) => reported.insert(ip, after),
                     None => reported.remove(&ip),
                 };
-                let time_ms = routers_changed_at.or_else(|| changed_neighbours.get(&ip).copied());
+                let Some(event) = transition_event(before, after) else {
+                    continue;
+                };
                 // When the routers change, the bridge's own record already covers the follower
                 // counts and, for a new bridge, its initial neighbours.
-                let event = transition_event(before, after).filter(|event| match event {
-                    Event::Refreshed | Event::Followers => routers_changed_at.is_none(),
-                    _ => routers_changed_at.is_none() || !is_new_bridge,
-                });
-                if let Some((event, time_ms)) = event.zip(time_ms) {
-                    let subject = self.neighbour_details(bridge, ip, before, after);
-                    if let Some(subject) = subject {
-                        neighbour_records.push(Record::new(time_ms, bridge, event, subject));
-                    }
+                let is_count_change = matches!(event, Event::Refreshed | Event::Followers);
+                if routers_changed_at.is_some() && (is_count_change || is_new_bridge) {
+                    continue;
+                }
+                let changed_at =
+                    routers_changed_at.or_else(|| changed_neighbours.get(&ip).copied());
+                if let Some(time_ms) = changed_at
+                    && let Some(subject) = self.neighbour_details(bridge, ip, before, after)
+                {
+                    neighbour_records.push(Record::new(time_ms, bridge, event, subject));
                 }
             }
 
@@ -193,6 +196,7 @@ impl Watch {
         let subject = Subject::Bridge {
             source: source.map(|source| Arc::clone(&source.port)),
             bindings: neighbours.len(),
+            // Obsolete, but part of the JSON output.
             pinned: 0,
             follower_count: members.map_or(0, |members| members.followers.len()),
             rows: neighbours
@@ -264,15 +268,19 @@ impl Watch {
 /// Classifies a neighbour's state transition. Returns `None` if the MAC and follower counts are
 /// unchanged, even if the source row was refreshed.
 fn transition_event(before: Option<Neighbour>, after: Option<Neighbour>) -> Option<Event> {
-    match (before, after) {
-        (None, None) => None,
-        (None, Some(_)) => Some(Event::Learnt),
-        (Some(_), None) => Some(Event::Gone),
-        (Some(before), Some(after)) if before.mac != after.mac => Some(Event::Moved),
-        (Some(before), Some(after)) if before.followers == after.followers => None,
-        (Some(before), Some(after)) if before.timestamp != after.timestamp => {
-            Some(Event::Refreshed)
-        }
-        (Some(_), Some(_)) => Some(Event::Followers),
+    let Some(before) = before else {
+        return after.map(|_| Event::Learnt);
+    };
+    let Some(after) = after else {
+        return Some(Event::Gone);
+    };
+    if before.mac != after.mac {
+        Some(Event::Moved)
+    } else if before.followers == after.followers {
+        None
+    } else if before.timestamp != after.timestamp {
+        Some(Event::Refreshed)
+    } else {
+        Some(Event::Followers)
     }
 }

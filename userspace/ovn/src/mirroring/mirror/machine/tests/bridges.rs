@@ -74,15 +74,16 @@ fn each_bridge_stores_only_its_own_rows() {
     let bridges: Vec<_> = names.iter().map(|names| &names[..]).collect();
     let mut set = MirrorSet::default();
     set.announce_groups(&groups(&bridges));
-    for (row_id, port) in (1..).zip(names.iter().flat_map(|names| &names[1..])) {
+    let ports = names
+        .iter()
+        .flat_map(|[_bridge, source, follower]| [source, follower]);
+    for (row_id, port) in (1..).zip(ports) {
         set.upsert(&row(row_id, port, "192.0.2.1", MAC_A), NOW);
     }
     assert_eq!(row_counts(&set), [2; 10]);
     regroup(&mut set, &bridges);
-    assert_eq!(
-        (row_counts(&set), take_writes(&mut set)),
-        (vec![2; 10], vec![])
-    );
+    assert_eq!(row_counts(&set), [2; 10]);
+    assert_eq!(take_writes(&mut set), []);
     // Row 20 belongs to the last bridge's follower.
     set.remove(uuid(20), NOW);
     assert_eq!(row_counts(&set), [2, 2, 2, 2, 2, 2, 2, 2, 2, 1]);
@@ -113,17 +114,17 @@ fn rows_follow_router_to_another_bridge() {
     let before: [&[&str]; 2] = [&["br1", "a", "c"], &["br2", "b"]];
     let after: [&[&str]; 2] = [&["br1", "a"], &["br2", "b", "c"]];
     // The move must work directly, and also if one or both bridges disappear in between.
-    for between in [&before[..], &[&["br2", "b"][..]], &[]] {
+    let only_br2: &[&[&str]] = &[&["br2", "b"]];
+    let no_bridges: &[&[&str]] = &[];
+    for between in [before.as_slice(), only_br2, no_bridges] {
         let mut set = MirrorSet::default();
         regroup(&mut set, &before);
         set.upsert(&row(1, "c", "192.0.2.1", MAC_A), NOW);
         set.upsert(&row(2, "a", "192.0.2.1", MAC_A), NOW);
         set.upsert(&row(3, "b", "192.0.2.1", MAC_B), NOW);
         set.announce_groups(&groups(&after));
-        assert_eq!(
-            (row_counts(&set), take_writes(&mut set)),
-            (vec![2, 1], vec![])
-        );
+        assert_eq!(row_counts(&set), [2, 1]);
+        assert_eq!(take_writes(&mut set), []);
         regroup(&mut set, between);
         regroup(&mut set, &after);
         assert_eq!(row_counts(&set), [1, 2]);

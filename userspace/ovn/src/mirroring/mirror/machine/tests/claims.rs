@@ -163,10 +163,12 @@ fn stray_frame_is_ignored_if_old_mac_answers() {
         harness.advance_ms(learn_delay_ms);
         harness.learn("source", IP, MAC_B);
         // The old MAC is only probed again if its last reply is no longer recent.
-        assert_eq!(
-            harness.mirror.take_probes(harness.now).is_empty(),
-            learn_delay_ms == 0
-        );
+        let probes = harness.mirror.take_probes(harness.now);
+        if learn_delay_ms == 0 {
+            assert_eq!(probes, []);
+        } else {
+            assert_ne!(probes, []);
+        }
         harness.claim(MAC_A);
         assert_eq!(harness.commit_all(), [(Reason::MacChange, 1)]);
         harness.advance_ms(1_000);

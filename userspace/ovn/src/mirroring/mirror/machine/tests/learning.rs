@@ -117,7 +117,8 @@ fn addresses_compare_by_value_and_keep_source_formatting() {
     let RowWrite::Insert { ip, .. } = &batch.operations[0].write else {
         panic!("{batch:?}");
     };
-    assert_eq!((&**port, &**ip), ("b", "FD00:0::1"));
+    assert_eq!(port.as_ref(), "b");
+    assert_eq!(ip.as_ref(), "FD00:0::1");
 }
 
 #[test]

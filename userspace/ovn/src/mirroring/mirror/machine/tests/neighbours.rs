@@ -82,6 +82,7 @@ fn rows_are_corrected_even_beyond_neighbour_limit() {
 
 #[test]
 fn final_mac_is_written_soon_after_flapping_stops() {
+    // An even and an odd count, so that the flapping ends on either MAC.
     for times in [30, 31] {
         let mut harness = Harness::synced(members("src", &["a"]));
         harness.learn("src", "192.0.2.1", MAC_A);
@@ -223,7 +224,8 @@ fn flapping_mac_backs_off_and_settles_on_last_value() {
     let [FlappingNeighbour { macs, moves, .. }] = flapping[..] else {
         panic!("{flapping:?}");
     };
-    assert_eq!((macs, moves), ([MAC_A, MAC_B], 6_001));
+    assert_eq!(macs, [MAC_A, MAC_B]);
+    assert_eq!(moves, 6_001);
     harness.advance_ms(60_000);
     harness.commit_all();
     harness.assert_mirrored("192.0.2.1", "src", &["a"]);
