@@ -46,7 +46,7 @@ fn no_regression_during_redirect() {
           move a4 h1; send a4 h1 gratuitous-reply; ping a4 0,1",
         ),
         (
-            "a gateway that leaves a host behind",
+            "a gateway that moves while another address stays",
             "agent start; move a6 h1; ping a6 0,1; ping gateway6 0,1; \
           move gateway6 h2; send gateway6 h2 announcement; ping a6 0,1; ping gateway6 0,1; \
           replace-flows; \
@@ -76,6 +76,8 @@ fn concurrent_connections_are_not_delayed() {
     ]);
 }
 
+/// Covers a pool of 20 connections, a proxy that answers for another host, and a request that
+/// claims the gateway's address.
 #[test]
 fn no_regression_with_pool_proxy_or_stray_request() {
     assert_no_difference(&[
@@ -85,6 +87,7 @@ fn no_regression_with_pool_proxy_or_stray_request() {
     ]);
 }
 
+/// Covers many addresses that move at once, a failover amid unrelated frames, and a switch fabric.
 #[test]
 fn no_regression_with_block_move_noise_or_fabric() {
     assert_no_difference(&[
@@ -236,8 +239,8 @@ fn diagnoses_match_ping_results() {
     assert!(passed >= 2 && failed >= 1, "{report}");
 }
 
-/// Only the host still has the gateway's old MAC cached, so the last requests that `why` sends are
-/// unanswered.
+/// Only the node's kernel still has the gateway's old MAC cached, so the last requests that `why`
+/// sends are unanswered.
 #[test]
 fn blocked_connections_raise_no_incident_after_stale_mac_probe() {
     let history = "agent start; send gateway6 h1 unicast-request; move gateway6 h2; \

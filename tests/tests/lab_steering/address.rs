@@ -5,7 +5,7 @@ use neighsteer_tests::lab::BRIDGE_MAC;
 
 use crate::{
     rig::{STEER, eventually, gateway_reply},
-    seen::{start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns},
+    support::{start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns},
 };
 
 const OTHER_MAC: &str = "02:42:ac:12:00:77";

@@ -10,7 +10,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{PING, Rig, STEER, bridge, eventually},
-    seen::{
+    support::{
         start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns,
         wait_for_unsteered_bridge,
     },

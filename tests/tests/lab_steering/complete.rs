@@ -10,7 +10,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{Rig, STEER, eventually, gateway_reply},
-    seen::{COOKIE_PREFIX, unmanaged_rig_with_udns},
+    support::{COOKIE_PREFIX, unmanaged_rig_with_udns},
 };
 
 /// Deletes all flows, and starts an agent that installs the complete set.

@@ -11,7 +11,7 @@ use neighsteer_tests::lab::wait_until;
 
 use crate::{
     rig::{COOKIE, TIMEOUT, bridge},
-    seen::{
+    support::{
         bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns,
     },
 };

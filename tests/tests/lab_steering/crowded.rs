@@ -18,7 +18,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{Rig, TIMEOUT, eventually, gateway_reply},
-    seen::start_event_driven_agent,
+    support::start_event_driven_agent,
 };
 
 const LOCALNET_VLAN: u8 = 200;

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::{
     rig::{FLOWS, Rig, STEER, TIMEOUT, bridge},
-    seen::{
+    support::{
         ORDINARY_FLOWS, start_event_driven_agent, start_event_driven_agent_with,
         unmanaged_rig_with_udns, wait_for_steered_udns, wait_for_unsteered_bridge,
     },

@@ -10,7 +10,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{STEER, bridge, eventually, packets},
-    seen::{
+    support::{
         ORDINARY_FLOWS, STEERING_FLOWS, bridge_counter, check_steering, start_event_driven_agent,
         unmanaged_rig_with_udns, wait_for_steered_udns,
     },

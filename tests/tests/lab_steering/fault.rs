@@ -5,7 +5,7 @@ use std::fs;
 
 use crate::{
     rig::{STEER, bridge},
-    seen::{start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns},
+    support::{start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns},
 };
 
 #[test]

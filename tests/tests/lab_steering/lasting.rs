@@ -16,11 +16,11 @@ use nix::sys::signal::Signal;
 
 use crate::{
     rig::{FLOWS, LONG_GRACE, Rig, TIMEOUT, eventually, is_planned},
-    seen::{
+    stopping::restart_during_stream,
+    support::{
         COOKIE_PREFIX, ORDINARY_FLOWS, bridge_counter, start_event_driven_agent,
         start_event_driven_agent_with, wait_for_steered_udns,
     },
-    stopping::restart_during_stream,
 };
 
 // Tables of br-ex, as they appear in a flow dump.

@@ -15,7 +15,7 @@ use nix::sys::signal::Signal;
 
 use crate::{
     rig::{FLOWS, Rig, TIMEOUT, eventually},
-    seen::{COOKIE_PREFIX, bridge_counter, start_event_driven_agent},
+    support::{COOKIE_PREFIX, bridge_counter, start_event_driven_agent},
 };
 
 /// Each IPv4 service address adds two flows.

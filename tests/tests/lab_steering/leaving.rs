@@ -12,7 +12,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{COOKIE, Rig, TIMEOUT, eventually, now_ms},
-    seen::{
+    support::{
         ORDINARY_FLOWS, start_event_driven_agent, start_event_driven_agent_with,
         wait_for_steered_udns,
     },

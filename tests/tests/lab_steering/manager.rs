@@ -8,7 +8,7 @@ use neighsteer_tests::{
     lab::{Daemon, FlowSet, Lab},
 };
 
-use crate::seen::{
+use crate::support::{
     COOKIE_PREFIX, ORDINARY_FLOWS, bridge_counter, start_event_driven_agent,
     start_event_driven_agent_with, unmanaged_rig_with_udns, wait_for_steered_udns,
 };

@@ -3,7 +3,7 @@
 
 use crate::{
     rig::{Rig, STEER, TIMEOUT, bridge, eventually, gateway_reply, packets},
-    seen::{
+    support::{
         start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns,
         wait_for_unsteered_bridge,
     },

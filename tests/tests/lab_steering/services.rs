@@ -20,7 +20,7 @@ use serde_json::json;
 
 use crate::{
     rig::{COOKIE, Rig, STEER, TIMEOUT, bridge, eventually, now_ms, packets},
-    seen::{bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns},
+    support::{bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns},
 };
 
 const SERVICE_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);

@@ -3,7 +3,7 @@
 
 use crate::{
     rig::COOKIE,
-    seen::{
+    support::{
         bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns, wait_for_steered_udns,
     },
 };

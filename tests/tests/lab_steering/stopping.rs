@@ -24,7 +24,7 @@ use nix::sys::signal::Signal;
 use crate::{
     leaving::on_each_release_and_vlan,
     rig::{Rig, STEER, TIMEOUT, eventually, gateway_reply, now_ms},
-    seen::{COOKIE_PREFIX, bridge_counter, start_event_driven_agent},
+    support::{COOKIE_PREFIX, bridge_counter, start_event_driven_agent},
 };
 
 const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use crate::{
     leaving::assert_udns_work,
     rig::{LockHolder, Rig},
-    seen::{bridge_counter, wait_for_steered_udns},
+    support::{bridge_counter, wait_for_steered_udns},
 };
 
 /// How long the agent may take to stop steering.

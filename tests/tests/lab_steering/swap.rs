@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::{
     rig::{Rig, TIMEOUT, eventually, packets},
-    seen::{STEERING_FLOWS, bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns},
+    support::{STEERING_FLOWS, bridge_counter, start_event_driven_agent, unmanaged_rig_with_udns},
 };
 
 const VLAN: u16 = 117;

@@ -13,7 +13,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{FLOWS, Rig, STEER, bridge, eventually, is_planned},
-    seen::{STEERING_FLOWS, unmanaged_rig_with_udns},
+    support::{STEERING_FLOWS, unmanaged_rig_with_udns},
 };
 
 fn wait_for_source_name(rig: &Rig) -> String {

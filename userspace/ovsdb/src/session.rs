@@ -238,7 +238,10 @@ impl<'a> Session<'a> {
             Incoming::Notification { method, params } if method == "stolen" => {
                 (LockState::Stolen, params)
             }
-            _ => return tracing::debug!(incoming = ?message, "ignoring an unexpected message"),
+            _ => {
+                tracing::debug!(incoming = ?message, "ignoring an unexpected message");
+                return;
+            }
         };
         if let Ok((name,)) = serde_json::from_slice::<(String,)>(params)
             && self.locks.is_answered(&name)

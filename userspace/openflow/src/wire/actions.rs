@@ -1,7 +1,8 @@
 //! Encodes and decodes a flow's instructions and actions (OpenFlow 1.3 sections 7.2.4 and 7.2.5).
 //!
-//! A lease is a `learn` action for an expiring flow ([`Lease`]). A lasting flow is installed as two
-//! halves, one for each value of a VLAN priority bit ([`crate::lasting`]).
+//! A [`Lease`] is a `learn` action that installs an expiring flow. A [lasting](crate::lasting) flow
+//! is one that ovnkube-node's `replace-flows` cannot delete, although it may still expire. It is
+//! written as two flows, one for each value of a VLAN priority bit.
 
 use bytes::{BufMut, BytesMut};
 
@@ -168,6 +169,8 @@ pub(super) fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Un
                 put_resubmit(table, to);
             }
         }
+        // A `learn` without fields. When this flow is deleted, Open vSwitch also deletes the flows
+        // with this table and cookie.
         ExtraAction::Owns(table, cookie) => {
             to.put_u16(EXPERIMENTER);
             to.put_u16(32); // length

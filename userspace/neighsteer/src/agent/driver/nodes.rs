@@ -10,7 +10,7 @@ use crate::{
             node_ips::NodeBindings,
             static_rows::{
                 InheritedRows,
-                survey::{Survey, gates, marked_ports},
+                survey::{Survey, gates, read_ports_with_marked_rows},
             },
         },
         config::Config,
@@ -79,6 +79,7 @@ pub(super) fn members(
     let node_ips = nodes
         .map(|nodes| nodes.node_ips(&group.bridge))
         .unwrap_or_default();
+    // Other nodes' addresses whose MAC is unconfirmed are never copied to all followers.
     let unconfirmed_ips = node_ips.asked;
     let unmirrored_ips = &node_ips.not_mirrored | &config.node_addresses;
     GroupMembers {
@@ -98,7 +99,7 @@ pub(super) async fn find_inherited_rows(
     let recorded_ports = state.static_ports();
     // Only an earlier release recorded ports. Its rows lack our UUID marker and need a full survey.
     let inherited = if recorded_ports.is_empty() {
-        marked_ports(connection, model)
+        read_ports_with_marked_rows(connection, model)
             .await
             .map(|ports| InheritedRows {
                 ports,

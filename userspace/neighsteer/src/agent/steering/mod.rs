@@ -81,7 +81,10 @@ impl Steering {
                 Some(ended) = tasks.join_next() => match ended {
                     // The task was aborted above, because its bridge is gone.
                     Err(error) if error.is_cancelled() => {}
-                    ended => return tracing::error!(?ended, "a bridge's task has ended"),
+                    ended => {
+                        tracing::error!(?ended, "a bridge's task has ended");
+                        return;
+                    }
                 },
             }
         }

@@ -26,7 +26,7 @@ pub fn node_requests(group: &BridgeGroup) -> Vec<Fields> {
             .node_addresses
             .iter()
             .find(|address| address.is_ipv4() == is_ipv4)?;
-        // `answer` only supplies the addresses, from a neighbour to this node.
+        // A request to this node has the same sender and target as a reply to it.
         Some(NeighbourMessage {
             message,
             ..NeighbourMessage::answer(group, neighbour_of(*node), PROBE_MAC)
@@ -55,8 +55,8 @@ struct RequestCopy {
 /// Estimates the cost of a real request by analysing a traced [`node_requests`] frame.
 ///
 /// The bridge doesn't learn the sender's MAC during a trace, so it floods every reply. Real traffic
-/// wouldn't cause these floods, so they are excluded. Any copy they pushed over the resubmit limit
-/// is charged at full cost.
+/// wouldn't cause these floods, so they are excluded. If they pushed a copy over the resubmit
+/// limit, that copy is assumed to cost as much as the most expensive router's copy.
 #[must_use]
 pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> Cost {
     let mut bridge_lookups = 0;

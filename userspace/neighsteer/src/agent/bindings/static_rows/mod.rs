@@ -50,8 +50,8 @@ pub(crate) struct InheritedRows {
     /// Static bindings written by an earlier release that didn't mark its UUIDs, mapped to their
     /// MACs.
     pub(crate) legacy_rows: BTreeMap<Uuid, Option<Mac>>,
-    /// Whether the legacy port list in the state file can be cleared once the rows in `legacy_rows`
-    /// are gone.
+    /// Whether the ports that such a release recorded in the state file can be cleared once the
+    /// rows in `legacy_rows` are gone.
     pub(crate) may_clear_recorded_ports: bool,
     /// Bridges where we couldn't determine whether OVN-Kubernetes was steering. `None` until a
     /// survey succeeds.
@@ -246,8 +246,8 @@ impl StaticRows {
 
     /// Applies a batch of `Static_MAC_Binding` changes.
     ///
-    /// `conditions` is the OVSDB monitor condition generation for the batch. Targets from the last
-    /// `plan` take effect once it covers their ports.
+    /// `conditions` numbers the OVSDB monitor condition under which the server sent the batch. The
+    /// last `plan` takes effect once that condition includes all of the plan's ports.
     pub fn apply(&mut self, changes: &[Change], conditions: u64) {
         let now = self.now();
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
@@ -295,7 +295,7 @@ impl StaticRows {
 
     /// Returns `true` if all target rows are loaded and the lock is either held or not yet
     /// requested.
-    fn may_write(&self) -> bool {
+    fn is_ready_to_write(&self) -> bool {
         self.writer.may_write() && self.writer.covered_ports.has_all_rows()
     }
 
@@ -321,11 +321,12 @@ impl StaticRows {
             && self.machine.may_transact()
         {
             if let Err(error) = self.writer.request_lock(lock) {
-                return tracing::error!(%error, "cannot request the northbound lock; no static binding is written");
+                tracing::error!(%error, "cannot request the northbound lock; no static binding is written");
+                return;
             }
             self.lock_to_request = None;
         }
-        if !self.may_write() {
+        if !self.is_ready_to_write() {
             return;
         }
         let now = self.now();
@@ -382,7 +383,7 @@ impl StaticRows {
     /// scheduled or we are waiting for the lock or rows.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
-        if !self.may_write() {
+        if !self.is_ready_to_write() {
             return None;
         }
         Some(self.clock.instant(self.machine.next_deadline()?))

@@ -201,7 +201,7 @@ impl Survey {
 ///
 /// # Errors
 /// Fails if the northbound database doesn't respond.
-pub(crate) async fn marked_ports(
+pub(crate) async fn read_ports_with_marked_rows(
     connection: &Connection,
     model: &Model,
 ) -> Result<BTreeSet<Arc<str>>, SnapshotError> {

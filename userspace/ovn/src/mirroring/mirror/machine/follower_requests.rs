@@ -52,8 +52,8 @@ impl Mirror {
     /// Records a follower's broadcast request for a neighbour that the source has already learnt.
     ///
     /// Without steering, the follower would already have a row and would not send this request. The
-    /// replies therefore must not update rows the way ordinary replies do. This does not apply if
-    /// the follower's row was deleted, since it would then send the request in any case.
+    /// old MAC is therefore probed before a reply with another MAC may change any row. This does
+    /// not apply if the follower's row was deleted, since it would then send the request anyway.
     pub(crate) fn expect_replies(&mut self, port: &str, ip: IpAddr, now: Now) {
         if let Some(key) = self.table.slot_of(port).map(|slot| Key { ip, slot })
             && self.table.source_binding(ip).is_some()
@@ -78,9 +78,11 @@ impl Mirror {
         ip: IpAddr,
         mac: Mac,
     ) -> impl Iterator<Item = &Arc<str>> {
-        let source_lacks_row = self.table.source_binding(ip).is_none();
-        source_lacks_row
-            .then(|| self.table.rows_for(ip))
+        let follower_rows = match self.table.source_binding(ip) {
+            Some(_) => None,
+            None => Some(self.table.rows_for(ip)),
+        };
+        follower_rows
             .into_iter()
             .flatten()
             .filter(move |(_, known_mac)| *known_mac != Some(mac))
