@@ -24,7 +24,7 @@ const PORTS: [(&str, &str, Addresses); 9] = [
     ("uplink follower", "rtoe-GR_navy_node-1", ON_UPLINK),
     ("no ofport", "rtoe-GR_held_node-1", ON_DEFAULT),
     ("on a VLAN", "rtoe-GR_vlan_node-1", ON_DEFAULT),
-    ("deleted router", "rtoe-GR_former_node-1", ON_DEFAULT),
+    ("removed router", "rtoe-GR_former_node-1", ON_DEFAULT),
     ("other chassis", "rtoe-GR_node-2", ON_DEFAULT),
     ("internal port", "rtos-node-1", ON_DEFAULT),
 ];
@@ -62,7 +62,7 @@ const WRITING: &str = "
     uplink follower | repair  | insert   | delete       | keep         | keep         | delete
     no ofport       | repair  | -        | delete       | keep         | keep         | delete
     on a VLAN       | delete  | -        | delete       | keep         | keep         | delete
-    deleted router  | delete  | -        | delete       | keep         | keep         | delete
+    removed router  | delete  | -        | delete       | keep         | keep         | delete
     other chassis   | keep    | -        | keep         | keep         | keep         | keep
     internal port   | keep    | -        | keep         | keep         | keep         | keep";
 
@@ -75,7 +75,7 @@ const NODES_UNKNOWN: &str = "
     uplink follower | keep    | -        | keep         | keep         | keep         | keep
     no ofport       | keep    | -        | keep         | keep         | keep         | keep
     on a VLAN       | delete  | -        | delete       | keep         | keep         | delete
-    deleted router  | delete  | -        | delete       | keep         | keep         | delete
+    removed router  | delete  | -        | delete       | keep         | keep         | delete
     other chassis   | keep    | -        | keep         | keep         | keep         | keep
     internal port   | keep    | -        | keep         | keep         | keep         | keep";
 
@@ -88,7 +88,7 @@ const RETAINED: &str = "
     uplink follower | repair  | -        | delete       | keep         | keep         | delete
     no ofport       | repair  | -        | delete       | keep         | keep         | delete
     on a VLAN       | delete  | -        | delete       | keep         | keep         | delete
-    deleted router  | delete  | -        | delete       | keep         | keep         | delete
+    removed router  | delete  | -        | delete       | keep         | keep         | delete
     other chassis   | keep    | -        | keep         | keep         | keep         | keep
     internal port   | keep    | -        | keep         | keep         | keep         | keep";
 
@@ -102,7 +102,7 @@ const WITHDRAWN: &str = "
     uplink follower | delete  | -        | delete       | keep         | keep         | delete
     no ofport       | delete  | -        | delete       | keep         | keep         | delete
     on a VLAN       | delete  | -        | delete       | keep         | keep         | delete
-    deleted router  | delete  | -        | delete       | keep         | keep         | delete
+    removed router  | delete  | -        | delete       | keep         | keep         | delete
     other chassis   | keep    | -        | keep         | keep         | keep         | keep
     internal port   | keep    | -        | keep         | keep         | keep         | keep";
 
@@ -173,7 +173,7 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     let node = node_fixture();
     let rows = node.rows();
     let topology = node.topology();
-    // The port of the deleted router, which the fixture does not contain.
+    // The port of the removed router, which the fixture does not contain.
     let remembered = BTreeSet::from(["rtoe-GR_former_node-1".into()]);
     let own = OwnNode {
         name: None,
