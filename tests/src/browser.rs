@@ -22,8 +22,9 @@ pub struct Browser {
     child: Child,
     commands: ChildStdin,
     responses: BufReader<ChildStdout>,
+    /// The ID of the tab's debugging session, once attached.
     session: Option<Value>,
-    last_id: u64,
+    last_command_id: u64,
 }
 
 impl Browser {
@@ -44,12 +45,13 @@ impl Browser {
             responses: BufReader::new(child.stdout.take().context("no pipe from Chromium")?),
             child,
             session: None,
-            last_id: 0,
+            last_command_id: 0,
         };
 
         let tab = browser.call("Target.createTarget", &json!({"url": url}))?;
-        let tab = json!({"targetId": tab["targetId"], "flatten": true});
-        browser.session = Some(browser.call("Target.attachToTarget", &tab)?["sessionId"].take());
+        let attach_request = json!({"targetId": tab["targetId"], "flatten": true});
+        let mut attachment = browser.call("Target.attachToTarget", &attach_request)?;
+        browser.session = Some(attachment["sessionId"].take());
         Ok(browser)
     }
 
@@ -60,8 +62,8 @@ impl Browser {
     pub fn resize(&mut self, width: u32, height: u32) -> Result<()> {
         let size =
             json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
-        self.call("Emulation.setDeviceMetricsOverride", &size)
-            .map(drop)
+        self.call("Emulation.setDeviceMetricsOverride", &size)?;
+        Ok(())
     }
 
     /// Evaluates a JavaScript expression on the page and returns its value.
@@ -94,8 +96,9 @@ impl Browser {
     }
 
     fn call(&mut self, method: &str, parameters: &Value) -> Result<Value> {
-        self.last_id += 1;
-        let mut command = json!({"id": self.last_id, "method": method, "params": parameters});
+        self.last_command_id += 1;
+        let mut command =
+            json!({"id": self.last_command_id, "method": method, "params": parameters});
         if let Some(session) = &self.session {
             command["sessionId"] = session.clone();
         }
@@ -107,7 +110,7 @@ impl Browser {
             self.responses.read_until(0, &mut message)?;
             ensure!(message.pop() == Some(0), "Chromium exited during {method}");
             let mut message: Value = serde_json::from_slice(&message)?;
-            if message["id"] == self.last_id {
+            if message["id"] == self.last_command_id {
                 ensure!(message["error"].is_null(), "{method}: {message}");
                 return Ok(message["result"].take());
             }

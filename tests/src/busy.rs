@@ -26,10 +26,10 @@ const FIRST_HOST: Ipv4Addr = Ipv4Addr::new(172, 18, 64, 1);
 const DISCARD_PORT: u16 = 9;
 /// Interval between packets on each live flow. This is half the datapath's idle timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval between first contacts.
+/// Interval between first contacts, i.e. a UDN's first packet to a host.
 const CONTACT_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum phase duration. The first-contact phase needs one new host per second.
-const MAX_SECONDS: u32 = 60;
+const MAX_PHASE_SECONDS: u32 = 60;
 
 /// Which routers start with MAC bindings for the hosts that they contact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub struct BusyNode<'a> {
     lab: &'a Lab,
     hosts: Vec<Ipv4Addr>,
     /// One socket per network in [`PODS`], in the same order.
-    pods: Vec<UdpSocket>,
+    pod_sockets: Vec<UdpSocket>,
     /// Keeps the hosts from answering with ICMP errors.
     _sink: UdpSocket,
 }
@@ -77,13 +77,16 @@ impl<'a> BusyNode<'a> {
     /// # Errors
     /// If a lab operation fails or a network in [`PODS`] is missing its pod.
     pub fn new(lab: &'a Lab, flows: u32, initial_rows: InitialRows) -> Result<Self> {
-        ensure!(flows >= MAX_SECONDS, "too few flows for the first contacts");
+        ensure!(
+            flows >= MAX_PHASE_SECONDS,
+            "too few flows for the first contacts"
+        );
         let external = lab.external_netns();
         external.ip("link set lo up\nroute replace local 172.18.64.0/18 dev lo\n")?;
         let hosts = (0..flows).map(|number| Ipv4Addr::from_bits(FIRST_HOST.to_bits() + number));
-        let mut pods = Vec::new();
+        let mut pod_sockets = Vec::new();
         for network in PODS.map(Network) {
-            pods.push(
+            pod_sockets.push(
                 lab.pod_netns(network)
                     .enter(|| UdpSocket::bind("0.0.0.0:0"))??,
             );
@@ -92,7 +95,7 @@ impl<'a> BusyNode<'a> {
         let node = Self {
             lab,
             hosts: hosts.collect(),
-            pods,
+            pod_sockets,
             _sink: external.enter(|| UdpSocket::bind(("0.0.0.0", DISCARD_PORT)))??,
         };
         lab.clear_mac_bindings()?;
@@ -100,7 +103,7 @@ impl<'a> BusyNode<'a> {
         if initial_rows == InitialRows::AllRouters {
             for network in PODS.into_iter().skip(1).map(Network) {
                 // Each UDN contacts one host per second, so it needs at most this many rows.
-                node.insert_rows(network, MAX_SECONDS)?;
+                node.insert_rows(network, MAX_PHASE_SECONDS)?;
             }
         }
         lab.sync()?;
@@ -134,7 +137,10 @@ impl<'a> BusyNode<'a> {
     /// # Errors
     /// If a packet cannot be sent, or ovs-vswitchd does not answer.
     pub fn measure(&self, seconds: u32) -> Result<Phases> {
-        ensure!(seconds <= MAX_SECONDS, "a phase may last {MAX_SECONDS} s");
+        ensure!(
+            seconds <= MAX_PHASE_SECONDS,
+            "a phase may last at most {MAX_PHASE_SECONDS} s"
+        );
         let (send_result, phases) = with_background_task(
             |stop| self.keep_flows_alive(stop),
             || {
@@ -149,27 +155,33 @@ impl<'a> BusyNode<'a> {
                 Ok(Phases { steady, contacts })
             },
         );
-        send_result.and(phases)
+        send_result?;
+        phases
     }
 
     fn keep_flows_alive(&self, stop: &AtomicBool) -> Result<()> {
-        const STEPS: u32 = 50;
-        let pod = self.pods.first().context("the lab has no pod")?;
-        let steps = self.hosts.chunks(self.hosts.len().div_ceil(STEPS as usize));
-        for hosts in steps.cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
+        const BATCHES: u32 = 50;
+        let socket = self.pod_sockets.first().context("the lab has no pod")?;
+        let batches = self
+            .hosts
+            .chunks(self.hosts.len().div_ceil(BATCHES as usize));
+        for hosts in batches
+            .cycle()
+            .take_while(|_| !stop.load(Ordering::Relaxed))
+        {
             for host in hosts {
-                pod.send_to(&[0], (*host, DISCARD_PORT))?;
+                socket.send_to(&[0], (*host, DISCARD_PORT))?;
             }
             // Pace the packets evenly across the round.
-            thread::sleep(KEEPALIVE_INTERVAL / STEPS);
+            thread::sleep(KEEPALIVE_INTERVAL / BATCHES);
         }
         Ok(())
     }
 
     fn make_first_contacts(&self, seconds: u32) -> Result<()> {
         for host in self.hosts.iter().take(seconds.try_into()?) {
-            for pod in self.pods.iter().skip(1) {
-                pod.send_to(&[0], (*host, DISCARD_PORT))?;
+            for socket in self.pod_sockets.iter().skip(1) {
+                socket.send_to(&[0], (*host, DISCARD_PORT))?;
                 // Pace the first contacts.
                 thread::sleep(CONTACT_INTERVAL);
             }

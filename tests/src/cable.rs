@@ -29,14 +29,14 @@ impl Cable {
     /// # Errors
     /// If not running as root, or if a command fails.
     pub fn new() -> Result<Self, LabError> {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let named =
-            |part: &str| Namespace::named(format!("nscable{}-{number}-{part}", process::id()));
+        static NEXT_NUMBER: AtomicU32 = AtomicU32::new(0);
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+        let namespace_for =
+            |role: &str| Namespace::named(format!("nscable{}-{number}-{role}", process::id()));
         let cable = Self {
-            client: named("client"),
-            server: named("server"),
-            middle: named("middle"),
+            client: namespace_for("client"),
+            server: namespace_for("server"),
+            middle: namespace_for("middle"),
         };
         for namespace in [&cable.client, &cable.server, &cable.middle] {
             namespace.create()?;
@@ -44,11 +44,11 @@ impl Cable {
         cable
             .middle
             .ip("link add bridge type bridge\nlink set bridge up")?;
-        for (end, port, address) in [
+        for (namespace, port, address) in [
             (&cable.client, "client", "192.0.2.1"),
             (&cable.server, "server", "192.0.2.2"),
         ] {
-            end.ip(&format!(
+            namespace.ip(&format!(
                 "link add end type veth peer name {port} netns {}\n\
                  addr add {address}/24 dev end\n\
                  link set end up",
@@ -93,7 +93,8 @@ impl Cable {
     pub fn reset(&self) -> Result<(), LabError> {
         let mut kill: Command = self.server.command("ss");
         kill.args(["--kill", "--tcp", "state", "established"]);
-        run(&mut kill).map(drop)
+        run(&mut kill)?;
+        Ok(())
     }
 }
 

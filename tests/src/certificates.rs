@@ -112,9 +112,9 @@ impl Authority {
         validity: Validity,
     ) -> Result<TlsFiles, DatabaseError> {
         let key_file = format!("{file}.key");
-        let request = format!("{file}.request");
-        let certificate = format!("{file}.pem");
-        let extensions = format!("{file}.extensions");
+        let request_file = format!("{file}.request");
+        let certificate_file = format!("{file}.pem");
+        let extensions_file = format!("{file}.extensions");
 
         self.generate_key(key, &key_file)?;
         self.openssl(&[
@@ -125,15 +125,15 @@ impl Authority {
             "-subj",
             &format!("/CN={common_name}"),
             "-out",
-            &request,
+            &request_file,
         ])?;
 
         let mut extension_lines = "basicConstraints = CA:FALSE\n".to_owned();
         if let Some(names) = alt_names {
             extension_lines.push_str(&format!("subjectAltName = {names}\n"));
         }
-        self.write(&extensions, &extension_lines)?;
-        let (from, until) = match validity {
+        self.write(&extensions_file, &extension_lines)?;
+        let (not_before, not_after) = match validity {
             Validity::Valid => ("20200101000000Z", "20600101000000Z"),
             Validity::Expired => ("20200101000000Z", "20200201000000Z"),
             Validity::NotYet => ("21000101000000Z", "21000201000000Z"),
@@ -145,19 +145,19 @@ impl Authority {
             "-batch",
             "-notext",
             "-extfile",
-            &extensions,
+            &extensions_file,
             "-startdate",
-            from,
+            not_before,
             "-enddate",
-            until,
+            not_after,
             "-in",
-            &request,
+            &request_file,
             "-out",
-            &certificate,
+            &certificate_file,
         ])?;
         Ok(TlsFiles {
             private_key: self.path(&key_file),
-            certificate: self.path(&certificate),
+            certificate: self.path(&certificate_file),
             ca_cert: self.certificate(),
         })
     }
@@ -192,6 +192,7 @@ impl Authority {
     fn openssl(&self, arguments: &[&str]) -> Result<(), DatabaseError> {
         let directory: &Path = self.directory.path();
         let mut command = Command::new("openssl");
-        run_tool("openssl", command.current_dir(directory).args(arguments)).map(drop)
+        run_tool("openssl", command.current_dir(directory).args(arguments))?;
+        Ok(())
     }
 }

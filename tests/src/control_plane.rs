@@ -30,6 +30,7 @@ pub fn wait_for_refill() {
 /// # Errors
 /// If OVN does not apply the policy.
 pub fn set_rate_limit(lab: &Lab, rate: u32) -> anyhow::Result<()> {
+    // Map each protocol to the meter of the same name.
     let meters = PROTOCOLS.map(|name| json!([name, name]));
     let mut operations = vec![
         insert(
@@ -71,6 +72,7 @@ pub fn scan_at(lab: &Lab, rate: u32, stop: &Receiver<()>) -> anyhow::Result<()> 
     let socket = lab.pod_netns(Network(1)).enter(bind)??;
     let start = Instant::now();
     for sent in 0_u32.. {
+        // Every ten packets, pause until the next one is due.
         if sent % 10 == 0 {
             let due = Duration::from_secs(sent.into()) / rate;
             let pause = due.saturating_sub(start.elapsed());
@@ -84,8 +86,8 @@ pub fn scan_at(lab: &Lab, rate: u32, stop: &Receiver<()>) -> anyhow::Result<()> 
     Ok(())
 }
 
-fn insert(table: &str, name: &str, row: &Value) -> Value {
-    json!({"op": "insert", "table": table, "uuid-name": name, "row": row})
+fn insert(table: &str, uuid_name: &str, row: &Value) -> Value {
+    json!({"op": "insert", "table": table, "uuid-name": uuid_name, "row": row})
 }
 
 fn transact_and_sync(lab: &Lab, operations: Vec<Value>) -> anyhow::Result<()> {

@@ -28,8 +28,7 @@ const NAMESPACED_PORT: u16 = 6642;
 #[derive(Debug)]
 pub struct DatabaseServer {
     directory: TempDir,
-    /// Path to the database file.
-    data: PathBuf,
+    database_file: PathBuf,
     host: IpAddr,
     port: u16,
     namespace: Option<PathBuf>,
@@ -43,7 +42,7 @@ pub struct ServerBuilder {
     schema: PathBuf,
     model: ServiceModel,
     /// The directory for the database file, if not the temporary one.
-    data: Option<PathBuf>,
+    data_directory: Option<PathBuf>,
     /// The path of a network namespace, and the address to listen on there.
     namespace: Option<(PathBuf, IpAddr)>,
     tls: Option<TlsFiles>,
@@ -84,7 +83,7 @@ impl ServerBuilder {
     /// Stores the database file in `directory`.
     #[must_use]
     pub fn data(mut self, directory: &Path) -> Self {
-        self.data = Some(directory.to_owned());
+        self.data_directory = Some(directory.to_owned());
         self
     }
 
@@ -111,18 +110,18 @@ impl ServerBuilder {
             .prefix("neighsteer-db-")
             .tempdir()
             .map_err(io_error("make a directory"))?;
-        let data = self
-            .data
+        let database_file = self
+            .data_directory
             .unwrap_or_else(|| directory.path().to_owned())
             .join("database");
 
         let raft_address = |directory: &Path| format!("unix:{}", directory.join("raft").display());
         let mut create = Command::new("ovsdb-tool");
         match self.model {
-            ServiceModel::Standalone => create.arg("create").arg(&data).arg(&self.schema),
+            ServiceModel::Standalone => create.arg("create").arg(&database_file).arg(&self.schema),
             ServiceModel::FirstMember => create
                 .arg("create-cluster")
-                .arg(&data)
+                .arg(&database_file)
                 .arg(&self.schema)
                 .arg(raft_address(directory.path())),
             ServiceModel::Joining {
@@ -130,7 +129,7 @@ impl ServerBuilder {
                 peer_socket,
             } => create
                 .arg("join-cluster")
-                .arg(&data)
+                .arg(&database_file)
                 .arg(database)
                 .arg(raft_address(directory.path()))
                 .arg(format!("unix:{}", peer_socket.display())),
@@ -154,7 +153,7 @@ impl ServerBuilder {
 
         let mut server = DatabaseServer {
             directory,
-            data,
+            database_file,
             host,
             port,
             namespace,
@@ -237,7 +236,7 @@ impl DatabaseServer {
         ServerBuilder {
             schema: schema.as_ref().to_owned(),
             model: ServiceModel::Standalone,
-            data: None,
+            data_directory: None,
             namespace: None,
             tls: None,
         }
@@ -271,7 +270,7 @@ impl DatabaseServer {
             }
         };
         let mut process = command
-            .arg(&self.data)
+            .arg(&self.database_file)
             .arg(format!("--remote=punix:{}", self.socket().display()))
             .arg(format!("--remote={scheme}:{}:{}", self.port, self.host))
             .arg(format!("--unixctl={}", directory.join("ctl").display()))
@@ -291,7 +290,7 @@ impl DatabaseServer {
                 return Ok(true);
             }
             match process.try_wait() {
-                Ok(None) => Err("neither yet"),
+                Ok(None) => Err("it is running but not yet listening"),
                 Ok(Some(_)) | Err(_) => Ok(false),
             }
         });
@@ -304,7 +303,8 @@ impl DatabaseServer {
         }
         self.process = Some(process);
         // The control socket answers only after all remotes are listening.
-        self.control(&["version"]).map(drop)
+        self.control(&["version"])?;
+        Ok(())
     }
 
     /// Kills the server to simulate a crash.
@@ -387,7 +387,7 @@ impl DatabaseServer {
     /// # Errors
     /// If the file cannot be read.
     pub fn history(&self) -> Result<Vec<serde_json::Value>, DatabaseError> {
-        let text = fs::read_to_string(&self.data).map_err(io_error("read the file"))?;
+        let text = fs::read_to_string(&self.database_file).map_err(io_error("read the file"))?;
         // Skip the length header before each record, and the first record, which is the schema.
         let parsed: Result<_, serde_json::Error> = text
             .lines()

@@ -24,7 +24,7 @@ pub struct DummySwitch {
     directory: TempDir,
     /// ovs-vswitchd flags that select dummy or system devices.
     device_flags: &'static [&'static str],
-    database: Child,
+    ovsdb_server: Child,
     vswitchd: Option<Child>,
 }
 
@@ -86,7 +86,7 @@ impl DummySwitch {
             .arg("create")
             .args([database.as_path(), Schema::OpenVswitch.as_ref()]))?;
         let socket = directory.path().join("db.sock");
-        let server = spawn_daemon(
+        let ovsdb_server = spawn_daemon(
             directory.path(),
             Command::new("ovsdb-server")
                 .arg(format!("--remote=punix:{}", socket.display()))
@@ -96,7 +96,7 @@ impl DummySwitch {
         let mut switch = Self {
             directory,
             device_flags,
-            database: server,
+            ovsdb_server,
             vswitchd: None,
         };
         wait_for_socket(&socket)?;
@@ -176,8 +176,8 @@ impl DummySwitch {
             fail_mode,
             "datapath_type=dummy",
             &address,
-        ])
-        .map(drop)
+        ])?;
+        Ok(())
     }
 
     /// Adds dummy ports with the given names and port numbers.
@@ -187,7 +187,7 @@ impl DummySwitch {
     pub fn add_ports(&self, bridge: &str, ports: &[(&str, u16)]) -> Result<(), DummySwitchError> {
         let mut arguments: Vec<String> = Vec::new();
         for (name, ofport) in ports {
-            let number = format!("ofport_request={ofport}");
+            let ofport_setting = format!("ofport_request={ofport}");
             let words = [
                 "--",
                 "add-port",
@@ -199,10 +199,11 @@ impl DummySwitch {
                 name,
             ];
             arguments.extend(words.map(str::to_owned));
-            arguments.extend(["type=dummy".to_owned(), number]);
+            arguments.extend(["type=dummy".to_owned(), ofport_setting]);
         }
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        self.vsctl(&arguments).map(drop)
+        self.vsctl(&arguments)?;
+        Ok(())
     }
 
     /// Runs ovs-vsctl, which waits until ovs-vswitchd has applied the change.
@@ -245,7 +246,7 @@ impl DummySwitch {
 impl Drop for DummySwitch {
     fn drop(&mut self) {
         self.kill_vswitchd();
-        kill_and_wait(&mut self.database);
+        kill_and_wait(&mut self.ovsdb_server);
     }
 }
 
@@ -305,7 +306,7 @@ fn command_line(command: &Command) -> String {
 }
 
 fn wait_for_socket(socket: &Path) -> Result<(), DummySwitchError> {
-    wait_until(TIMEOUT, "a daemon to accept", || {
+    wait_until(TIMEOUT, "a daemon to accept connections", || {
         UnixStream::connect(socket).map(drop)
     })
     .map_err(|_| DummySwitchError::NotReady {

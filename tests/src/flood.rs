@@ -37,7 +37,7 @@ pub struct FloodReport {
 }
 
 struct FloodedMirror {
-    agent: Mirroring,
+    event_loop: Mirroring,
     /// The source router's datapath.
     datapath: Uuid,
     followers: usize,
@@ -45,7 +45,7 @@ struct FloodedMirror {
 
 impl FloodedMirror {
     fn status(&self) -> anyhow::Result<Status> {
-        self.agent.status().context("nothing is mirrored")
+        self.event_loop.status().context("nothing is mirrored")
     }
 
     fn source_row_insert(&self, ip: &str, mac: &str) -> Operation {
@@ -69,7 +69,7 @@ impl FloodedMirror {
         let mut legitimate_rows = 0;
         let mut other_rows = 0;
         while legitimate_rows < self.followers {
-            match self.agent.handle_next_event().await? {
+            match self.event_loop.handle_next_event().await? {
                 LoopEvent::Changes(batch) if batch.changes.iter().any(is_legitimate) => {
                     has_seen_source_row = true;
                 }
@@ -100,15 +100,15 @@ fn forged_ip(number: usize) -> String {
     format!("10.{high}.{middle}.{low}")
 }
 
-/// Inserts source rows for `forged` neighbours sharing one MAC, then for `legitimate` real
-/// neighbours one at a time. Returns once the mirror has finished writing.
+/// Inserts source rows for `forged_count` neighbours sharing one MAC, then for
+/// `legitimate_count` real neighbours one at a time. Returns once the mirror has finished writing.
 ///
 /// # Errors
 /// If the server or the mirror fails.
 pub async fn flood(
     followers: usize,
-    forged: usize,
-    legitimate: u8,
+    forged_count: usize,
+    legitimate_count: u8,
     settings: Settings,
     mode: MirrorTo,
 ) -> anyhow::Result<FloodReport> {
@@ -118,21 +118,21 @@ pub async fn flood(
     let group = group(&datapaths, AGE_THRESHOLD)?;
     let remotes = vec![server.remote()];
     let clock = Clock::start();
-    let mut agent =
+    let mut event_loop =
         Mirroring::start(None, remotes, &group, clock, settings, |options| options).await?;
     // Disable packet-ins in `all` mode, so that packets have to wait for a copy of the row.
     let has_packet_ins = mode != MirrorTo::All;
-    agent.set_mode(mode, has_packet_ins);
+    event_loop.set_mode(mode, has_packet_ins);
     // Pods use only the legitimate neighbours, which are in the documentation range 192.0.2.0/24.
-    agent.is_used = |ip| matches!(ip, std::net::IpAddr::V4(ip) if ip.is_documentation());
+    event_loop.is_used = |ip| matches!(ip, std::net::IpAddr::V4(ip) if ip.is_documentation());
     let mut mirror = FloodedMirror {
-        agent,
+        event_loop,
         datapath: *datapaths.first().context("no source")?,
         followers,
     };
 
     let memory_before = memory_bytes(std::process::id(), "RssAnon")?;
-    let forged_ips: Vec<String> = (0..forged).map(forged_ip).collect();
+    let forged_ips: Vec<String> = (0..forged_count).map(forged_ip).collect();
     for ips in forged_ips.chunks(BATCH_SIZE) {
         let rows: Vec<Operation> = ips
             .iter()
@@ -141,14 +141,14 @@ pub async fn flood(
         writer.transact(&rows).await?;
     }
     // There is no status until the server has acknowledged the new monitor condition.
-    let has_all_bindings = |status: Status| status.bindings >= forged;
-    while !mirror.agent.status().is_some_and(has_all_bindings) {
-        mirror.agent.handle_next_event().await?;
+    let has_all_bindings = |status: Status| status.bindings >= forged_count;
+    while !mirror.event_loop.status().is_some_and(has_all_bindings) {
+        mirror.event_loop.handle_next_event().await?;
     }
     let memory_queued = memory_bytes(std::process::id(), "RssAnon")?;
 
     let mut max_forged_rows_ahead = 0;
-    for number in 0..legitimate {
+    for number in 0..legitimate_count {
         let ip = format!("192.0.2.{number}");
         let row = mirror.source_row_insert(&ip, &format!("02:00:00:00:01:{number:02x}"));
         writer.transact(&[row]).await?;
@@ -158,14 +158,14 @@ pub async fn flood(
     let is_done = |status: &Status| {
         let mirrored = match mode {
             MirrorTo::All => status.bindings - status.left_out,
-            _ => legitimate.into(),
+            _ => legitimate_count.into(),
         };
         // Expect one source row per neighbour, and one copy per mirrored neighbour and follower.
         status.in_flight == 0 && status.rows == status.bindings + mirrored * followers
     };
     // Check `is_idle` first, because computing the status scans every neighbour.
-    while !(mirror.agent.is_idle() && is_done(&mirror.status()?)) {
-        mirror.agent.handle_next_event().await?;
+    while !(mirror.event_loop.is_idle() && is_done(&mirror.status()?)) {
+        mirror.event_loop.handle_next_event().await?;
     }
     let status = mirror.status()?;
     let memory_at_end = memory_bytes(std::process::id(), "RssAnon")?;

@@ -25,8 +25,8 @@ pub fn folder() -> PathBuf {
 /// # Errors
 /// If a file is missing or malformed.
 pub fn queries() -> anyhow::Result<Vec<String>> {
-    let rules = fs::read_to_string(folder().join("rules.yaml"))?;
-    let rules = rules
+    let rules_yaml = fs::read_to_string(folder().join("rules.yaml"))?;
+    let alert_queries = rules_yaml
         .lines()
         .filter_map(|line| line.trim().strip_prefix("expr: "));
     let dashboard = fs::read_to_string(folder().join("dashboard.json"))?;
@@ -34,12 +34,15 @@ pub fn queries() -> anyhow::Result<Vec<String>> {
     let panels = dashboard["panels"]
         .as_array()
         .context("dashboard is missing `panels`")?;
-    let queries = panels
+    let panel_queries = panels
         .iter()
         .filter_map(|panel| panel["targets"].as_array())
         .flatten()
         .filter_map(|target| target["expr"].as_str());
-    Ok(rules.chain(queries).map(ToOwned::to_owned).collect())
+    Ok(alert_queries
+        .chain(panel_queries)
+        .map(ToOwned::to_owned)
+        .collect())
 }
 
 /// Sends a GET request from inside `namespace` and returns the raw response, including headers.
@@ -73,13 +76,13 @@ impl Prometheus {
     ///
     /// # Errors
     /// If Prometheus fails to start.
-    pub fn start(lab: &Lab, agent: &str) -> anyhow::Result<Self> {
+    pub fn start(lab: &Lab, agent_address: &str) -> anyhow::Result<Self> {
         let data = lab.directory().join("prometheus");
         fs::create_dir(&data)?;
         let config = json!({
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": [folder().join("rules.yaml")],
-            "scrape_configs": [{"job_name": "neighsteer", "static_configs": [{"targets": [agent]}]}],
+            "scrape_configs": [{"job_name": "neighsteer", "static_configs": [{"targets": [agent_address]}]}],
         });
         let file = data.join("prometheus.yml");
         fs::write(&file, config.to_string())?;

@@ -22,8 +22,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct NewNeighbours<'a> {
     lab: &'a Lab,
     network: Network,
-    /// The namespace and interface to add the neighbour addresses to.
-    host: (&'a Namespace, &'a str),
+    /// The namespace of the host that plays all the neighbours.
+    namespace: &'a Namespace,
+    /// The interface in `namespace` that gets each neighbour's address.
+    interface: &'a str,
     connections: AtomicU16,
 }
 
@@ -38,15 +40,19 @@ impl<'a> NewNeighbours<'a> {
         Ok(Self {
             lab,
             network,
-            host: (lab.external_netns(), EXTERNAL_INTERFACE),
+            namespace: lab.external_netns(),
+            interface: EXTERNAL_INTERFACE,
             connections: AtomicU16::new(0),
         })
     }
 
     /// Adds the neighbour addresses to `interface` instead of the lab's external host.
     pub(crate) fn on_host(self, namespace: &'a Namespace, interface: &'a str) -> Self {
-        let host = (namespace, interface);
-        Self { host, ..self }
+        Self {
+            namespace,
+            interface,
+            ..self
+        }
     }
 
     /// Returns the number of completed connection attempts.
@@ -63,12 +69,14 @@ impl<'a> NewNeighbours<'a> {
     /// # Errors
     /// If a lab operation fails.
     pub fn connect_until(&self, stop: &Receiver<()>) -> Result<Vec<(Ipv4Addr, Option<Duration>)>> {
-        let (namespace, interface) = self.host;
+        let interface = self.interface;
         let mut slow_connections = Vec::new();
         while stop.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
+            // Take the next address from 172.18.128.0/17.
             let [high, low] = self.connections().to_be_bytes();
             let host = Ipv4Addr::new(172, 18, 128 | high, low);
-            namespace.ip(&format!("addr add {host}/16 dev {interface}\n"))?;
+            self.namespace
+                .ip(&format!("addr add {host}/16 dev {interface}\n"))?;
             let times = self
                 .lab
                 .connect_together(&[self.network], 1, host.into(), TIMEOUT)?;

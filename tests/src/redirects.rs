@@ -145,8 +145,8 @@ impl<'a> Failovers<'a> {
     /// # Errors
     /// If the frame is not captured in time.
     pub fn frame(&self, from: &Namespace, to: IpAddr) -> Result<Vec<u8>> {
-        let number = self.datagrams_sent.fetch_add(1, Ordering::Relaxed);
-        let payload = format!("datagram {number:020}");
+        let serial_number = self.datagrams_sent.fetch_add(1, Ordering::Relaxed);
+        let payload = format!("datagram {serial_number:020}");
         let bind_address = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         from.enter(|| {
             UdpSocket::bind(bind_address)?.send_to(payload.as_bytes(), (to, DISCARD_PORT))
@@ -163,8 +163,8 @@ impl<'a> Failovers<'a> {
     /// Sends a datagram from the pod to each address in `expected`, retrying until they all have
     /// the expected destination MAC in a single pass.
     ///
-    /// Re-announces `announcements` before each datagram, so that redirects do not expire if the machine
-    /// stalls.
+    /// Re-announces `announcements` before each datagram, so that redirects do not expire if the
+    /// machine stalls.
     ///
     /// # Errors
     /// If no pass succeeds before the timeout.

@@ -120,8 +120,8 @@ impl Stream {
         })
     }
 
-    /// Returns how long after `fault_time` a newly started exchange first succeeded, or `None` if that
-    /// took longer than `limit`.
+    /// Returns how long after `fault_time` a newly started exchange first succeeded, or `None` if
+    /// that took longer than `limit`.
     #[must_use]
     pub fn outage(&self, fault_time: Instant, limit: Duration) -> Option<Duration> {
         let end = wait_until(
@@ -185,7 +185,10 @@ impl Sockets {
     fn exchange(&mut self, kind: Kind) -> io::Result<()> {
         let mut buffer = [0; 1024];
         match kind {
-            Kind::NewConnections => self.connect().map(drop),
+            Kind::NewConnections => {
+                self.connect()?;
+                Ok(())
+            }
             Kind::OpenConnection => {
                 let connection = match self.connection.take() {
                     Some(connection) => connection,
@@ -250,6 +253,7 @@ impl MovingHost {
                         Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, number.into(), index.into()).into()
                     }
                 };
+                // Skip duplicate address detection, so that the address is usable at once.
                 let flag = if address.is_ipv6() { "nodad" } else { "" };
                 peer.namespace().ip(&format!(
                     "addr add {address}/{prefix_len} dev eth0 {flag}\n"
@@ -272,8 +276,9 @@ impl MovingHost {
     /// # Errors
     /// If the lab fails.
     pub fn change_mac(&mut self, limit: Duration) -> Result<Vec<Option<Duration>>> {
-        let Mac([a, b, c, d, e, f]) = self.peer.mac();
-        self.peer.set_mac(Mac([a, b, c, d, e.wrapping_add(1), f]))?;
+        let Mac(mut octets) = self.peer.mac();
+        octets[4] = octets[4].wrapping_add(1);
+        self.peer.set_mac(Mac(octets))?;
         let fault_time = Instant::now();
         Ok(self
             .streams

@@ -11,13 +11,13 @@ use neighsteer::datapath::packet::PacketSocket;
 use crate::lab::{EXTERNAL_INTERFACE, Lab, wait_until};
 
 /// Interval between frames, for a rate of at most 1,000 per second.
-const PACE: Duration = Duration::from_millis(1);
+const FRAME_INTERVAL: Duration = Duration::from_millis(1);
 /// The minimum number of frames before and after the action.
 const MARGIN_FRAMES: u64 = 500;
 /// Timeout for sending those frames, with headroom for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs `stream` in the background until `action` finishes. `stream` must return once its flag is
+/// Runs `task` in the background until `action` finishes. `task` must return once its flag is
 /// set.
 ///
 /// The flag is set even if `action` panics, so that the test fails instead of hanging.
@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// # Panics
 /// If either closure panics.
 pub fn with_background_task<S: Send, T>(
-    stream: impl FnOnce(&AtomicBool) -> S + Send,
+    task: impl FnOnce(&AtomicBool) -> S + Send,
     action: impl FnOnce() -> T,
 ) -> (S, T) {
     struct SetOnDrop<'a>(&'a AtomicBool);
@@ -37,11 +37,11 @@ pub fn with_background_task<S: Send, T>(
 
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
-        let stream = scope.spawn(|| stream(&stop));
+        let task_thread = scope.spawn(|| task(&stop));
         let stop_guard = SetOnDrop(&stop);
         let result = action();
         drop(stop_guard);
-        (stream.join().unwrap(), result)
+        (task_thread.join().unwrap(), result)
     })
 }
 
@@ -52,7 +52,7 @@ pub fn with_background_task<S: Send, T>(
 /// If a frame cannot be sent, or `action` panics.
 pub fn during_stream<T>(lab: &Lab, frame: &[u8], action: impl FnOnce() -> T) -> (u64, T) {
     let sent = AtomicU64::new(0);
-    let wait_for_frames = |frames: u64| {
+    let wait_for_total = |frames: u64| {
         wait_until(TIMEOUT, "more frames to be sent", || {
             match sent.load(Ordering::Relaxed) {
                 count if count >= frames => Ok(count),
@@ -68,16 +68,17 @@ pub fn during_stream<T>(lab: &Lab, frame: &[u8], action: impl FnOnce() -> T) -> 
                 socket.send(frame).unwrap();
                 sent.fetch_add(1, Ordering::Relaxed);
                 // Pace the stream.
-                thread::sleep(PACE);
+                thread::sleep(FRAME_INTERVAL);
             }
         })
     };
 
     let (stream_result, result) = with_background_task(stream, || {
-        let before = wait_for_frames(MARGIN_FRAMES);
+        let sent_before = wait_for_total(MARGIN_FRAMES);
         let result = action();
-        let count = wait_for_frames(before + MARGIN_FRAMES);
-        wait_for_frames(count + MARGIN_FRAMES);
+        // This margin may have been sent during the action, so wait for another one after it.
+        let sent_after = wait_for_total(sent_before + MARGIN_FRAMES);
+        wait_for_total(sent_after + MARGIN_FRAMES);
         result
     });
     stream_result.unwrap();

@@ -10,11 +10,11 @@ const PAGE: &str = include_str!("../../docs/contributing/architecture.md");
 /// Expands an abbreviated path using the convention described on the page.
 fn expand(path: &str) -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let (first, rest) = path.split_once('/').unwrap_or((path, ""));
-    let sources = root.join("userspace").join(first).join("src");
-    match first {
+    let (top_dir, subpath) = path.split_once('/').unwrap_or((path, ""));
+    let sources = root.join("userspace").join(top_dir).join("src");
+    match top_dir {
         "agent" | "cli" => root.join("userspace/neighsteer/src").join(path),
-        _ if sources.is_dir() => sources.join(rest),
+        _ if sources.is_dir() => sources.join(subpath),
         _ => root.join(path),
     }
 }
@@ -26,8 +26,10 @@ fn documented_paths_exist() {
         .lines()
         .flat_map(|line| line.split('`').skip(1).step_by(2));
     // Anything with a leading slash is an HTTP route rather than a file.
-    let is_path = |text: &&str| text.ends_with(".rs") || text.find('/').is_some_and(|at| at > 0);
+    let is_path =
+        |text: &&str| text.ends_with(".rs") || (text.contains('/') && !text.starts_with('/'));
     let paths: Vec<_> = code_spans.filter(is_path).collect();
+    // Finding a known path shows that the extraction works.
     assert!(paths.contains(&"ovn/model/constants.rs"), "{paths:?}");
     let missing: Vec<_> = paths.iter().filter(|path| !expand(path).exists()).collect();
     assert!(
@@ -47,12 +49,12 @@ fn ovn_layers_only_depend_on_lower_layers() {
         "healing",
         "diagnosis",
     ];
-    for next in 1..layers.len() {
-        let layer = layers[next - 1];
-        let above = layers[next..].join("|");
+    // The top layer may use all the others, so it needs no check.
+    for (index, layer) in layers[..layers.len() - 1].iter().enumerate() {
+        let higher_layers = layers[index + 1..].join("|");
         // Search for paths into a higher layer, ignoring comments.
         let mut grep = Command::new("grep");
-        grep.args(["-rnE", &format!(r"^[^/]*\b({above})::")]);
+        grep.args(["-rnE", &format!(r"^[^/]*\b({higher_layers})::")]);
         let found = grep.arg(expand(&format!("ovn/{layer}"))).output().unwrap();
         // grep exits with 1 if nothing matches.
         assert_eq!(found.status.code(), Some(1), "{found:?}");

@@ -64,13 +64,13 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         selected => selected,
     };
     // These checks use separate target directories, so they can run in parallel with the others.
-    let (parallel, others) = selected
+    let (background_checks, foreground_checks) = selected
         .iter()
         .partition(|check| matches!(check, Check::Deny | Check::Ebpf));
     let failed = thread::scope(|scope| {
-        let parallel = scope.spawn(|| run_checks(workspace, parallel));
-        let mut failed = run_checks(workspace, others);
-        let result = parallel.join();
+        let background = scope.spawn(|| run_checks(workspace, background_checks));
+        let mut failed = run_checks(workspace, foreground_checks);
+        let result = background.join();
         failed.extend(result.unwrap_or_else(|panic| panic::resume_unwind(panic)));
         failed
     });
@@ -122,12 +122,13 @@ fn check_fmt(workspace: &Workspace) -> anyhow::Result<()> {
 
 /// Lints all targets with the `log` feature, then the crates as shipped.
 fn run_clippy(workspace: &Workspace) -> anyhow::Result<()> {
-    let mut all = cargo_with_clippy(workspace, "check")?;
+    let mut all_targets = cargo_with_clippy(workspace, "check")?;
     // Nothing is executed, so the shipped object can replace the one with logging.
     let object = build_ebpf::object_path(workspace, build_ebpf::AGENT_OBJECT);
-    all.args(["--all-targets", "--features=neighsteer/log"])
+    all_targets
+        .args(["--all-targets", "--features=neighsteer/log"])
         .env("NEIGHSTEER_BPF_OBJECT", object);
-    exec::run(&mut all)?;
+    exec::run(&mut all_targets)?;
     exec::run(&mut cargo_with_clippy(workspace, "check")?)
 }
 
@@ -180,7 +181,7 @@ fn check_objects(workspace: &Workspace) -> anyhow::Result<()> {
 
 /// Checks that no tracked or new file contains a machine-specific path.
 fn check_paths(workspace: &Workspace) -> anyhow::Result<()> {
-    // Also reject paths in the clone's parent directory.
+    // Also reject paths in the clone's parent directory, unless that is `/` or a standard one.
     let parent_folder = workspace
         .root
         .parent()
@@ -218,14 +219,14 @@ fn check_workflows(workspace: &Workspace) -> anyhow::Result<()> {
 /// targets.
 fn check_dependencies(workspace: &Workspace) -> anyhow::Result<()> {
     let program = tools::cargo_deny(workspace)?;
-    let deny = || {
+    let deny_command = || {
         let mut deny = Command::new(&program);
         deny.current_dir(&workspace.root)
             .args(["--log-level", "error", "--locked"]);
         deny
     };
     let mut checks = vec!["bans", "licenses", "sources"];
-    match exec::capture(deny().args(["fetch", "db"])) {
+    match exec::capture(deny_command().args(["fetch", "db"])) {
         Ok(_) => checks.push("advisories"),
         Err(_) => eprintln!(
             "advisories are NOT checked: the RustSec database cannot be fetched from here"
@@ -236,7 +237,7 @@ fn check_dependencies(workspace: &Workspace) -> anyhow::Result<()> {
         workspace.manifest("ebpf"),
         workspace.manifest("fuzz"),
     ] {
-        let mut deny = deny();
+        let mut deny = deny_command();
         deny.arg("--manifest-path").arg(manifest).arg("check");
         exec::run(deny.args(&checks))?;
     }

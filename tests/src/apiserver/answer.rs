@@ -74,10 +74,11 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     shared: &Shared,
 ) -> io::Result<Connection> {
+    // A mock cluster, if the test has set one, handles every request instead of the store.
     let cluster = shared.state().cluster.clone();
     if let Some(cluster) = cluster {
-        let token = format!("Bearer {}", shared.state().token);
-        return if request.headers.get("authorization") == Some(&token) {
+        let expected_authorization = format!("Bearer {}", shared.state().token);
+        return if request.headers.get("authorization") == Some(&expected_authorization) {
             cluster.answer(request, stream).await
         } else {
             send_json(stream, 401, &error_status(401)).await
@@ -162,11 +163,11 @@ async fn list<S: AsyncRead + AsyncWrite + Unpin>(
     let limit = request
         .parameter("limit")
         .and_then(|limit| limit.parse().ok());
-    let after = request.parameter("continue");
+    let continue_token = request.parameter("continue");
     let page = shared
         .state()
         .store
-        .page(&request.path, limit, after.as_deref());
+        .page(&request.path, limit, continue_token.as_deref());
     let (status, mut body) = match page {
         Page::Found(list) => (200, list),
         Page::Expired => (410, error_status(410)),
@@ -218,8 +219,8 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
             .and_then(|value| value.parse::<u64>().ok())
     };
     let mut version = numeric_parameter("resourceVersion").unwrap_or(0);
-    let seconds = numeric_parameter("timeoutSeconds").unwrap_or(1800);
-    let deadline = Instant::now() + Duration::from_secs(seconds);
+    let timeout_seconds = numeric_parameter("timeoutSeconds").unwrap_or(1800);
+    let deadline = Instant::now() + Duration::from_secs(timeout_seconds);
     let wants_bookmarks = request.parameter("allowWatchBookmarks").as_deref() == Some("true");
     let mut changes = shared.changes.subscribe();
     let mut next_bookmark = shared.state().store.bookmark_count();
@@ -275,6 +276,7 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
                 return Ok(Connection::KeepAlive);
             }
         }
+        // End the watch if the server no longer offers this resource.
         if !is_served {
             send_chunk(stream, END_OF_BODY).await?;
             return Ok(Connection::KeepAlive);

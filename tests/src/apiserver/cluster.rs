@@ -68,9 +68,9 @@ impl Cluster {
             .push(object);
     }
 
-    /// Adds a node and a running `agent-NODE` pod like the one the Helm chart creates. Use `change`
-    /// to customise the pod.
-    pub fn add_agent(&mut self, node: &str, change: impl FnOnce(&mut Value)) {
+    /// Adds a node and a running `agent-NODE` pod like the one the Helm chart creates. Use
+    /// `customise` to modify the pod.
+    pub fn add_agent(&mut self, node: &str, customise: impl FnOnce(&mut Value)) {
         let mut pod = json!({
             "metadata": {"name": format!("agent-{node}"), "labels": {"k8s-app": "neighsteer", "mode": "full"}},
             "spec": {"nodeName": node, "containers": [{"name": "agent", "image": "neighsteer:0.1.0"}]},
@@ -80,7 +80,7 @@ impl Cluster {
                 "containerStatuses": [{"name": "agent", "state": {"running": {}}}],
             },
         });
-        change(&mut pod);
+        customise(&mut pod);
         self.add("/api/v1/namespaces/ovn-kubernetes/pods", pod);
         let metadata = json!({"name": node, "labels": {"kubernetes.io/hostname": node}});
         self.add(super::NODES, json!({"metadata": metadata}));
@@ -92,15 +92,15 @@ impl Cluster {
         request: &Request,
         stream: &mut S,
     ) -> io::Result<Connection> {
-        let parts: Vec<_> = request.path.split('/').skip(1).collect();
-        let is_core_group = parts.first() == Some(&"api");
+        let segments: Vec<_> = request.path.split('/').skip(1).collect();
+        let is_core_group = segments.first() == Some(&"api");
         // Skip `api/VERSION` or `apis/GROUP/VERSION`.
         let prefix_length = if is_core_group { 2 } else { 3 };
-        let (namespace, parts) = match parts.get(prefix_length..).unwrap_or_default() {
+        let (namespace, resource_path) = match segments.get(prefix_length..).unwrap_or_default() {
             ["namespaces", namespace, rest @ ..] => (Some(*namespace), rest),
             rest => (None, rest),
         };
-        let (required_verbs, resource): (&[&str], _) = match parts {
+        let (required_verbs, resource): (&[&str], _) = match resource_path {
             [resource] => (&["list"], *resource),
             [resource, _] => (&["get"], *resource),
             ["pods", _, "exec"] => (&["get", "create"], "pods/exec"),
@@ -133,7 +133,7 @@ impl Cluster {
                 .map(|(_, value)| value.clone())
                 .collect::<Vec<_>>()
         };
-        match parts {
+        match resource_path {
             ["pods", pod, "portforward"] => {
                 let forward_handler = Arc::clone(&self.ports);
                 let pod = (*pod).to_owned();
@@ -156,6 +156,7 @@ impl Cluster {
                 };
                 spawn_blocking(run).await?.serve(stream).await
             }
+            // Get one object by name.
             [_, name] => {
                 let (list_path, _) = request.path.rsplit_once('/').unwrap_or_default();
                 let mut objects = self.objects.get(list_path).into_iter().flatten();
@@ -170,14 +171,15 @@ impl Cluster {
             _ if !is_core_group && !self.objects.contains_key(&request.path) => {
                 send_error(stream, 404, UNKNOWN_RESOURCE).await
             }
+            // List objects. The `continue` token is the index of the next object.
             _ => {
-                let number = |name| {
+                let numeric_parameter = |name| {
                     query_values(name)
                         .first()
                         .and_then(|value| value.parse().ok())
                 };
-                let start = number("continue").unwrap_or(0);
-                let limit = number("limit");
+                let start = numeric_parameter("continue").unwrap_or(0);
+                let limit = numeric_parameter("limit");
                 let selector = query_values("labelSelector").concat();
                 let page = self.page(&request.path, &selector, start, limit.unwrap_or(usize::MAX));
                 send_json(stream, 200, &page).await

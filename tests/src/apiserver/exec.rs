@@ -17,7 +17,7 @@ use tokio_tungstenite::{
 use super::http::{Connection, send_error, wait_for_disconnect};
 
 /// Maximum size of a kubelet message.
-const CHUNK: usize = 32 * 1024;
+const MAX_MESSAGE_LEN: usize = 32 * 1024;
 
 const STDOUT_CHANNEL: u8 = 1;
 const STDERR_CHANNEL: u8 = 2;
@@ -54,9 +54,9 @@ impl Exec {
         mut self,
         stream: &mut S,
     ) -> io::Result<Connection> {
-        while let Self::After(delay, then) = self {
+        while let Self::After(delay, outcome) = self {
             sleep(delay).await;
-            self = *then;
+            self = *outcome;
         }
         match &self {
             Self::Hangs => return wait_for_disconnect(stream).await,
@@ -77,7 +77,7 @@ impl Exec {
         // The real server begins with an empty message.
         send(STDOUT_CHANNEL, &[]).await?;
         if let Self::Exits(stdout, ..) | Self::Disconnects(stdout) = &self {
-            for chunk in stdout.chunks(CHUNK) {
+            for chunk in stdout.chunks(MAX_MESSAGE_LEN) {
                 send(STDOUT_CHANNEL, chunk).await?;
             }
         }
@@ -96,7 +96,7 @@ impl Exec {
                 socket.next().await;
             }
             Self::Endless => loop {
-                send(STDOUT_CHANNEL, &[b' '; CHUNK]).await?;
+                send(STDOUT_CHANNEL, &[b' '; MAX_MESSAGE_LEN]).await?;
             },
             _ => {}
         }

@@ -18,12 +18,12 @@ use super::http::Connection;
 const DATA_CHANNEL: u8 = 0;
 const ERROR_CHANNEL: u8 = 1;
 
-/// Passes one request to `answer` and sends back the response. `answer` may block, and returns
+/// Passes one request to `handler` and sends back the response. `handler` may block, and returns
 /// `None` to simulate a closed port.
 pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     port: u16,
-    answer: impl FnOnce(&str) -> Option<String> + Send + 'static,
+    handler: impl FnOnce(&str) -> Option<String> + Send + 'static,
 ) -> io::Result<Connection> {
     let head = "HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: Upgrade\r\n\
                 sec-websocket-protocol: v4.channel.k8s.io\r\n\r\n";
@@ -42,9 +42,10 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     let Some(Ok(Message::Binary(request))) = socket.next().await else {
         return Ok(Connection::Close);
     };
+    // Skip the first byte, which is the channel number.
     let request = String::from_utf8_lossy(&request[1..]).into_owned();
-    let (channel, payload) = match spawn_blocking(move || answer(&request)).await? {
-        Some(answer) => (DATA_CHANNEL, answer),
+    let (channel, payload) = match spawn_blocking(move || handler(&request)).await? {
+        Some(response) => (DATA_CHANNEL, response),
         None => (
             ERROR_CHANNEL,
             format!("error forwarding port {port}: refused"),

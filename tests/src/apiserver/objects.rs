@@ -38,7 +38,7 @@ const fn cluster_wide(
     }
 }
 
-/// The resource types that the chart renders.
+/// The resource types that the Helm chart renders.
 const RESOURCES: [Resource; 12] = [
     namespaced("v1", "configmaps", "ConfigMap"),
     namespaced("v1", "serviceaccounts", "ServiceAccount"),
@@ -67,20 +67,22 @@ pub(super) struct Objects {
 impl Objects {
     /// Returns the status and body of the response, or `None` if the request is not for this store.
     pub(super) fn answer(&mut self, request: &Request) -> Option<(u16, Value)> {
-        let path = &*request.path;
-        match &*request.method {
+        let path = request.path.as_str();
+        match request.method.as_str() {
             "GET" => self
                 .by_path
                 .get(path)
                 .cloned()
-                .or_else(|| discovery(path))
+                .or_else(|| discovery_document(path))
                 .map(|body| (200, body)),
             "POST" => {
                 let is_served = RESOURCES.iter().any(|resource| {
-                    let rest = path.strip_prefix(&url_prefix(resource.group_version));
-                    let rest = rest.and_then(|rest| rest.strip_suffix(resource.plural));
-                    rest.is_some_and(|rest| {
-                        rest.starts_with("/namespaces/") == resource.is_namespaced
+                    // The scope is `/namespaces/NAME/`, or `/` for a cluster-wide resource.
+                    let scope = path
+                        .strip_prefix(&url_prefix(resource.group_version))
+                        .and_then(|rest| rest.strip_suffix(resource.plural));
+                    scope.is_some_and(|scope| {
+                        scope.starts_with("/namespaces/") == resource.is_namespaced
                     })
                 });
                 if !is_served {
@@ -107,7 +109,7 @@ fn url_prefix(group: &str) -> String {
 }
 
 /// Returns the API discovery document for a path.
-fn discovery(path: &str) -> Option<Value> {
+fn discovery_document(path: &str) -> Option<Value> {
     if path == "/api" {
         return Some(json!({"kind": "APIVersions", "versions": ["v1"]}));
     }

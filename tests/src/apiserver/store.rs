@@ -19,7 +19,7 @@ pub(super) struct Store {
     version: u64,
     collections: BTreeMap<&'static str, Collection>,
     /// The version up to which events have been discarded.
-    compacted: u64,
+    compacted_version: u64,
     /// The resource version of each bookmark sent so far.
     bookmarks: Vec<u64>,
 }
@@ -46,7 +46,7 @@ impl Store {
     pub(super) fn put(&mut self, path: &'static str, mut object: Value) {
         self.version += 1;
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
-        let name = name(&object);
+        let name = object_name(&object);
         let collection = self.collections.entry(path).or_default();
         let previous = collection.objects.insert(name, object.clone());
         let event_type = if previous.is_some() {
@@ -86,16 +86,16 @@ impl Store {
     /// Returns the resource version and watch event for the bookmark at the given index.
     pub(super) fn bookmark_event(&self, index: usize, path: &str) -> (u64, Value) {
         let version = self.bookmarks[index];
-        let (api, kind) = api_version_and_kind(path);
+        let (api_version, kind) = api_version_and_kind(path);
         let event = json!({"type": "BOOKMARK", "object": {
-            "kind": kind, "apiVersion": api,
+            "kind": kind, "apiVersion": api_version,
             "metadata": {"resourceVersion": version.to_string()},
         }});
         (version, event)
     }
 
     pub(super) fn compact(&mut self) {
-        self.compacted = self.version;
+        self.compacted_version = self.version;
         for collection in self.collections.values_mut() {
             collection.events.clear();
         }
@@ -114,15 +114,15 @@ impl Store {
     }
 
     pub(super) const fn is_compacted(&self, version: u64) -> bool {
-        version < self.compacted
+        version < self.compacted_version
     }
 
     /// Returns up to `limit` objects, sorted by name. `after` is the previous page's continue
     /// token.
     pub(super) fn page(&self, path: &str, limit: Option<usize>, after: Option<&str>) -> Page {
         // A continue token is `VERSION/NAME`, naming the last object of the previous page.
-        let (version, last) = match after.and_then(|token| token.split_once('/')) {
-            Some((version, last)) => (version.parse().unwrap_or(0), last),
+        let (version, after_name) = match after.and_then(|token| token.split_once('/')) {
+            Some((version, after_name)) => (version.parse().unwrap_or(0), after_name),
             None => (self.version.max(1), ""),
         };
         if self.is_compacted(version) {
@@ -136,7 +136,7 @@ impl Store {
             .map(|collection| &collection.objects)
             .unwrap_or(&empty)
             .iter()
-            .filter(|(name, _)| last.is_empty() || name.as_str() > last)
+            .filter(|(name, _)| after_name.is_empty() || name.as_str() > after_name)
             .collect();
 
         let page_len = limit.unwrap_or(usize::MAX).min(remaining.len());
@@ -149,9 +149,9 @@ impl Store {
             .iter()
             .map(|(_, object)| *object)
             .collect();
-        let (api, kind) = api_version_and_kind(path);
+        let (api_version, kind) = api_version_and_kind(path);
         Page::Found(json!({
-            "kind": format!("{kind}List"), "apiVersion": api, "metadata": metadata, "items": items,
+            "kind": format!("{kind}List"), "apiVersion": api_version, "metadata": metadata, "items": items,
         }))
     }
 
@@ -171,8 +171,8 @@ impl Store {
 impl Collection {
     fn record(&mut self, version: u64, event_type: &str, path: &str, mut object: Value) {
         // Unlike list items, objects in watch events have `apiVersion` and `kind`.
-        let (api, kind) = api_version_and_kind(path);
-        object["apiVersion"] = json!(api);
+        let (api_version, kind) = api_version_and_kind(path);
+        object["apiVersion"] = json!(api_version);
         object["kind"] = json!(kind);
         let event = json!({"type": event_type, "object": object});
         self.events.push((version, event));
@@ -186,7 +186,7 @@ fn api_version_and_kind(path: &str) -> (&'static str, &'static str) {
     }
 }
 
-fn name(object: &Value) -> String {
+fn object_name(object: &Value) -> String {
     let name = object["metadata"]["name"].as_str();
     name.unwrap_or_else(|| panic!("an object without name: {object}"))
         .to_owned()

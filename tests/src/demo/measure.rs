@@ -25,8 +25,8 @@ use crate::stale_macs;
 pub const FRAMES: u8 = 50;
 /// Interval between frames. At 100 UDNs, this leaves ovn-controller time to write all rows for a
 /// fanned-out frame.
-const PACE: Duration = Duration::from_millis(100);
-/// The daemons are considered idle if they use less than 30 ms of CPU time within this window.
+const FRAME_INTERVAL: Duration = Duration::from_millis(100);
+/// The daemons are considered idle if they use at most [`MAX_IDLE_CPU`] within this window.
 const IDLE_WINDOW: Duration = Duration::from_millis(600);
 const MAX_IDLE_CPU: Duration = Duration::from_millis(30);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -88,10 +88,10 @@ fn trace_from_uplink(lab: &Lab, frame: &[u8]) -> Result<TraceSummary> {
 /// # Errors
 /// If the trace fails.
 pub fn trace_arp_reply(lab: &Lab, addresses: &Addresses) -> Result<TraceSummary> {
-    let from = addresses.host_ipv4;
+    let sender = addresses.host_ipv4;
     trace_from_uplink(
         lab,
-        &frames::arp_reply(GATEWAY_MAC, from, BRIDGE_MAC, NODE_IPV4),
+        &frames::arp_reply(GATEWAY_MAC, sender, BRIDGE_MAC, NODE_IPV4),
     )
 }
 
@@ -119,7 +119,7 @@ pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
         PING_TIMEOUT,
         "an answer to a request for the node's address",
         || match capture.count(is_reply) {
-            0 => Err("none"),
+            0 => Err("no reply was captured"),
             _ => Ok(()),
         },
     )?;
@@ -138,7 +138,7 @@ pub(super) fn stale_mac_outage(lab: &Lab, addresses: &Addresses) -> Result<Optio
 pub struct NewNeighbourResults {
     /// ovs-vswitchd CPU time per 1,000 frames.
     pub cpu_seconds_per_1000: f64,
-    /// How many of the 50 neighbours were learnt by at least one router.
+    /// How many of the [`FRAMES`] neighbours were learnt by at least one router.
     pub known: usize,
     /// The largest number of routers that have a binding for the same neighbour.
     pub routers: usize,
@@ -225,7 +225,7 @@ fn measure_reply_cpu(
 ) -> Result<f64> {
     wait_until_idle(lab)?;
     let before = lab.cpu(Daemon::Vswitchd)?;
-    lab.send_from_outside(&addresses.replies(), PACE)?;
+    lab.send_from_outside(&addresses.replies(), FRAME_INTERVAL)?;
     wait_for_rows()?;
     wait_until_idle(lab)?;
     let cpu_used = lab.cpu(Daemon::Vswitchd)?.saturating_sub(before);

@@ -42,8 +42,8 @@ pub fn networks(udns: u16) -> impl Iterator<Item = Network> {
 /// If a lab operation fails.
 pub fn prepare(lab: &Lab) -> Result<()> {
     let networks: Vec<_> = networks(lab.state().udns).collect();
-    lab.connect_together(&networks, 1, GATEWAY_IPV4.into(), TIMEOUT)
-        .map(drop)
+    lab.connect_together(&networks, 1, GATEWAY_IPV4.into(), TIMEOUT)?;
+    Ok(())
 }
 
 /// Waits for the node to go idle, then connects all pods to an unresolved host. Returns the latency
@@ -68,6 +68,7 @@ pub(super) fn measure(lab: &Lab, hosts: &[Ipv4Addr]) -> Result<SimultaneousConne
     for host in hosts {
         times.extend(connect(lab, *host)?);
     }
+    // Sort for the median, counting a timeout (`None`) as the slowest.
     times.sort_by_key(|time| time.unwrap_or(Duration::MAX));
 
     let is_request = |frame: &[u8]| {

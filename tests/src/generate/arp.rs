@@ -11,6 +11,13 @@ use crate::frames::{
     ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV4},
 };
 
+/// The ARP hardware type for Ethernet.
+const ETHERNET: u16 = 1;
+const MAC_LEN: u8 = 6;
+const IPV4_LEN: u8 = 4;
+const ARP_LEN: usize = 28;
+const MIN_ETHERNET_PAYLOAD_LEN: usize = 46;
+
 pub(super) fn body() -> impl Strategy<Value = Body> {
     (packet(), length_override()).prop_map(|(arp, length)| {
         let mut bytes = arp.to_bytes().to_vec();
@@ -26,8 +33,8 @@ pub(super) fn body() -> impl Strategy<Value = Body> {
 fn length_override() -> impl Strategy<Value = Option<usize>> {
     prop_oneof![
         6 => Just(None),
-        3 => Just(Some(46)),
-        2 => (0..28usize).prop_map(Some),
+        3 => Just(Some(MIN_ETHERNET_PAYLOAD_LEN)),
+        2 => (0..ARP_LEN).prop_map(Some),
     ]
 }
 
@@ -70,12 +77,12 @@ fn address() -> impl Strategy<Value = Ipv4Addr> {
 /// randomising one field.
 fn address_format() -> impl Strategy<Value = (u16, u16, u8, u8)> {
     prop_oneof![
-        12 => Just((1, ETHERTYPE_IPV4, 6, 4)),
-        1 => any::<u16>().prop_map(|value| (value, ETHERTYPE_IPV4, 6, 4)),
-        1 => any::<u16>().prop_map(|value| (1, value, 6, 4)),
-        1 => any::<u8>().prop_map(|value| (1, ETHERTYPE_IPV4, value, 4)),
-        1 => any::<u8>().prop_map(|value| (1, ETHERTYPE_IPV4, 6, value)),
+        12 => Just((ETHERNET, ETHERTYPE_IPV4, MAC_LEN, IPV4_LEN)),
+        1 => any::<u16>().prop_map(|value| (value, ETHERTYPE_IPV4, MAC_LEN, IPV4_LEN)),
+        1 => any::<u16>().prop_map(|value| (ETHERNET, value, MAC_LEN, IPV4_LEN)),
+        1 => any::<u8>().prop_map(|value| (ETHERNET, ETHERTYPE_IPV4, value, IPV4_LEN)),
+        1 => any::<u8>().prop_map(|value| (ETHERNET, ETHERTYPE_IPV4, MAC_LEN, value)),
         // InfiniBand (RFC 4391) has 20-byte hardware addresses.
-        1 => Just((32, ETHERTYPE_IPV4, 20, 4)),
+        1 => Just((32, ETHERTYPE_IPV4, 20, IPV4_LEN)),
     ]
 }

@@ -103,8 +103,8 @@ fn vlan_id() -> impl Strategy<Value = u16> {
 
 /// Generates a VLAN tag's control information: priority, drop eligibility (DEI) and VLAN ID.
 fn tci() -> impl Strategy<Value = u16> {
-    // Priority and DEI: 4 bits, mostly zero.
-    (vlan_id(), prop_oneof![2 => Just(0), 1 => 0..16u16]).prop_map(|(id, bits)| id | (bits << 12))
+    let priority_and_dei = prop_oneof![2 => Just(0), 1 => 0..16u16];
+    (vlan_id(), priority_and_dei).prop_map(|(id, top_bits)| id | (top_bits << 12))
 }
 
 fn tags() -> impl Strategy<Value = Vec<Tag>> {
@@ -149,6 +149,7 @@ fn snap() -> impl Strategy<Value = Option<Snap>> {
             access_points,
             control,
             organization,
+            // A placeholder, which `Header::with_body` replaces.
             ethertype: 0,
         },
     );

@@ -103,7 +103,7 @@ fn node_addresses() -> impl Strategy<Value = NodeAddresses> {
 /// `BPF_PROG_TEST_RUN`.
 pub fn frame() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
-        30 => (structured().boxed(), corruption().boxed()).prop_map(|(frame, corruption)| {
+        30 => (structured_frame().boxed(), corruption().boxed()).prop_map(|(frame, corruption)| {
             let mut bytes = frame.to_bytes();
             bytes.truncate(3_000);
             corruption.apply(bytes)
@@ -113,7 +113,7 @@ pub fn frame() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// Generates a correctly layered frame whose individual fields may be invalid.
-fn structured() -> impl Strategy<Value = EthernetFrame> {
+fn structured_frame() -> impl Strategy<Value = EthernetFrame> {
     let body = prop_oneof![
         4 => arp::body().boxed(),
         8 => ipv6::packet().boxed(),
@@ -128,7 +128,7 @@ fn structured() -> impl Strategy<Value = EthernetFrame> {
 enum Corruption {
     None,
     Truncate(Index),
-    Flip(Vec<Index>),
+    FlipBits(Vec<Index>),
     Pad(usize),
 }
 
@@ -136,7 +136,7 @@ fn corruption() -> impl Strategy<Value = Corruption> {
     prop_oneof![
         14 => Just(Corruption::None),
         3 => any::<Index>().prop_map(Corruption::Truncate),
-        4 => vec(any::<Index>(), 1..4).prop_map(Corruption::Flip),
+        4 => vec(any::<Index>(), 1..4).prop_map(Corruption::FlipBits),
         2 => (1..64usize).prop_map(Corruption::Pad),
     ]
 }
@@ -146,15 +146,17 @@ impl Corruption {
         match self {
             Self::None => {}
             Self::Truncate(position) => bytes.truncate(position.index(bytes.len() + 1)),
-            Self::Flip(bits) => {
+            Self::FlipBits(bits) => {
                 for bit in bits {
                     // For an even number of flips, target the first 80 bytes so that headers are
                     // hit even in long frames.
-                    let span = bytes
-                        .len()
-                        .min(if bits.len() % 2 == 0 { 80 } else { usize::MAX });
-                    if span > 0 {
-                        let position = bit.index(span * 8);
+                    let target_len = if bits.len() % 2 == 0 {
+                        bytes.len().min(80)
+                    } else {
+                        bytes.len()
+                    };
+                    if target_len > 0 {
+                        let position = bit.index(target_len * 8);
                         bytes[position / 8] ^= 1 << (position % 8);
                     }
                 }

@@ -20,7 +20,7 @@ use crate::{
 pub(super) const EXEC_PREFIX: &str = "podman exec agent";
 /// Base podman command, with the options that are not taken from the manifest. The OVN socket paths
 /// are overridden because the lab uses non-default names.
-const RUN: &str = "podman run --network=host --cgroups=disabled --read-only --read-only-tmpfs=false \
+const PODMAN_RUN: &str = "podman run --network=host --cgroups=disabled --read-only --read-only-tmpfs=false \
     --user=0 --cap-drop=all --security-opt=no-new-privileges --security-opt=seccomp=unconfined \
     --volume=/pod/account:/var/run/secrets/kubernetes.io/serviceaccount:ro \
     --volume=/pod/settings:/etc/neighsteer:ro --env=NEIGHSTEER_NODE_NAME=node \
@@ -29,6 +29,7 @@ const RUN: &str = "podman run --network=host --cgroups=disabled --read-only --re
 /// An agent running in a container.
 pub(super) struct Pod<'a> {
     machine: &'a Machine,
+    /// Runs the image in a temporary container. Append the subcommand.
     one_off_command: String,
     api: ApiServer,
 }
@@ -42,28 +43,30 @@ impl<'a> Pod<'a> {
         let account = root.join("pod/account");
         api.write_account(&account)
             .map_err(LabError::io("write", account.display()))?;
-        let pod = chart::Pod::steering();
-        write(&root.join("pod/settings/config.toml"), pod.settings())?;
+        let template = chart::Pod::steering();
+        write(&root.join("pod/settings/config.toml"), template.settings())?;
 
         let address = api.address();
         let ip = address.ip();
         let port = address.port();
-        let mut run = format!(
-            "{RUN} --env=KUBERNETES_SERVICE_HOST={ip} --env=KUBERNETES_SERVICE_PORT={port}"
+        let mut run_command = format!(
+            "{PODMAN_RUN} --env=KUBERNETES_SERVICE_HOST={ip} --env=KUBERNETES_SERVICE_PORT={port}"
         );
-        for capability in pod.capabilities() {
-            let _ = write!(run, " --cap-add={capability}");
+        for capability in template.capabilities() {
+            let _ = write!(run_command, " --cap-add={capability}");
         }
-        for (host_path, mount_point) in pod.host_folders() {
-            let _ = write!(run, " --volume={host_path}:{mount_point}:rslave");
+        for (host_path, mount_point) in template.host_folders() {
+            let _ = write!(run_command, " --volume={host_path}:{mount_point}:rslave");
         }
         machine.run("mkdir -p /run/neighsteer && podman load --input /packages/new.oci.tar")?;
         let image = concat!("neighsteer:", env!("CARGO_PKG_VERSION"));
-        let arguments = pod.arguments().join(" ");
-        machine.run(&format!("{run} --detach --name=agent {image} {arguments}"))?;
+        let arguments = template.arguments().join(" ");
+        machine.run(&format!(
+            "{run_command} --detach --name=agent {image} {arguments}"
+        ))?;
         Ok(Self {
             machine,
-            one_off_command: format!("{run} --rm {image}"),
+            one_off_command: format!("{run_command} --rm {image}"),
             api,
         })
     }
@@ -82,24 +85,25 @@ impl<'a> Pod<'a> {
     pub(super) fn clean_up(self) -> Result<()> {
         self.machine.run("podman stop agent")?;
         self.machine
-            .run(&format!("{} cleanup", self.one_off_command))
-            .map(drop)
+            .run(&format!("{} cleanup", self.one_off_command))?;
+        Ok(())
     }
 }
 
 /// Starts a mock API server on the node's loopback interface. It runs until this process exits.
 fn start_api_server(lab: &Lab) -> Result<ApiServer> {
     let node = lab.node_netns().clone();
-    let (server_tx, server) = mpsc::channel();
+    let (server_tx, server_rx) = mpsc::channel();
     thread::spawn(move || {
         node.enter(|| -> io::Result<()> {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(async {
                 drop(server_tx.send(ApiServer::start().await));
+                // Keep the runtime alive, since it drives the server's tasks.
                 future::pending().await
             })
         })
     });
-    let server = server.recv().map_err(io::Error::other).flatten();
+    let server = server_rx.recv().map_err(io::Error::other).flatten();
     server.map_err(LabError::io("start", "an API server"))
 }

@@ -29,7 +29,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// Operator override for `WatchdogSec`. It is shorter than the unit's default so that a hung agent
 /// is replaced quickly.
 const WATCHDOG: Duration = Duration::from_secs(5);
-const DROP_INS: &str = "/run/systemd/system/neighsteer.service.d";
+const DROP_IN_DIR: &str = "/run/systemd/system/neighsteer.service.d";
 /// The sender of the test stream. No real host has this MAC.
 const NEIGHBOUR_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
 /// Number of progress steps reported by [`run`].
@@ -56,7 +56,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         machine: &machine,
         command_prefix: "",
     };
-    let check_clean = || {
+    let ensure_node_restored = || {
         ensure_eq(
             "the bridge at the end",
             &lab.bridge_state()?,
@@ -107,7 +107,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     reload_with("steer = false\n")?;
     wait_until(TIMEOUT, "the bridge to be as before", || {
         lab.bridge_state()
-            .and_then(|now| ensure_eq("the bridge", &now, &initial_bridge))
+            .and_then(|current| ensure_eq("the bridge", &current, &initial_bridge))
             .map_err(|error| error.to_string())
     })?;
     // The older package may not support the `steer` setting.
@@ -133,7 +133,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         Ok::<_, LabError>([kill_recovery, hang_recovery])
     });
     let [kill_recovery, hang_recovery] = result?;
-    machine.run(&format!("rm -r {DROP_INS} && systemctl daemon-reload"))?;
+    machine.run(&format!("rm -r {DROP_IN_DIR} && systemctl daemon-reload"))?;
     if hang_recovery >= kill_recovery + WATCHDOG * 2 {
         return Err(LabError::Other(format!(
             "recovery from a hang is too slow: {hang_recovery:?}, against {kill_recovery:?} after a kill"
@@ -151,7 +151,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         &received,
         &usize::try_from(sent + sent_during_removal).unwrap_or_default(),
     )?;
-    check_clean()?;
+    ensure_node_restored()?;
 
     progress.step("installing the RPM: the service steers");
     write(&root.join("etc/neighsteer/config.toml"), STEERING_SETTINGS)?;
@@ -166,7 +166,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
 
     progress.step("removing the RPM");
     machine.run("rpm --erase --nodeps neighsteer && chown root:root /run/openvswitch/db.sock")?;
-    check_clean()?;
+    ensure_node_restored()?;
 
     progress.step("running the image as the chart does: it steers");
     let pod = Pod::start(&lab, &machine, root)?;
@@ -182,7 +182,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
 
     progress.step("cleaning up from the image");
     pod.clean_up()?;
-    check_clean()?;
+    ensure_node_restored()?;
 
     progress.end();
     println!(
@@ -212,6 +212,7 @@ impl Service<'_> {
         ensure_eq("the unit", &active.trim(), &"active")
     }
 
+    /// Returns the JSON output of a subcommand whatever its exit code, or `null` if there is none.
     fn query(&self, subcommand: &str) -> Result<Value> {
         let Self {
             machine,
@@ -247,9 +248,10 @@ impl Service<'_> {
     /// Sets `WatchdogSec` for the next start.
     fn set_watchdog(&self) -> Result<()> {
         self.machine.run(&format!(
-            "mkdir -p {DROP_INS} && printf '[Service]\\nWatchdogSec={WATCHDOG:?}\\n' > {DROP_INS}/watchdog.conf \
+            "mkdir -p {DROP_IN_DIR} && printf '[Service]\\nWatchdogSec={WATCHDOG:?}\\n' > {DROP_IN_DIR}/watchdog.conf \
              && systemctl daemon-reload"
-        )).map(drop)
+        ))?;
+        Ok(())
     }
 
     fn ensure_watchdog_override(&self) -> Result<()> {
@@ -283,6 +285,8 @@ impl Service<'_> {
         Ok(start.elapsed())
     }
 
+    /// Waits until the eBPF program has counted exactly `sent` replies, and the steering flow
+    /// (priority 52) has matched at least one.
     fn wait_for_frame_count(&self, lab: &Lab, sent: u64) -> Result<()> {
         let our_cookie = format!("cookie={COOKIE}");
         // Stopping an agent removes its flows, so the flow counter only covers traffic since the
@@ -292,15 +296,15 @@ impl Service<'_> {
             "every frame to be counted, and the last ones steered",
             || {
                 let flow_counters = lab.flow_counters(&["priority=52,arp", &our_cookie]);
-                let counted = self.steered_replies();
+                let counted_replies = self.steered_replies();
                 let is_flow_used =
                     matches!(flow_counters, Ok((packets, flows)) if packets > 0 && flows == 1);
-                let are_all_counted = matches!(counted, Ok(replies) if replies == sent);
+                let are_all_counted = matches!(counted_replies, Ok(replies) if replies == sent);
                 if is_flow_used && are_all_counted {
                     Ok(())
                 } else {
                     Err(format!(
-                        "counted {counted:?} of {sent}; flows: {flow_counters:?}"
+                        "counted {counted_replies:?} of {sent}; flows: {flow_counters:?}"
                     ))
                 }
             },

@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::Lab;
 use super::daemon::{Daemon, Process, cpu_time, last_lines, memory_bytes};
 use super::directory::pins;
-use super::error::{LabError, Result, wait_until};
+use super::error::{LabError, ProbeError, Result, wait_or_abort};
 use super::members::MEMBER_VARIABLE;
 
 /// Flags that enable steering and mirroring without attaching any eBPF programs.
@@ -263,22 +263,23 @@ impl AgentProcess {
         let process = &mut self.process;
         let log = &self.log;
         let read_log = || fs::read_to_string(log).unwrap_or_default();
-        wait_until(timeout, format_args!("`{text}` in the agent's log"), || {
+        wait_or_abort(timeout, format_args!("`{text}` in the agent's log"), || {
             // Check for an exit before reading, so that the last log lines are not missed.
-            let exit_status = process.try_wait().map_err(|error| error.to_string())?;
-            // An outer `Ok` ends the wait with the inner result. An outer `Err` retries.
+            let exit_status = process
+                .try_wait()
+                .map_err(|error| ProbeError::Retry(error.to_string()))?;
             if read_log().contains(text) {
-                return Ok(Ok(()));
+                return Ok(());
             }
             match exit_status {
-                Some(status) => Ok(Err(LabError::Command {
+                Some(status) => Err(ProbeError::Abort(LabError::Command {
                     command: "neighsteer agent".to_owned(),
                     status,
                     stderr: last_lines(&read_log()),
                 })),
-                None => Err(last_lines(&read_log())),
+                None => Err(ProbeError::Retry(last_lines(&read_log()))),
             }
-        })?
+        })
     }
 
     /// Returns the CPU time the agent has used so far, with 10 ms resolution.

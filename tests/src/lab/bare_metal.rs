@@ -45,7 +45,9 @@ impl Lab {
     pub fn make_bare_metal(&self, flows: FlowSet) -> Result<()> {
         let bond = self.uplink();
         let switch = self.switch_netns();
-        let [first, second] = MEMBERS;
+        let [first_member, second_member] = MEMBERS;
+
+        // Move the old uplink to a simulated physical switch, which frees its name for the bond.
         switch.create()?;
         switch.sysctl("net/ipv6/conf/default/disable_ipv6", "1")?;
         self.vsctl(["del-port", &bond])?;
@@ -57,20 +59,22 @@ impl Lab {
             "link add switch up type bridge\n\
              link set {bond} address 02:00:00:00:5e:01 master switch up\n"
         ))?;
-        for card in [first, second, SECOND_CARD] {
+        for card in [first_member, second_member, SECOND_CARD] {
             self.node.ip(&veth(card, card, &switch))?;
             switch.ip(&format!("link set {card} master switch up\n"))?;
         }
 
         self.node.ip(&format!(
             "link add {bond} type bond mode active-backup fail_over_mac active miimon 100\n\
-             link set {first} down address {BRIDGE_MAC}\n\
-             link set {second} down\n\
-             link set {first} master {bond}\n\
-             link set {second} master {bond}\n\
+             link set {first_member} down address {BRIDGE_MAC}\n\
+             link set {second_member} down\n\
+             link set {first_member} master {bond}\n\
+             link set {second_member} master {bond}\n\
              link set {SECOND_CARD} address {SECOND_CARD_MAC}\n\
              addr add {SECOND_CARD_IPV4}/16 dev {SECOND_CARD} metric 200\n"
         ))?;
+        // `arp_ignore=1` answers only for the addresses of the receiving interface, and
+        // `rp_filter=2` accepts any source that is reachable through some interface.
         for (key, value) in [
             (format!("ipv6/conf/{bond}/disable_ipv6"), "0"),
             (format!("ipv4/conf/{SECOND_CARD}/arp_ignore"), "1"),

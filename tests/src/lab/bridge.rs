@@ -129,11 +129,12 @@ impl Lab {
         let bond_port = [UPLINK_PATCH, MEMBERS[1]]
             .into_iter()
             .find(|name| ports.contains_key(*name));
+        let uplink_name = bond_port.map_or_else(|| self.uplink(), str::to_owned);
         Ok(BridgePorts {
             release: self.state.release,
             vlan: self.state.vlan,
             shuffle: self.state.shuffle,
-            uplink: port_number(bond_port.map_or_else(|| self.uplink(), str::to_owned))?,
+            uplink: port_number(uplink_name)?,
             patches: self
                 .networks()
                 .map(|network| Ok((network, port_number(network.patch_port())?)))
@@ -213,12 +214,8 @@ impl Lab {
     /// # Errors
     /// If there is no such port.
     pub fn set_no_flood(&self, network: Network, no_flood: bool) -> Result<()> {
-        let ports = self.openflow_ports()?;
-        let name = network.patch_port();
-        let Some(number) = ports.get(&name) else {
-            return Err(LabError::Other(format!("no port {name}")));
-        };
-        self.set_port_no_flood(*number, no_flood)
+        let number = self.ofport(&network.patch_port())?;
+        self.set_port_no_flood(number, no_flood)
     }
 
     fn set_port_no_flood(&self, number: u32, no_flood: bool) -> Result<()> {
@@ -331,10 +328,7 @@ impl Lab {
     /// # Errors
     /// If there is no such port, or ovs-vswitchd rejects the frame.
     pub fn trace(&self, port: &str, frame: &[u8]) -> Result<Trace> {
-        let ports = self.openflow_ports()?;
-        let Some(number) = ports.get(port) else {
-            return Err(LabError::Other(format!("no port {port}")));
-        };
+        let number = self.ofport(port)?;
         let hex = frame.iter().fold(String::new(), |mut hex, byte| {
             let _ = write!(hex, "{byte:02x}");
             hex

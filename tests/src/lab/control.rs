@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::command::run;
 use super::daemon::{Daemon, Process, cpu_time, last_lines};
-use super::error::{LabError, Result, wait_until};
+use super::error::{LabError, ProbeError, Result, wait_or_abort, wait_until};
 use super::network::BRIDGE;
 use super::{Database, Lab};
 
@@ -84,45 +84,44 @@ impl Lab {
             let results = northbound
                 .transact(vec![json!({"op": "mutate", "table": "NB_Global",
                 "where": [], "mutations": [["nb_cfg", "+=", 1]]})])?;
-            if results.first().and_then(|result| result["count"].as_i64()) != Some(1) {
+            let updated_rows = results.first().and_then(|result| result["count"].as_i64());
+            if updated_rows != Some(1) {
                 return Err(LabError::Other("NB_Global has no row".to_owned()));
             }
             let rows = northbound.select("NB_Global", json!([]), &["nb_cfg"])?;
             Ok(sequence_number(&rows, "nb_cfg"))
         })?;
 
-        wait_until(SYNC_TIMEOUT, what, || {
-            let rows = self.with_database(Daemon::Northbound, |northbound| {
-                northbound.select("NB_Global", json!([]), &[column])
-            });
-            let current = sequence_number(&rows.map_err(|error| error.to_string())?, column);
+        wait_or_abort(SYNC_TIMEOUT, what, || {
+            let rows = self
+                .with_database(Daemon::Northbound, |northbound| {
+                    northbound.select("NB_Global", json!([]), &[column])
+                })
+                .map_err(|error| ProbeError::Retry(error.to_string()))?;
+            let current = sequence_number(&rows, column);
             if current >= target {
-                return Ok(Ok(()));
+                return Ok(());
             }
-            self.abort_if_daemon_exited(Err(format!("{column} {current} instead of {target}")))
-        })?
+            Err(self.retry_unless_daemon_exited(format!("{column} {current} instead of {target}")))
+        })
     }
 
-    /// Helper for [`wait_until`] probes. Aborts the wait if a daemon has exited, and otherwise
-    /// passes `not_yet` through. The outer `Result` says whether to stop polling, and the inner
-    /// one is the outcome of the wait.
-    pub(super) fn abort_if_daemon_exited<E>(
-        &self,
-        not_yet: Result<(), E>,
-    ) -> Result<Result<()>, E> {
+    /// Decides how a wait continues after an unsuccessful probe. If a daemon has exited, the wait
+    /// aborts with the end of that daemon's log.
+    pub(super) fn retry_unless_daemon_exited(&self, observed_state: String) -> ProbeError<String> {
         let dead_daemon = self
             .daemons
             .iter()
             .find(|(_, process)| process.has_exited());
         match dead_daemon {
-            Some((daemon, _)) => Ok(Err(LabError::DaemonExited {
+            Some((daemon, _)) => ProbeError::Abort(LabError::DaemonExited {
                 daemon: daemon.name(),
                 log: self
                     .daemon_log(*daemon)
                     .map(|log| last_lines(&log))
                     .unwrap_or_default(),
-            })),
-            None => not_yet.map(Ok),
+            }),
+            None => ProbeError::Retry(observed_state),
         }
     }
 
@@ -131,10 +130,13 @@ impl Lab {
     /// # Errors
     /// If the daemon is not running.
     pub fn pid(&self, daemon: Daemon) -> Result<u32> {
+        self.process(daemon).map(Process::pid)
+    }
+
+    fn process(&self, daemon: Daemon) -> Result<&Process> {
         self.daemons
             .get(&daemon)
-            .map(Process::pid)
-            .ok_or_else(|| LabError::Other(format!("{} does not run", daemon.name())))
+            .ok_or_else(|| LabError::Other(format!("{} is not running", daemon.name())))
     }
 
     /// Returns the CPU time a daemon has used since it started, with 10 ms resolution.
@@ -207,6 +209,7 @@ impl Lab {
             None
         };
         let path = self.programs.path(daemon.program());
+        // `setpriv` switches to the user and then runs the daemon.
         let executable = if user.is_some() {
             "setpriv".as_ref()
         } else {
@@ -304,14 +307,8 @@ impl Lab {
     /// # Errors
     /// If the daemon is not running.
     pub fn signal_daemon(&self, daemon: Daemon, signal: Signal) -> Result<()> {
-        match self.daemons.get(&daemon) {
-            Some(process) => {
-                process.signal(signal);
-                Ok(())
-            }
-            // `pid` fails here, with the usual error for a stopped daemon.
-            None => self.pid(daemon).map(drop),
-        }
+        self.process(daemon)?.signal(signal);
+        Ok(())
     }
 
     /// Removes and returns the pooled connection to a database server.

@@ -13,7 +13,7 @@ use nix::unistd::Pid;
 
 use super::schema::Schema;
 use super::{
-    error::{LabError, Result, wait_uninterruptibly, wait_until},
+    error::{LabError, ProbeError, Result, wait_or_abort, wait_uninterruptibly},
     members::{MEMBER_VARIABLE, pids_of_members},
 };
 
@@ -220,20 +220,17 @@ impl Process {
     /// Waits for the process to exit. Returns its status, or `None` if it is not our child.
     pub(crate) fn wait(&mut self, timeout: Duration, name: &str) -> Result<Option<ExitStatus>> {
         let pid = self.pid;
-        wait_uninterruptibly(
-            timeout,
-            format_args!("{name} ({pid}) to end"),
-            || match &mut self.child {
-                Some(child) => match child.try_wait() {
-                    Ok(Some(status)) => Ok(Some(status)),
-                    Ok(None) => Err("still running".to_owned()),
-                    Err(error) => Err(error.to_string()),
-                },
-                // Not our child, so check /proc. Use a second handle, as `self` is borrowed.
-                None if Self::adopt(pid).has_exited() => Ok(None),
-                None => Err("still running".to_owned()),
-            },
-        )
+        wait_uninterruptibly(timeout, format_args!("{name} ({pid}) to end"), || {
+            if let Some(child) = &mut self.child {
+                let status = child.try_wait().map_err(|error| error.to_string())?;
+                if status.is_some() {
+                    return Ok(status);
+                }
+            } else if self.has_exited() {
+                return Ok(None);
+            }
+            Err("still running".to_owned())
+        })
     }
 
     /// Sends SIGTERM, falling back to SIGKILL after a timeout.
@@ -255,22 +252,24 @@ impl Process {
     pub(crate) fn wait_ready(&mut self, daemon: Daemon, directory: &Path) -> Result<()> {
         let socket = daemon.ready_socket(directory, self.pid);
         let what = format!("{} to open {}", daemon.name(), socket.display());
-        wait_until(TIMEOUT, what, || {
-            // An outer `Ok` ends the wait with the inner result. An outer `Err` retries.
+        wait_or_abort(TIMEOUT, what, || {
             if UnixStream::connect(&socket).is_ok() {
-                return Ok(Ok(()));
+                return Ok(());
             }
             match self.try_wait() {
                 // Read the log lazily: only a timeout prints it.
-                Ok(None) => Err(fmt::from_fn(|f| f.write_str(&log_tail(directory, daemon)))),
-                Ok(Some(status)) => Ok(Err(LabError::DaemonFailedToStart {
+                Ok(None) => {
+                    let log = fmt::from_fn(|f| f.write_str(&log_tail(directory, daemon)));
+                    Err(ProbeError::Retry(log))
+                }
+                Ok(Some(status)) => Err(ProbeError::Abort(LabError::DaemonFailedToStart {
                     daemon: daemon.name(),
                     status,
                     output: log_tail(directory, daemon),
                 })),
-                Err(error) => Ok(Err(error)),
+                Err(error) => Err(ProbeError::Abort(error)),
             }
-        })?
+        })
     }
 }
 

@@ -186,9 +186,26 @@ pub fn wait_until<T, E: Display>(
     what: impl Display,
     mut probe: impl FnMut() -> std::result::Result<T, E>,
 ) -> Result<T> {
+    wait_or_abort(timeout, what, || probe().map_err(ProbeError::Retry))
+}
+
+/// Why a probe did not succeed.
+pub(super) enum ProbeError<E> {
+    /// The condition does not hold yet. Carries the observed state, for the timeout message.
+    Retry(E),
+    /// The condition can no longer come true, so the wait fails at once with this error.
+    Abort(LabError),
+}
+
+/// Like [`wait_until`], but the probe can end the wait early with [`ProbeError::Abort`].
+pub(super) fn wait_or_abort<T, E: Display>(
+    timeout: Duration,
+    what: impl Display,
+    mut probe: impl FnMut() -> Result<T, ProbeError<E>>,
+) -> Result<T> {
     poll(timeout, what, || {
-        check_interrupted()?;
-        Ok(probe())
+        check_interrupted().map_err(ProbeError::Abort)?;
+        probe()
     })
 }
 
@@ -198,14 +215,14 @@ pub(crate) fn wait_uninterruptibly<T, E: Display>(
     what: impl Display,
     mut probe: impl FnMut() -> std::result::Result<T, E>,
 ) -> Result<T> {
-    poll(timeout, what, || Ok(probe()))
+    poll(timeout, what, || probe().map_err(ProbeError::Retry))
 }
 
-/// Calls `probe` until it returns `Ok(Ok(_))`. An inner `Err` retries, and an outer `Err` aborts.
+/// Calls `probe` until it succeeds or aborts, or until `timeout` elapses.
 fn poll<T, E: Display>(
     timeout: Duration,
     what: impl Display,
-    mut probe: impl FnMut() -> Result<std::result::Result<T, E>>,
+    mut probe: impl FnMut() -> Result<T, ProbeError<E>>,
 ) -> Result<T> {
     let start = Instant::now();
     // Allow more time inside a slow virtual machine.
@@ -213,9 +230,10 @@ fn poll<T, E: Display>(
     let mut pause = Duration::from_millis(2);
     loop {
         let probe_start = Instant::now();
-        let last_state = match probe()? {
+        let last_state = match probe() {
             Ok(found) => return Ok(found),
-            Err(last_state) => last_state,
+            Err(ProbeError::Abort(error)) => return Err(error),
+            Err(ProbeError::Retry(state)) => state,
         };
         if start.elapsed() >= timeout {
             return Err(LabError::Deadline {

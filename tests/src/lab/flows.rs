@@ -46,6 +46,7 @@ impl BridgePorts {
     pub(crate) fn fan_out(&self) -> Vec<(Network, u32)> {
         let mut patches = self.patches.clone();
         if let Some(seed) = self.shuffle {
+            // Mix in the release, so that an upgrade changes the order.
             fastrand::Rng::with_seed(seed ^ self.release as u64).shuffle(&mut patches);
         }
         patches
@@ -55,8 +56,8 @@ impl BridgePorts {
         match self.vlan {
             Some(vlan) => VlanParts {
                 vlan_match: format!("dl_vlan={vlan},"),
-                strip: "strip_vlan,".to_owned(),
-                tag: format!("mod_vlan_vid:{vlan},"),
+                strip_tag: "strip_vlan,".to_owned(),
+                add_tag: format!("mod_vlan_vid:{vlan},"),
             },
             None => VlanParts::default(),
         }
@@ -68,8 +69,8 @@ impl BridgePorts {
 #[derive(Default)]
 struct VlanParts {
     vlan_match: String,
-    strip: String,
-    tag: String,
+    strip_tag: String,
+    add_tag: String,
 }
 
 /// An OpenFlow table number.
@@ -123,11 +124,11 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
     let uplink = ports.uplink;
     let VlanParts {
         vlan_match,
-        strip,
-        tag,
+        strip_tag,
+        add_tag,
     } = ports.vlan_parts();
-    let mut add = |Table(table), Priority(priority), rest: String| {
-        let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rest}");
+    let mut add = |Table(table), Priority(priority), rule: String| {
+        let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rule}");
     };
 
     // Traffic from the gateway routers, and its replies.
@@ -149,6 +150,7 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
             } else {
                 (network.snat_ipv6().to_string(), NODE_IPV6.to_string())
             };
+            // A UDN's packets arrive from its own SNAT address and leave with the node's address.
             let (source_match, nat) = if network.is_default() {
                 (String::new(), String::new())
             } else {
@@ -179,14 +181,14 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
             Priority(100),
             format!(
                 "in_port=LOCAL,{family},actions=ct(commit,zone=64000,\
-                 exec(set_field:{HOST_MARK:#x}->ct_mark)),{tag}output:{uplink}"
+                 exec(set_field:{HOST_MARK:#x}->ct_mark)),{add_tag}output:{uplink}"
             ),
         );
         add_return_flows(
             &mut add,
             &format!("{vlan_match}{family}"),
             HOST_MARK,
-            &format!("{strip}LOCAL"),
+            &format!("{strip_tag}LOCAL"),
         );
         let inbound_match = match (ports.release, family) {
             (Release::V1_1, "ip") => String::new(),
@@ -203,10 +205,10 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
     add(
         Table(1),
         Priority(10),
-        format!("{vlan_match}dl_dst={mac},actions={strip}LOCAL"),
+        format!("{vlan_match}dl_dst={mac},actions={strip_tag}LOCAL"),
     );
     add(Table(1), Priority(0), "actions=NORMAL".to_owned());
-    // As upstream, the catch-all flow does not carry a cookie.
+    // As in OVN-Kubernetes, the catch-all flow does not carry a cookie.
     flows.push_str("table=0,priority=0,actions=NORMAL\n");
 }
 
@@ -267,10 +269,12 @@ fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
 
     let to_all = outputs(ports, |_| true);
     let VlanParts {
-        vlan_match, strip, ..
+        vlan_match,
+        strip_tag,
+        ..
     } = ports.vlan_parts();
     let to_host = match ports.release {
-        Release::V1_1 => format!("{strip}NORMAL"),
+        Release::V1_1 => format!("{strip_tag}NORMAL"),
         Release::V1_3 | Release::Master => "NORMAL".to_owned(),
     };
     add(
@@ -284,11 +288,11 @@ fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
     let uses_no_flood = ports.release == Release::Master;
     let to_no_flood_ports = if uses_no_flood { to_udns.as_str() } else { "" };
     // Flood router advertisements (134) and neighbour advertisements (136).
-    for kind in [134, 136] {
+    for icmp_type in [134, 136] {
         add(
             Table(1),
             Priority(14),
-            format!("icmp6,icmpv6_type={kind}"),
+            format!("icmp6,icmpv6_type={icmp_type}"),
             &[to_no_flood_ports, "FLOOD"],
         );
     }

@@ -136,15 +136,15 @@ impl Namespace {
     }
 }
 
-/// Returns the `ip` commands to create a veth pair, with `inside` in the current namespace and
-/// `outside` in `peer`.
-pub(crate) fn veth(inside: &str, outside: &str, peer: &Namespace) -> String {
+/// Returns the `ip` commands to create a veth pair, with `local_end` in the current namespace and
+/// `peer_end` in `peer_netns`.
+pub(crate) fn veth(local_end: &str, peer_end: &str, peer_netns: &Namespace) -> String {
     let mut lines = String::new();
     let _ = writeln!(
         lines,
-        "link add {inside} type veth peer name {outside} netns {}",
-        peer.name()
+        "link add {local_end} type veth peer name {peer_end} netns {}",
+        peer_netns.name()
     );
-    let _ = writeln!(lines, "link set {inside} up");
+    let _ = writeln!(lines, "link set {local_end} up");
     lines
 }

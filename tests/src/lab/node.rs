@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::command::run;
 use super::daemon::Daemon;
-use super::error::{LabError, Result, wait_until};
+use super::error::{LabError, ProbeError, Result, wait_or_abort, wait_until};
 use super::flows::FlowSet;
 use super::namespace::veth;
 use super::network::{
@@ -122,13 +122,12 @@ impl Lab {
         }
 
         let create_links = self.uplink_cables();
-        let set_mac = format!("link set {uplink} address {}\n", BRIDGE_MAC);
+        let set_mac = format!("link set {uplink} address {BRIDGE_MAC}\n");
         self.node.ip(&(create_links + &set_mac))?;
         self.external.ip(&format!(
-            "link set {EXTERNAL_INTERFACE} address {} up\n\
+            "link set {EXTERNAL_INTERFACE} address {GATEWAY_MAC} up\n\
              addr add {GATEWAY_IPV4}/16 dev {EXTERNAL_INTERFACE}\n\
-             addr add {GATEWAY_IPV6}/64 dev {EXTERNAL_INTERFACE} nodad\n",
-            GATEWAY_MAC
+             addr add {GATEWAY_IPV6}/64 dev {EXTERNAL_INTERFACE} nodad\n"
         ))?;
         self.node.disable_checksum_offload(&uplink)?;
         self.external.disable_checksum_offload(EXTERNAL_INTERFACE)
@@ -200,7 +199,7 @@ impl Lab {
     /// Waits for the chassis to register. Until then, northd reports every configuration as
     /// installed.
     fn wait_for_chassis(&self) -> Result<()> {
-        wait_until(
+        wait_or_abort(
             PORTS_TIMEOUT,
             "ovn-controller to register its chassis",
             || {
@@ -208,30 +207,34 @@ impl Lab {
                     .with_database(Daemon::Southbound, |southbound| {
                         southbound.select("Chassis_Private", json!([]), &["name", "_uuid"])
                     })
-                    .map_err(|error| error.to_string())?;
-                // An outer `Err` polls again. An outer `Ok` ends the wait with the inner result.
-                match rows.len() {
-                    0 => self.abort_if_daemon_exited(Err("no row in Chassis_Private".to_owned())),
-                    _ => Ok(Ok(())),
+                    .map_err(|error| ProbeError::Retry(error.to_string()))?;
+                if rows.is_empty() {
+                    let state = "no row in Chassis_Private".to_owned();
+                    return Err(self.retry_unless_daemon_exited(state));
                 }
+                Ok(())
             },
-        )?
+        )
     }
 
     /// Waits until every expected port has a number. Fails early if a daemon exits.
     fn wait_for_patch_ports(&self, expected: impl Iterator<Item = String>) -> Result<()> {
         let expected: Vec<String> = expected.collect();
-        wait_until(
+        wait_or_abort(
             PORTS_TIMEOUT,
             "ovn-controller to make all patch ports",
             || {
-                let ports = self.openflow_ports().map_err(|error| error.to_string())?;
+                let ports = self
+                    .openflow_ports()
+                    .map_err(|error| ProbeError::Retry(error.to_string()))?;
                 match expected.iter().find(|port| !ports.contains_key(*port)) {
-                    None => Ok(Ok(())),
-                    Some(missing) => self.abort_if_daemon_exited(Err(format!("no port {missing}"))),
+                    None => Ok(()),
+                    Some(missing) => {
+                        Err(self.retry_unless_daemon_exited(format!("no port {missing}")))
+                    }
                 }
             },
-        )?
+        )
     }
 
     /// Creates a pod namespace with a single interface and binds it to the network's logical port.
@@ -240,10 +243,9 @@ impl Lab {
         self.create_pod_interface(&node_interface, network, &network.pod_port())?;
         let pod = self.pod_netns(network);
         let mut lines = format!(
-            "link set eth0 address {} mtu 1400 up\n\
+            "link set eth0 address {POD_MAC} mtu 1400 up\n\
              addr add {POD_IPV4}/16 dev eth0\n\
-             route add default via 10.100.0.1\n",
-            POD_MAC
+             route add default via 10.100.0.1\n"
         );
         if self.state.ipv6 {
             lines += &format!("addr add {POD_IPV6}/64 dev eth0 nodad\n");
@@ -370,18 +372,18 @@ impl Lab {
     /// If OVN does not apply the change in time.
     pub fn crowd_localnet(&mut self, ports: u16, vlan: Option<u16>) -> Result<SecondaryLocalnet> {
         // Adds the next network, given the number of ports that were added so far.
-        let mut add = |added: u16| {
+        let mut add_network = |ports_added: u16| {
             let name = format!("crowd-{}", self.secondaries.len());
-            self.add_localnet(&name, (ports - added).min(MAX_LOCALNET_PORTS), vlan)
+            self.add_localnet(&name, (ports - ports_added).min(MAX_LOCALNET_PORTS), vlan)
         };
-        let localnet = add(0)?;
-        for added in (MAX_LOCALNET_PORTS..ports).step_by(MAX_LOCALNET_PORTS.into()) {
-            add(added)?;
+        let first_network = add_network(0)?;
+        for ports_added in (MAX_LOCALNET_PORTS..ports).step_by(MAX_LOCALNET_PORTS.into()) {
+            add_network(ports_added)?;
         }
         // Sync again, because ovn-controller only installs flows for a patch port once it has a
         // port number.
         self.sync()?;
-        Ok(localnet)
+        Ok(first_network)
     }
 
     fn add_localnet(

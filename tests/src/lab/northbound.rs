@@ -81,6 +81,7 @@ pub(crate) fn add_networks(
     options: &RouterOptions,
 ) -> Result<()> {
     let policies = northbound.select("Copp", json!([["name", "==", POLICY]]), &["_uuid"])?;
+    // Without a policy, the routers' optional `copp` column gets the empty set.
     let policy = policies
         .first()
         .map_or(set(&[]), |row| row["_uuid"].clone());
@@ -113,15 +114,15 @@ pub(crate) fn remove_network(northbound: &Database, network: Network) -> Result<
     northbound.transact(operations).map(drop)
 }
 
-/// Adds a secondary localnet network, consisting of a switch with `ports` pod ports and a localnet
-/// port on the lab's physical network.
+/// Adds a secondary localnet network, consisting of a switch with `port_count` pod ports and a
+/// localnet port on the lab's physical network.
 ///
 /// The additional pod ports are children of `pod_port`. Flooding to a child port takes just as many
 /// resubmits, but the port does not need an interface.
 pub(crate) fn add_secondary_localnet(
     northbound: &Database,
     names: &SecondaryLocalnet,
-    ports: u16,
+    port_count: u16,
     vlan: Option<u16>,
 ) -> Result<()> {
     let localnet = json!({
@@ -137,7 +138,7 @@ pub(crate) fn add_secondary_localnet(
         insert("Logical_Switch_Port", "localnet", localnet),
         insert("Logical_Switch_Port", "pod", pod),
     ];
-    for number in 1..ports {
+    for number in 1..port_count {
         let name = format!("pod{number}");
         let [high, low] = number.to_be_bytes();
         let row = json!({"name": format!("{}{number}", names.pod_port()),
@@ -200,7 +201,7 @@ struct FamilyAddresses {
 fn network_inserts(network: Network, options: &RouterOptions, policy: &Value) -> Vec<Value> {
     let id = network.0;
     let mut operations = Vec::new();
-    let mut nat = Vec::new();
+    let mut nat_rules = Vec::new();
     let mut routes = Vec::new();
 
     // An SNAT rule and a default route for each IP family.
@@ -226,7 +227,7 @@ fn network_inserts(network: Network, options: &RouterOptions, policy: &Value) ->
             gateway,
         } = addresses;
         let name = format!("nat{id}_{family_index}");
-        nat.push(named(&name));
+        nat_rules.push(named(&name));
         let row = json!({"type": "snat", "logical_ip": pod_subnet, "external_ip": snat});
         operations.push(insert("NAT", &name, row));
         let name = format!("route{id}_{family_index}");
@@ -272,7 +273,7 @@ fn network_inserts(network: Network, options: &RouterOptions, policy: &Value) ->
     let router = json!({
         "name": network.gateway_router(),
         "ports": set(&[named(&external), named(&join)]),
-        "nat": set(&nat),
+        "nat": set(&nat_rules),
         "copp": policy,
         "static_routes": set(&routes),
         "options": router_options(network, options),

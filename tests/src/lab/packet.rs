@@ -22,7 +22,7 @@ use super::namespace::Namespace;
 use super::network::Network;
 
 /// The receive buffer size, which is larger than any frame in the lab.
-const FRAME_BUFFER: usize = 65_536;
+const RECEIVE_BUFFER_BYTES: usize = 65_536;
 /// The interval at which a capture thread checks its stop flag.
 const POLL_INTERVAL: TimeVal = TimeVal::new(0, 20_000);
 
@@ -42,10 +42,11 @@ impl Lab {
         namespace.enter(|| {
             let (socket, address) = packet_socket(interface)?;
             let start = Instant::now();
-            for (due, frame) in (0_u32..).map(|nth| interval * nth).zip(frames) {
+            for (index, frame) in (0_u32..).zip(frames) {
+                let send_after = interval * index;
                 check_interrupted()?;
                 // This sleep sets the send rate. It does not wait for a condition.
-                thread::sleep(due.saturating_sub(start.elapsed()));
+                thread::sleep(send_after.saturating_sub(start.elapsed()));
                 sendto(socket.as_raw_fd(), frame, &address, MsgFlags::empty())
                     .map_err(LabError::errno("send on", interface))?;
             }
@@ -199,13 +200,13 @@ impl Capture {
         self.lock().iter().filter(|frame| predicate(frame)).count()
     }
 
-    /// Waits until no matching frame has arrived for `quiet`, then returns the number of matches.
+    /// Waits until no matching frame has arrived for `quiet_period`, then returns the match count.
     ///
     /// # Errors
     /// If the wait is interrupted.
     pub fn count_when_quiet(
         &self,
-        quiet: Duration,
+        quiet_period: Duration,
         predicate: impl Fn(&[u8]) -> bool,
     ) -> Result<usize> {
         let count = |frames: &[Vec<u8>]| frames.iter().filter(|frame| predicate(frame)).count();
@@ -216,7 +217,7 @@ impl Capture {
             let (guard, result) = self
                 .frames
                 .arrived
-                .wait_timeout_while(frames, quiet, |frames| count(frames) == seen)
+                .wait_timeout_while(frames, quiet_period, |frames| count(frames) == seen)
                 .unwrap_or_else(PoisonError::into_inner);
             if result.timed_out() {
                 return Ok(seen);
@@ -236,7 +237,7 @@ impl Drop for Capture {
 }
 
 fn receive_until_stopped(socket: &OwnedFd, frames: &Frames, stop: &AtomicBool) {
-    let mut buffer = vec![0; FRAME_BUFFER];
+    let mut buffer = vec![0; RECEIVE_BUFFER_BYTES];
     while !stop.load(Ordering::Relaxed) {
         match recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
             Ok(length) => {

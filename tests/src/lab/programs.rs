@@ -67,15 +67,17 @@ impl OvnVersion {
             Self::V25_03 => return Programs::for_suite("trixie"),
             _ => {}
         }
+        // Collect the releases that do not match, to list them in the error.
         let mut rolling_releases = String::new();
         for suite in ROLLING_SUITES {
             let Ok(programs) = Programs::for_suite(suite) else {
                 continue;
             };
-            match programs.release()? {
-                release if release == self => return Ok(programs),
-                release => rolling_releases += &format!(", {release} (Debian's {suite})"),
+            let release = programs.release()?;
+            if release == self {
+                return Ok(programs);
             }
+            rolling_releases += &format!(", {release} (Debian's {suite})");
         }
         Err(LabError::Other(format!(
             "no OVN {self} for labs; there are 23.03, 25.03{rolling_releases}. `cargo xtask lab` and `demo` fetch \

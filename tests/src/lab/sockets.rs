@@ -12,8 +12,10 @@ struct Socket<'a> {
     /// The bound path. Only the server's end has one.
     path: Option<&'a str>,
     inode: &'a str,
-    peer: &'a str,
-    users: &'a str,
+    /// The inode of the connection's other end.
+    peer_inode: &'a str,
+    /// The processes that have the socket open, as `users:(("name",pid=1,fd=3))`.
+    processes: &'a str,
 }
 
 impl Lab {
@@ -23,27 +25,28 @@ impl Lab {
     /// # Errors
     /// If ss(8) fails.
     pub fn connections(&self, pid: u32) -> Result<BTreeSet<String>> {
+        // List Unix sockets with their processes, without a header or name resolution.
         let arguments = ["-x", "-p", "-H", "-n"];
         // ss only lists one namespace at a time. The agent's end of a connection is in the node's
         // namespace, but the server's end may be outside it.
         let inside = run(self.node_netns().command("ss").args(arguments))?;
         let outside = run(Command::new("ss").args(arguments))?;
         let sockets = || inside.lines().chain(outside.lines()).filter_map(parse);
-        let servers: BTreeMap<&str, &str> = sockets()
+        let path_by_inode: BTreeMap<&str, &str> = sockets()
             .filter_map(|socket| Some((socket.inode, socket.path?)))
             .collect();
-        let user = format!("pid={pid},");
-        let peers = sockets()
-            .filter(|socket| socket.path.is_none() && socket.users.contains(&user))
-            .filter_map(|socket| servers.get(socket.peer).copied());
-        Ok(peers.map(ToOwned::to_owned).collect())
+        let pid_field = format!("pid={pid},");
+        let server_paths = sockets()
+            .filter(|socket| socket.path.is_none() && socket.processes.contains(&pid_field))
+            .filter_map(|socket| path_by_inode.get(socket.peer_inode).copied());
+        Ok(server_paths.map(ToOwned::to_owned).collect())
     }
 }
 
 /// Parses a line such as `u_str ESTAB 0 0 /run/db.sock 123 * 124 users:((…))`.
 fn parse(line: &str) -> Option<Socket<'_>> {
     let fields: Vec<&str> = line.split_whitespace().collect();
-    let [kind, _, _, _, path, inode, _, peer, users @ ..] = fields.as_slice() else {
+    let [kind, _, _, _, path, inode, _, peer_inode, processes @ ..] = fields.as_slice() else {
         return None;
     };
     if *kind != "u_str" {
@@ -52,7 +55,7 @@ fn parse(line: &str) -> Option<Socket<'_>> {
     Some(Socket {
         path: Some(*path).filter(|path| *path != "*"),
         inode,
-        peer,
-        users: users.first().copied().unwrap_or_default(),
+        peer_inode,
+        processes: processes.first().copied().unwrap_or_default(),
     })
 }

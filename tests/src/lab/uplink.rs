@@ -77,13 +77,14 @@ impl Lab {
         networks: &[u16],
         physical_network_name: impl Fn(Network) -> String,
     ) -> Result<()> {
-        for network in networks {
-            let name = Network(*network).localnet_port();
+        for id in networks {
+            let network = Network(*id);
+            let port_name = network.localnet_port();
             self.with_database(Daemon::Northbound, |northbound| {
-                let options = map([("network_name", physical_network_name(Network(*network)))]);
+                let options = map([("network_name", physical_network_name(network))]);
                 northbound.transact(vec![json!({
                     "op": "update", "table": "Logical_Switch_Port",
-                    "where": [["name", "==", name]], "row": {"options": options},
+                    "where": [["name", "==", port_name]], "row": {"options": options},
                 })])
             })?;
         }
@@ -107,8 +108,8 @@ impl Lab {
             let new_ports = self
                 .vsctl(["list-ports", UPLINK_BRIDGE])
                 .map_err(|error| error.to_string())?;
-            let is_missing = |port: &&String| !new_ports.lines().any(|line| line == **port);
-            match patch_ports.iter().find(is_missing) {
+            let has_moved = |port: &str| new_ports.lines().any(|line| line == port);
+            match patch_ports.iter().find(|port| !has_moved(port)) {
                 None => Ok(()),
                 Some(missing) => Err(format!("{missing} is not there")),
             }

@@ -24,12 +24,13 @@ impl Lab {
         format!("{trunk}link set {TRUNK} up\n{access}")
     }
 
-    /// Configures the switch and the host's port for the lab's release, if the lab has a VLAN.
+    /// Configures the switch and the host's port to suit the lab's OVN-Kubernetes release. Does
+    /// nothing if the lab has no VLAN.
     pub(super) fn configure_vlan(&self) -> Result<()> {
         let Some(vlan) = self.state.vlan else {
             return Ok(());
         };
-        let ports = match self.state.release {
+        let port_settings = match self.state.release {
             // In v1.1 the host sends ARP untagged, so it only has connectivity if the gateway VLAN
             // is the native VLAN.
             Release::V1_1 => format!("{TRUNK} tag={vlan} vlan_mode=native-tagged"),
@@ -40,14 +41,14 @@ impl Lab {
         let vsctl_args = format!(
             "-- --may-exist add-br {SWITCH} -- set bridge {SWITCH} datapath_type={} \
              -- --may-exist add-port {SWITCH} {ACCESS} tag={vlan} \
-             -- --may-exist add-port {SWITCH} {TRUNK} -- set port {ports}",
+             -- --may-exist add-port {SWITCH} {TRUNK} -- set port {port_settings}",
             self.state.datapath.kind()
         );
         self.vsctl(vsctl_args.split_whitespace()).map(drop)
     }
 
-    /// Returns the VLAN for the static FDB entry. Releases before master use 0 even with a gateway
-    /// VLAN.
+    /// Returns the VLAN for the static FDB entry. Only OVN-Kubernetes' master branch uses the
+    /// gateway VLAN. Its releases always use 0.
     pub(super) fn fdb_vlan(&self) -> String {
         match self.state.vlan {
             Some(vlan) if self.state.release == Release::Master => vlan.to_string(),

@@ -185,6 +185,7 @@ impl Mirroring {
                 LoopEvent::Disconnected(error)
             }
             Wakeup::Write(WriteEvent::Batch(finished)) => {
+                // Copy the outcome for the test, then pass the event on unchanged.
                 let (bridge, batch, result) = *finished;
                 let loop_event = LoopEvent::Written(batch.operations.clone(), result.clone());
                 let finished = Box::new((bridge, batch, result));
@@ -248,12 +249,12 @@ fn members_by_bridge(group: &BridgeGroup) -> BTreeMap<Arc<str>, GroupMembers> {
 }
 
 /// Builds a group with the source on the first datapath, and a follower on each of the others.
-/// `age` is the age threshold in seconds.
+/// `age_threshold` is the lifetime of each router's MAC bindings, in seconds.
 ///
 /// # Errors
 /// If `datapaths` is empty.
-pub fn group(datapaths: &[Uuid], age: &str) -> anyhow::Result<BridgeGroup> {
-    let ofport = OfPort::from_column(Some(1)).context("1 is a port number")?;
+pub fn group(datapaths: &[Uuid], age_threshold: &str) -> anyhow::Result<BridgeGroup> {
+    let ofport = OfPort::from_column(Some(1)).context("invalid OpenFlow port number")?;
     let router = |number: usize, datapath: &Uuid| GatewayRouter {
         name: format!("GR_net{number}_node").into(),
         network: Some(format!("net{number}").into()),
@@ -265,7 +266,7 @@ pub fn group(datapaths: &[Uuid], age: &str) -> anyhow::Result<BridgeGroup> {
         datapath: Some(*datapath),
         patch_port: format!("patch-net{number}").into(),
         ofport,
-        mac_binding_age_threshold: AgeThreshold::from_option(Some(&Arc::from(age))),
+        mac_binding_age_threshold: AgeThreshold::from_option(Some(&Arc::from(age_threshold))),
     };
     let mut routers = datapaths
         .iter()

@@ -26,6 +26,10 @@ const ETHERNET_HEADER_LEN: usize = 14;
 const VLAN_TAG_LEN: usize = 4;
 const VLAN_ID_MASK: u16 = 0x0fff;
 const MIN_ETHERTYPE: u16 = 0x0600;
+/// Stands in for the EtherType of a frame that has none.
+const NO_ETHERTYPE: u16 = 0;
+/// The LLC control byte that SNAP requires.
+const UNNUMBERED_INFORMATION: u8 = 3;
 
 /// Returns whether a MAC has the group bit set.
 pub(super) fn is_multicast(mac: &[u8]) -> bool {
@@ -59,16 +63,16 @@ pub(super) fn parse(
     if ethertype < MIN_ETHERTYPE {
         ethertype = match payload.split_first_chunk::<8>() {
             Some(([0xaa, 0xaa, control, 0, 0, 0, high, low], rest))
-                if *control == 3 || datapath == Datapath::Kernel =>
+                if *control == UNNUMBERED_INFORMATION || datapath == Datapath::Kernel =>
             {
                 payload = rest;
                 u16::from_be_bytes([*high, *low])
             }
-            _ => 0,
+            _ => NO_ETHERTYPE,
         };
         // A value below 0x0600 is a length, not an EtherType.
         if ethertype < MIN_ETHERTYPE {
-            ethertype = 0;
+            ethertype = NO_ETHERTYPE;
         }
     }
 

@@ -119,7 +119,7 @@ pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
 /// Draws the title with a two-column legend below it.
 fn draw_header(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     area.draw_text(&table.title(), &font(17), (12, 10))?;
-    let left = text_anchor::Pos::new(text_anchor::HPos::Left, text_anchor::VPos::Center);
+    let left_aligned = text_anchor::Pos::new(text_anchor::HPos::Left, text_anchor::VPos::Center);
     for (index, name) in (0..).zip(&table.variants) {
         let (colour, marker) = style(name);
         let column = index % 2;
@@ -127,13 +127,13 @@ fn draw_header(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         let position_px = (62 + column * 170, 39 + row * 17);
         let entry = EmptyElement::at(position_px)
             + Polygon::new(marker, colour)
-            + Text::new((*name).to_owned(), (12, 0), font(15).pos(left));
+            + Text::new((*name).to_owned(), (12, 0), font(15).pos(left_aligned));
         area.draw(&entry)?;
     }
     Ok(())
 }
 
-fn builder<'a, 'b>(area: &'a Area<'b>) -> ChartBuilder<'a, 'a, SVGBackend<'b>> {
+fn chart_builder<'a, 'b>(area: &'a Area<'b>) -> ChartBuilder<'a, 'a, SVGBackend<'b>> {
     let mut builder = ChartBuilder::on(area);
     builder.margin(8).margin_right(20);
     builder.x_label_area_size(38).y_label_area_size(54);
@@ -176,19 +176,15 @@ fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
 fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let x_position = |x: &super::X| f64::from(x.size().unwrap_or(1).max(1));
     let sizes: Vec<_> = table.columns.iter().map(|x| x_position(x)).collect();
-    let ticks = log_ticks(
-        table
-            .figures
-            .iter()
-            .filter_map(|figure| figure.spread)
-            .flatten(),
-    );
+    let ranges = table.figures.iter().filter_map(|figure| figure.spread);
+    let ticks = log_ticks(ranges.flatten());
     let bottom = ticks[0];
     let top = ticks[ticks.len() - 1];
     // Pad the x axis by 20 % on each side.
     let x_axis = (sizes[0] / 1.2..sizes[sizes.len() - 1] * 1.2).log_scale();
     let y_axis = (bottom..top).log_scale().with_key_points(ticks);
-    let mut chart = builder(area).build_cartesian_2d(x_axis.with_key_points(sizes), y_axis)?;
+    let mut chart =
+        chart_builder(area).build_cartesian_2d(x_axis.with_key_points(sizes), y_axis)?;
     chart
         .configure_mesh()
         .bold_line_style(GRID.light)
@@ -209,10 +205,11 @@ fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
             .clone()
             .filter_map(|figure| Some(point(figure, figure.median?)));
         chart.draw_series(LineSeries::new(medians.clone(), colour.stroke_width(2)))?;
-        chart.draw_series(figures.clone().filter_map(|figure| {
+        let error_bars = figures.clone().filter_map(|figure| {
             let range = figure.spread.filter(|[min, max]| min < max)?;
             Some(PathElement::new(range.map(|y| point(figure, y)), colour))
-        }))?;
+        });
+        chart.draw_series(error_bars)?;
         let marker_at = |at| EmptyElement::at(at) + Polygon::new(marker.clone(), colour);
         chart.draw_series(medians.map(marker_at))?;
         chart.draw_series(
@@ -239,7 +236,7 @@ fn draw_bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let x_axis = (0..groups * GROUP_WIDTH).with_key_points(centres);
     let top = if max > 0.0 { max * 1.05 } else { 1.0 };
     let y_axis = 0.0..top;
-    let mut chart = builder(area).build_cartesian_2d(x_axis, y_axis)?;
+    let mut chart = chart_builder(area).build_cartesian_2d(x_axis, y_axis)?;
     let label = |x: &i32| {
         usize::try_from(x / GROUP_WIDTH)
             .ok()
@@ -261,14 +258,14 @@ fn draw_bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         .draw()?;
 
     // The bars fill four fifths of a group, leaving a tenth free on each side.
-    let width = GROUP_WIDTH * 4 / 5 / i32::try_from(table.variants.len())?;
+    let bar_width = GROUP_WIDTH * 4 / 5 / i32::try_from(table.variants.len())?;
     for (index, name) in (0..).zip(&table.variants) {
         let (colour, _marker) = style(name);
         chart.draw_series((0..).zip(&table.columns).filter_map(|(group, x)| {
-            let left = group * GROUP_WIDTH + GROUP_WIDTH / 10 + index * width;
+            let left = group * GROUP_WIDTH + GROUP_WIDTH / 10 + index * bar_width;
             let corners = [
                 (left + 1, 0.0),
-                (left + width - 1, table.get(name, x)?.median?),
+                (left + bar_width - 1, table.get(name, x)?.median?),
             ];
             Some(Rectangle::new(corners, colour.filled()))
         }))?;

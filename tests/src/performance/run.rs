@@ -56,7 +56,7 @@ pub struct Machine {
     /// The OVN version.
     pub ovn: String,
     /// The OVN-Kubernetes release that the labs' bridges were modelled on.
-    #[serde(default = "master")]
+    #[serde(default = "default_ovnkube_release")]
     pub ovnkube: String,
     /// CPU usage before the run started, in percent.
     pub busy: f64,
@@ -73,7 +73,7 @@ impl Machine {
 }
 
 /// The default for [`Machine::ovnkube`] when the field is missing.
-fn master() -> String {
+fn default_ovnkube_release() -> String {
     "master".to_owned()
 }
 

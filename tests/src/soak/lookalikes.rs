@@ -35,6 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The external hosts that simulate these setups.
 pub(super) struct Lookalikes {
+    /// These two hosts act as both the load-balancing routers and the switch pair.
     routers: [PeerNode; 2],
     drained_node: PeerNode,
     socket: OwnedFd,
@@ -98,11 +99,12 @@ impl Lookalikes {
             let Some((destination, sender, target)) = parse_request(&buffer[..length]) else {
                 continue;
             };
+            if target != SWITCH_PAIR_IP && target != LOAD_BALANCED_IP {
+                continue;
+            }
             // Pairs of (Ethernet source, advertised MAC).
             let replies = if target == SWITCH_PAIR_IP {
                 macs.map(|source| (source, virtual_mac)).to_vec()
-            } else if target != LOAD_BALANCED_IP {
-                continue;
             } else if destination.is_multicast() {
                 // The routers take turns to answer broadcast requests.
                 macs.reverse();
@@ -135,13 +137,13 @@ impl Lookalikes {
         };
 
         // Index 0 is IPv4, and index 1 is IPv6.
-        let family = (round % 2) as usize;
+        let family_index = (round % 2) as usize;
         // Any external host acts as a firewall, because `new` blocks their resets.
-        let firewall = addresses(1)[family];
+        let firewall = addresses(1)[family_index];
         for address in [LOAD_BALANCED_IP.into(), SWITCH_PAIR_IP.into(), firewall] {
             ping_until_reply(address)?;
         }
-        // Keep the node down long enough for its rows to expire.
+        // The drained node is up for one round in five, so that its MAC bindings expire in between.
         match round % 5 {
             0 => {
                 self.drained_node.namespace().ip("link set eth0 up\n")?;
@@ -154,7 +156,7 @@ impl Lookalikes {
         }
         // Neither the firewall nor the unannounced service may answer a connection.
         let connections_per_pod = 1;
-        for address in [firewall, SERVICE[family]] {
+        for address in [firewall, SERVICE[family_index]] {
             let answers =
                 lab.connect_together(&[network], connections_per_pod, address, CONNECT_TIMEOUT)?;
             ensure!(answers == [None], "unexpected response from {address}");
@@ -173,8 +175,9 @@ fn parse_request(frame: &[u8]) -> Option<(Mac, Ipv4Addr, Ipv4Addr)> {
     let ip = |bytes| <[u8; 4]>::try_from(bytes).ok().map(Ipv4Addr::from);
     let sender = ip(body.sender_protocol_addr())?;
     let target = ip(body.target_protocol_addr())?;
-    let is_request = body.operation().0 == arp::REQUEST && Mac(link.source()) == BRIDGE_MAC;
-    if !is_request {
+    let is_request_from_node =
+        body.operation().0 == arp::REQUEST && Mac(link.source()) == BRIDGE_MAC;
+    if !is_request_from_node {
         return None;
     }
     Some((Mac(link.destination()), sender, target))

@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use fastrand::Rng;
 
-use self::lookalikes::{Lookalikes, SERVICE};
+use self::lookalikes::{Lookalikes, SERVICE, addresses as host_addresses};
 use crate::{
     frames::{Mac, arp_announcement, who_has},
     lab::{
@@ -22,7 +22,6 @@ use crate::{
     },
     monitoring::Prometheus,
 };
-use lookalikes::addresses;
 
 const STEERING_FLAGS: [&str; 2] = [
     "--enable-network-segmentation",
@@ -36,7 +35,8 @@ const UDNS_WHEN_OBSERVING: u16 = 5;
 const UDNS_WHEN_STEERING: u16 = 20;
 /// Number of external hosts per address family.
 const HOSTS: u8 = 40;
-/// One fifth of ovnkube's threshold, so that rows are probed and expire many times per run.
+/// The MAC binding lifetime in seconds. It is one fifth of ovnkube's, so that bindings
+/// are probed and expire many times per run.
 const AGE_THRESHOLD: u32 = 60;
 /// Interval between network events.
 const EVENT_INTERVAL: Duration = Duration::from_millis(500);
@@ -92,7 +92,7 @@ pub fn run(
         .start()?;
     lab.set_flows_with_service(&SERVICE)?;
     let lookalikes = Lookalikes::new(&lab)?;
-    for host in (1..=HOSTS).flat_map(addresses) {
+    for host in (1..=HOSTS).flat_map(host_addresses) {
         lab.add_external_host(host)?;
     }
 
@@ -189,7 +189,7 @@ fn keep_busy(
         let host = rng.u8(1..=HOSTS);
         let [ipv4, ipv6] = match rng.u8(..4) {
             0 => [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()],
-            _ => addresses(host),
+            _ => host_addresses(host),
         };
         let network = Network(rng.u16(..=udns));
         let target = if rng.bool() { ipv6 } else { ipv4 };

@@ -46,8 +46,7 @@ impl Node {
                 self.has_observed = true;
                 self.run("pause")?;
             }
-            // Waiting for the agent also resumes it.
-            (Agent::Paused, AgentStep::Resume) => self.wait_until_agent_ready(steers)?,
+            (Agent::Paused, AgentStep::Resume) => self.resume_and_wait(steers)?,
             (Agent::Running, AgentStep::Freeze) => self.signal(Signal::SIGSTOP)?,
             (Agent::Running, AgentStep::LoseDatabase) => {
                 // Only the agent uses the second socket, so OVN stays connected.
@@ -62,7 +61,7 @@ impl Node {
                 self.signal(Signal::SIGCONT)?;
                 // The status may still date from before the SIGSTOP.
                 thread::sleep(STATUS_REFRESH_TIME);
-                self.wait_until_agent_ready(steers)?;
+                self.resume_and_wait(steers)?;
             }
             // The step has no effect in this state.
             (Agent::Running, AgentStep::Start)
@@ -176,7 +175,7 @@ impl Node {
         }
 
         self.agent = Some(self.lab.start_agent(command)?);
-        self.wait_for_agent(steers, |lab, status| {
+        self.resume_and_wait_for(steers, |lab, status| {
             if steers && has_peer && has_fabric {
                 // The MAC in the Node object is unreachable behind a fabric, so don't require a
                 // row.
@@ -204,20 +203,20 @@ impl Node {
         Ok(())
     }
 
-    fn wait_until_agent_ready(&mut self, steers: bool) -> Result<()> {
-        self.wait_for_agent(steers, |_lab, _status| Ok(()))
+    fn resume_and_wait(&mut self, steers: bool) -> Result<()> {
+        self.resume_and_wait_for(steers, |_lab, _status| Ok(()))
     }
 
     /// Resumes the agent if it is paused, then waits until it is ready and `check` passes.
-    fn wait_for_agent(
+    fn resume_and_wait_for(
         &mut self,
         steers: bool,
         check: impl Fn(&lab::Lab, &Value) -> Result<()>,
     ) -> Result<()> {
-        wait_until(TIMEOUT, "the agent to be ready", || {
+        // An `Err` makes `wait_until` poll again, so a fatal error is returned as a value.
+        let fatal_error = wait_until(TIMEOUT, "the agent to be ready", || {
             if let Err(error) = self.check_agent() {
-                // An outer `Ok` ends the wait, whereas an outer `Err` polls again.
-                return Ok(Err(error));
+                return Ok(Some(error));
             }
             let status = self.lab.status()?;
             if status["paused"] == true {
@@ -230,8 +229,11 @@ impl Node {
             };
             ensure!(is_ready, "{status}");
             check(&self.lab, &status)?;
-            Ok(Ok(()))
-        })??;
+            Ok(None)
+        })?;
+        if let Some(error) = fatal_error {
+            return Err(error);
+        }
         if steers {
             self.has_steered = true;
         }
@@ -252,11 +254,11 @@ fn is_fully_steering(status: &Value, udns: u8) -> bool {
     let mut bridges = status["steering"].as_array().into_iter().flatten();
     let mirror = &status["mirror"][BRIDGE];
     // `NEIGHSTEER_BIN` may point to a release that predates the shared lookup.
-    let lookup = status["shared_lookup"][BRIDGE]["state"].as_str();
+    let lookup_state = status["shared_lookup"][BRIDGE]["state"].as_str();
     let is_steering =
         bridges.any(|bridge| bridge["bridge"] == BRIDGE && bridge["converged"] == true);
     let is_mirroring = mirror["synced"] == true && mirror["followers"] == udns;
-    let is_lookup_ready = matches!(lookup, None | Some("active" | "off"));
+    let is_lookup_ready = matches!(lookup_state, None | Some("active" | "off"));
     let has_lease = status["resolver"][BRIDGE]["lease"] == true;
     is_steering && is_mirroring && is_lookup_ready && has_lease && status["settled"] == true
 }

@@ -88,7 +88,7 @@ impl Campaign {
             .chain(self.modes.iter().copied())
             .collect();
 
-        let work = || {
+        let run_remaining_cases = || {
             let mut nodes = Vec::new();
             while !failed.load(Ordering::Relaxed)
                 && let Some(case) = cases.get(next_case.fetch_add(1, Ordering::Relaxed))
@@ -106,7 +106,7 @@ impl Campaign {
             Ok(())
         };
         in_parallel(0..self.jobs.min(cases.len()), |_| {
-            work().inspect_err(|_| failed.store(true, Ordering::Relaxed))
+            run_remaining_cases().inspect_err(|_| failed.store(true, Ordering::Relaxed))
         })?;
         let outcomes = outcomes.into_inner();
         Ok(Summary {
@@ -127,9 +127,9 @@ impl Campaign {
     ) -> Result<Diagnoses> {
         let next_case = AtomicUsize::new(0);
         let cases = sorted_by_size(cases);
-        let sums = in_parallel(0..self.jobs.min(cases.len()), |_| {
+        let worker_totals = in_parallel(0..self.jobs.min(cases.len()), |_| {
             let mut nodes = Vec::new();
-            let mut sum = Diagnoses::default();
+            let mut worker_total = Diagnoses::default();
             while let Some(case) = cases.get(next_case.fetch_add(1, Ordering::Relaxed)) {
                 self.ensure_labs(&mut nodes, &[mode], case)?;
                 let node = nodes.first_mut().context("no lab")?;
@@ -146,15 +146,15 @@ impl Campaign {
                     diagnoses.unconfirmed = unconfirmed.collect();
                 }
                 report(case, &diagnoses);
-                sum += diagnoses;
+                worker_total += diagnoses;
             }
-            Ok(sum)
+            Ok(worker_total)
         })?;
-        let mut all = Diagnoses::default();
-        for sum in sums {
-            all += sum;
+        let mut total = Diagnoses::default();
+        for worker_total in worker_totals {
+            total += worker_total;
         }
-        Ok(all)
+        Ok(total)
     }
 
     /// Starts one lab per mode, reusing the running labs if they are the right size for `case`.
@@ -173,16 +173,17 @@ impl Campaign {
     fn run_case(&self, nodes: &mut [Node], case: &Case) -> Result<Vec<Outcome>> {
         let history = &case.history;
         let records = in_parallel(nodes.iter_mut(), |node| node.play(history))?;
-        let (baseline, nodes) = nodes.split_first_mut().context("no lab")?;
-        let (without_agent, records) = records.split_first().context("no record")?;
+        let (baseline, agent_nodes) = nodes.split_first_mut().context("no lab")?;
+        let (without_agent, agent_records) = records.split_first().context("no record")?;
         let mut outcomes = Vec::new();
-        for ((node, with_agent), mode) in nodes.iter_mut().zip(records).zip(&self.modes) {
+        for ((node, with_agent), mode) in agent_nodes.iter_mut().zip(agent_records).zip(&self.modes)
+        {
             let mut twins = Twins {
                 baseline: &mut *baseline,
                 under_test: node,
             };
-            let first = twins.compare(history, without_agent, with_agent)?;
-            let (finding, unconfirmed_plays) = match twins.confirm(&first)? {
+            let first_run = twins.compare(history, without_agent, with_agent)?;
+            let (finding, unconfirmed_plays) = match twins.confirm(&first_run)? {
                 RerunResult::Confirmed(difference, run) => (
                     Some(twins.shrink_to_finding(difference, *run, self.shrink)?),
                     0,
@@ -194,17 +195,17 @@ impl Campaign {
                 version: self.version,
                 ovnkube: self.ovnkube,
                 mode: *mode,
-                limits: first.verdict.limits,
+                limits: first_run.verdict.limits,
                 redirected_steps: with_agent
                     .steps
                     .iter()
                     .filter(|step| step.redirected)
                     .count(),
-                first: first.verdict.differences.into_iter().next(),
-                table: first.table,
+                first_difference: first_run.verdict.differences.into_iter().next(),
+                table: first_run.table,
                 finding,
                 unconfirmed_plays,
-                has_control: first
+                has_control: first_run
                     .without_agent
                     .steps
                     .iter()
@@ -316,15 +317,19 @@ impl Twins<'_> {
     ///
     /// OVN's meters drop packets unpredictably even without the agent, so a rerun only confirms a
     /// difference if it does worse than every baseline run.
-    fn confirm(&mut self, first: &TwinRun) -> Result<RerunResult> {
-        let mut suspects: Vec<_> = first.verdict.differences.iter().collect();
-        let mut baselines = vec![first.without_agent.clone()];
+    fn confirm(&mut self, first_run: &TwinRun) -> Result<RerunResult> {
+        let mut suspects: Vec<_> = first_run.verdict.differences.iter().collect();
+        let mut baselines = vec![first_run.without_agent.clone()];
         let mut reruns = Vec::<TwinRun>::new();
         for reruns_left in (0..RERUNS).rev() {
             let Some(last_step) = suspects.iter().map(|suspect| suspect.step).max() else {
                 break;
             };
-            let run = self.play(&first.history.filter_steps(|index, _| index <= last_step))?;
+            let run = self.play(
+                &first_run
+                    .history
+                    .filter_steps(|index, _| index <= last_step),
+            )?;
             baselines.push(run.without_agent.clone());
             reruns.push(run);
 
@@ -346,8 +351,8 @@ impl Twins<'_> {
             suspects.retain(|suspect| reproductions(suspect) + reruns_left >= CONFIRMATIONS);
         }
 
-        let worse_runs = iter::once(first).chain(&reruns).filter(|run| {
-            first
+        let worse_runs = iter::once(first_run).chain(&reruns).filter(|run| {
+            first_run
                 .verdict
                 .differences
                 .iter()
@@ -356,12 +361,12 @@ impl Twins<'_> {
         Ok(RerunResult::Unconfirmed(worse_runs.count()))
     }
 
-    /// Spends up to `time` looking for a shorter history that shows the same difference.
+    /// Spends up to `time_limit` looking for a shorter history that shows the same difference.
     fn shrink_to_finding(
         &mut self,
         difference: Difference,
         run: TwinRun,
-        time: Duration,
+        time_limit: Duration,
     ) -> Result<Finding> {
         let start = Instant::now();
         let history = run
@@ -369,10 +374,11 @@ impl Twins<'_> {
             .filter_steps(|index, _| index <= difference.step);
         let kind = difference.kind;
         let address = difference.address;
+        // The shortest reproduction so far, or the lab error that ended the search.
         let mut shortest = Ok((difference, run));
         // Report whether each shorter candidate still shows the difference, or `None` to stop.
         shrink(history, |candidate| {
-            if start.elapsed() >= time {
+            if start.elapsed() >= time_limit {
                 return None;
             }
             let run = match self.play(candidate) {

@@ -6,7 +6,8 @@
 //! history with the followers sending the same requests as they did with the agent.
 //!
 //! The *source* is the default network's gateway router, and the *followers* are the UDNs' routers.
-//! A *row* is a router's MAC binding. The known limits are listed in `excuse.rs`.
+//! A *row* is a router's MAC binding. The known limits are listed in `excuse.rs`. A *history* is a
+//! scripted sequence of network events, and the *baseline* lab plays it without the agent.
 
 use std::collections::BTreeMap;
 
@@ -26,10 +27,11 @@ pub(super) struct Control {
 
 impl Control {
     /// Whether the control run modifies this step, or an earlier step for the same address.
-    pub(super) fn affects(&self, history: &History, step: usize) -> bool {
+    pub(super) fn affects(&self, history: &History, step_index: usize) -> bool {
         let mut changed_steps = self.silent.keys().chain(self.resolving.keys());
-        let address = |index: usize| history.steps[index].address();
-        changed_steps.any(|&index| index <= step && address(index) == address(step))
+        let address_at = |index: usize| history.steps[index].address();
+        changed_steps
+            .any(|&index| index <= step_index && address_at(index) == address_at(step_index))
     }
 
     /// Returns the variant of `history` that the control run plays.
@@ -54,6 +56,7 @@ impl Control {
     pub(super) fn add_to(&self, baseline: &mut Record, history: &History, control_record: &Record) {
         for (index, observation) in baseline.steps.iter_mut().enumerate() {
             if self.affects(history, index) && observation.echoes.contains_key(&SOURCE) {
+                // Each entry in `resolving` added a `Step::Age`, which shifts the later steps.
                 let inserted_steps = self.resolving.range(..=index).count();
                 observation.control = control_record
                     .steps

@@ -87,8 +87,7 @@ impl fmt::Display for Diagnoses {
 /// A loss of connectivity that `why` may have caused: pings succeeded before it ran and failed
 /// afterwards.
 struct SuspectedLoss {
-    /// The step's index.
-    index: usize,
+    step_index: usize,
     address: Address,
     networks: Networks,
     /// How long `why` took.
@@ -108,7 +107,10 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
         // never runs.
         for _ in 0..MAX_CONTROL_RUNS {
             let (_, losses) = play(node, history, Some(&suspect))?;
-            for loss in losses.iter().filter(|loss| loss.index == suspect.index) {
+            for loss in losses
+                .iter()
+                .filter(|loss| loss.step_index == suspect.step_index)
+            {
                 suspect.networks = &suspect.networks - &loss.networks;
             }
             if suspect.networks.is_empty() {
@@ -121,7 +123,7 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
             let lost = suspect.networks;
             let address = suspect.address;
             let text = format!("networks {lost:?} lost connectivity to {address} after why ran");
-            result.false_diagnoses.push((suspect.index, text));
+            result.false_diagnoses.push((suspect.step_index, text));
         }
     }
     Ok(result)
@@ -144,16 +146,17 @@ fn play(
         addresses: history.addresses().into_iter().collect(),
         faults: Faults::default(),
         responsive_addresses: Vec::new(),
-        index: 0,
+        step_index: 0,
         result: Diagnoses::default(),
     };
     run.play_step(&Step::Churn(CHURN_RATE))?;
-    let end = [Step::Wait(FINAL_WAIT_SECONDS), Step::Agent(AgentStep::Stop)];
-    for (index, step) in history.steps.iter().chain(&end).enumerate() {
-        run.index = index;
+    let final_steps = [Step::Wait(FINAL_WAIT_SECONDS), Step::Agent(AgentStep::Stop)];
+    for (index, step) in history.steps.iter().chain(&final_steps).enumerate() {
+        run.step_index = index;
         run.faults.record(step);
         match step {
             Step::Ping(address, networks, _) => run.check_why_against_ping(*address, networks)?,
+            // Keep the flow replacements at `CHURN_RATE` throughout.
             Step::Churn(_) => {}
             // Kill the agent instead. A frozen agent cannot be queried, and being unable to mirror
             // is itself a fault.
@@ -189,7 +192,7 @@ struct DiagnosisRun<'a> {
     responsive_addresses: Vec<Address>,
     initial_meter_drops: u64,
     /// Index of the step being played.
-    index: usize,
+    step_index: usize,
     result: Diagnoses,
 }
 
@@ -228,7 +231,7 @@ impl DiagnosisRun<'_> {
     }
 
     fn report_false_diagnosis(&mut self, text: String) {
-        self.result.false_diagnoses.push((self.index, text));
+        self.result.false_diagnoses.push((self.step_index, text));
     }
 
     /// Runs `why` and checks its verdict against a ping.
@@ -237,7 +240,7 @@ impl DiagnosisRun<'_> {
     /// loss, and a ping creates the rows that `why` reads.
     fn check_why_against_ping(&mut self, address: Address, networks: &Networks) -> Result<()> {
         let mut lost_before = Networks::new();
-        let is_ping_before_why = self.index.is_multiple_of(2);
+        let is_ping_before_why = self.step_index.is_multiple_of(2);
         if is_ping_before_why {
             lost_before = self.ping_until_reported(address, networks)?;
         }
@@ -248,7 +251,10 @@ impl DiagnosisRun<'_> {
             .context("no network")?;
         let destination = self.node.numbering().destination(address).to_string();
         let start = Instant::now();
-        let (why_output, code) = match self.control.filter(|suspect| suspect.index == self.index) {
+        let (why_output, code) = match self
+            .control
+            .filter(|suspect| suspect.step_index == self.step_index)
+        {
             Some(suspect) => {
                 // Sleep for as long as `why` took, so that OVN's timers advance equally in the
                 // control run.
@@ -284,6 +290,7 @@ impl DiagnosisRun<'_> {
                     || reports_real_fault
                     || (reports_rate_limit(&why_output) && self.is_rate_limited()?)
             }
+            // An inconclusive verdict cannot contradict the ping.
             _ => true,
         };
         if !is_correct {
@@ -352,7 +359,7 @@ impl DiagnosisRun<'_> {
         let networks = self.play_step(&Step::Ping(address, networks, ONE_CONNECTION))?;
         if !networks.is_empty() {
             self.suspects.push(SuspectedLoss {
-                index: self.index,
+                step_index: self.step_index,
                 address,
                 networks,
                 why_duration,
@@ -400,11 +407,13 @@ impl DiagnosisRun<'_> {
                 continue;
             }
             let numbering = self.node.numbering();
-            let mut faulty = self
+            let mut faulty_addresses = self
                 .addresses
                 .iter()
                 .filter(|address| self.faults.has(**address, &ALL_FAULTS));
-            if !faulty.any(|address| incident["subject"] == numbering.ip(*address).to_string()) {
+            if !faulty_addresses
+                .any(|address| incident["subject"] == numbering.ip(*address).to_string())
+            {
                 self.report_false_diagnosis(format!("an incident without a fault: {incident}"));
             }
         }

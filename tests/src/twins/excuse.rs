@@ -1,7 +1,8 @@
 //! Lists the agent's known limitations, and the types that describe how much packet loss each one
 //! may account for in a step.
 //!
-//! The conditions under which each limit applies are in `limits.rs`.
+//! The twin tests run the same scripted steps on a lab with the agent and on one without it. Doing
+//! worse with the agent fails the test unless a [`Limit`] applies, which `limits.rs` decides.
 //!
 //! A *row* is a router's MAC binding. The agent mirrors rows from the default network's router (the
 //! *source*) to the UDNs' routers (the *followers*). The *shared lookup* lets a follower use the
@@ -15,24 +16,25 @@ use super::history::Address;
 use super::record::Observation;
 use crate::frames::Mac;
 
-/// A known reason for the node to behave differently with the agent.
+/// A known reason for the node to lose packets or send extra ARP/NDP requests with the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Limit {
     /// The agent is dead or cannot mirror, but its flows are still installed. Until they are
     /// removed, followers cannot resolve neighbours or receive announcements. A redirect keeps its
     /// MAC until it times out.
     AgentDead,
-    /// Like [`Self::OnDemand`], but caused by the shared lookup going away with the agent.
+    /// The shared lookup went away with the agent, so a follower has to resolve the neighbour
+    /// itself. This costs the same extra requests and retries as [`Self::OnDemand`].
     AgentLeft,
     /// An address moved without any frame that would update the rows. A follower that would
     /// otherwise have sent a request uses the source's stale MAC, through the shared lookup or a
-    /// mirrored row, until it is healed.
+    /// mirrored row. Its packets are lost until the row is healed.
     SilentMove,
     /// An address has silently returned to a MAC that healing had replaced. Without the agent, the
-    /// stale row works again.
+    /// stale row works again. With the agent, packets go to the replacement MAC and are lost.
     MovedBack,
     /// A node has moved, and no running agent has seen an announcement. Static bindings keep the
-    /// old MAC until a running agent heals it.
+    /// old MAC, so packets to that node are lost until a running agent heals them.
     StaticBinding,
     /// With `--mirror asked`, a follower has to resolve a neighbour that it would otherwise have
     /// learnt from the fan-out. A proxy may answer the extra request, and connections that overflow
@@ -49,7 +51,7 @@ pub enum Limit {
     HealingProbes,
     /// The agent left behind rows of different ages for a virtual MAC, whose replies don't refresh
     /// rows. One router's probe then recreates another router's expired row through the fan-out.
-    /// The same happens without the agent once the ages differ.
+    /// This costs extra requests, as it does without the agent once the ages differ.
     StaggeredRows,
 }
 
@@ -81,9 +83,11 @@ pub(super) struct PingComparison<'a> {
 }
 
 impl PingComparison<'_> {
-    /// The time from the step's start to `end`, on the lab with the agent.
+    /// The time from the step's start to `end`, which is measured from the startup of the lab
+    /// with the agent.
     pub(super) fn time_until(&self, end: Duration) -> Duration {
-        end.saturating_sub(self.with.at)
+        let step_start = self.with.at;
+        end.saturating_sub(step_start)
     }
 
     pub(super) fn bound_mac_with_agent(&self) -> Option<Mac> {

@@ -53,7 +53,7 @@ impl Faults {
             .extend(unannounced.map(|address| (address, Fault::OldMac)));
 
         match *step {
-            Step::Agent(step) => self.agent = self.agent.after(step),
+            Step::Agent(action) => self.agent = self.agent.after(action),
             Step::Move(address, owner) => {
                 // Gaining a first owner does not count as a move.
                 if self.moves.contains_key(&address) || address.initial_owner().is_some() {
@@ -126,12 +126,12 @@ impl Faults {
     }
 }
 
-/// Whether `new` shares a virtual MAC with all existing owners, like the second switch in a
+/// Whether `new_owner` shares a virtual MAC with all existing owners, like the second switch in a
 /// redundant pair.
-fn forms_switch_pair(hosts: &Hosts, address: Address, new: Owner) -> bool {
+fn forms_switch_pair(hosts: &Hosts, address: Address, new_owner: Owner) -> bool {
     let owners = hosts.owners(address);
     let is_switch = |owner: &Owner| *owner == Owner::switch(owner.host);
-    !owners.is_empty() && owners.iter().chain([&new]).all(is_switch)
+    !owners.is_empty() && owners.iter().chain([&new_owner]).all(is_switch)
 }
 
 impl History {
@@ -220,8 +220,13 @@ mod tests {
 
     #[test]
     fn only_unannounced_failover_is_a_fault() {
-        let faults_after_move =
-            |end: &str| injected_faults(&format!("move a4 h1; move a4 h2; {end}").parse().unwrap());
+        let faults_after_move = |later_steps: &str| {
+            injected_faults(
+                &format!("move a4 h1; move a4 h2; {later_steps}")
+                    .parse()
+                    .unwrap(),
+            )
+        };
         assert_eq!(
             faults_after_move("send a4 h2 announcement; ping a4 1"),
             [].into()

@@ -40,7 +40,7 @@ const REDIRECT_TIMEOUT: Duration = Duration::from_secs(6);
 /// The time until a dead agent's shared lookup expires.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(40);
 /// The time until an agent stops steering after it has lost its southbound connection or lock.
-const GRACE: Duration = Duration::from_secs(8);
+const MIRROR_GRACE: Duration = Duration::from_secs(8);
 /// Minimum interval between probes for a node's address.
 const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -66,26 +66,26 @@ pub(super) struct LimitTracker {
     /// When each address last lost an owner.
     moved_at: BTreeMap<Address, Duration>,
     /// When a host last sent a frame from each address.
-    last_claim: BTreeMap<Address, Duration>,
+    last_claim_at: BTreeMap<Address, Duration>,
     /// Addresses whose ARP or NDP frames the followers have missed since the agent last ran.
     missed_updates: BTreeSet<Address>,
     /// Addresses that followers used while the agent was dead and could not mirror rows.
-    unmirrored: BTreeSet<Address>,
+    unmirrored_addresses: BTreeSet<Address>,
     /// Addresses whose current owner has not announced itself while the agent was running.
     unannounced: BTreeSet<Address>,
     /// Stale MACs that a follower used instead of sending a request. The reply to that request
     /// would have corrected every router.
     stale_copies: BTreeMap<Address, Mac>,
     /// The dead MAC that pods last sent to while the agent ran, and the owners' MACs at that time.
-    healed: BTreeMap<Address, HealedMac>,
+    healed_macs: BTreeMap<Address, HealedMac>,
     /// The MAC most recently advertised by a stray frame or proxy. Cleared when the address moves.
     false_macs: BTreeMap<Address, Mac>,
     /// Followers that received a proxy's reply because a limit forced them to send a request.
-    proxied: BTreeMap<(Address, u8), Limit>,
+    proxied_followers: BTreeMap<(Address, u8), Limit>,
     /// Node addresses that another host has owned or claimed.
-    contested: BTreeSet<Address>,
+    contested_addresses: BTreeSet<Address>,
     /// Addresses used while steering was active.
-    steered: BTreeSet<Address>,
+    steered_addresses: BTreeSet<Address>,
     /// When pods last started sending to a MAC that is valid but returns no traffic, per address.
     probed_at: BTreeMap<Address, Duration>,
 }
@@ -103,10 +103,10 @@ impl LimitTracker {
     pub(super) fn record(&mut self, step: &Step, without: &Observation, with: &Observation) {
         self.hosts.apply(step);
         if matches!(self.agent, Agent::Running | Agent::Dead) {
-            self.steered.extend(step.address());
+            self.steered_addresses.extend(step.address());
         }
         if let (Agent::Dead | Agent::Expired, Step::Talk(address, ..)) = (self.agent, step) {
-            self.unmirrored.insert(*address);
+            self.unmirrored_addresses.insert(*address);
         }
         // Behind a fabric, a change of owner does not change the visible MAC.
         let changes_owner = matches!(
@@ -130,12 +130,12 @@ impl LimitTracker {
         | Step::Proxy(address, _) = *step
             && address.is_peer()
         {
-            self.contested.insert(address);
+            self.contested_addresses.insert(address);
         }
         if let Step::Send(address, ..) | Step::Stray(address, ..) | Step::Dispute(address, ..) =
             *step
         {
-            self.last_claim.insert(address, with.at);
+            self.last_claim_at.insert(address, with.at);
         }
 
         match *step {
@@ -196,7 +196,7 @@ impl LimitTracker {
             self.agent_changed_at = at;
             self.lease_end = match step {
                 AgentStep::Kill | AgentStep::Freeze => at + LEASE,
-                AgentStep::LoseDatabase | AgentStep::LoseLock => at + GRACE,
+                AgentStep::LoseDatabase | AgentStep::LoseLock => at + MIRROR_GRACE,
                 _ => at,
             };
         }
@@ -205,13 +205,14 @@ impl LimitTracker {
         }
     }
 
+    /// Notes that the agent may have healed `address` if the baseline's pods sent to a dead MAC.
     fn record_healing(&mut self, address: Address, without: &Observation) {
-        let mut used = without
+        let mut macs_in_use = without
             .echoes
             .keys()
             .filter_map(|network| without.rows.get(network));
         if self.agent == Agent::Running
-            && let Some(dead) = used.find(|mac| !self.hosts.accepts(address, **mac))
+            && let Some(dead_mac) = macs_in_use.find(|mac| !self.hosts.accepts(address, **mac))
         {
             let macs = self
                 .hosts
@@ -220,16 +221,17 @@ impl LimitTracker {
                 .map(|owner| owner.mac_for(address))
                 .collect();
             let healed = HealedMac {
-                replaced: *dead,
+                replaced: *dead_mac,
                 successors: macs,
             };
-            self.healed.insert(address, healed);
+            self.healed_macs.insert(address, healed);
         }
     }
 
     fn record_proxy(&mut self, address: Address, without: &Observation, with: &Observation) {
         if self.hosts.proxy(address).is_none() {
-            self.proxied.retain(|(proxied, _), _| *proxied != address);
+            self.proxied_followers
+                .retain(|(proxied, _), _| *proxied != address);
         }
         for &network in with.echoes.keys() {
             let pings = PingComparison {
@@ -244,12 +246,13 @@ impl LimitTracker {
                     Agent::Running => network..=network,
                     _ => 1..=MAX_UDNS,
                 };
-                self.proxied
+                self.proxied_followers
                     .extend(recipients.map(|network| ((address, network), limit)));
             }
         }
     }
 
+    /// Records whether the followers saw a frame in which a host claims `address`.
     fn record_claim(&mut self, address: Address, form: Form, at: Duration) {
         // The fan-out does not deliver NS, or requests for the node's address, to UDN routers.
         let reaches_all_routers = match form {
@@ -324,7 +327,7 @@ impl LimitTracker {
         let HealedMac {
             replaced,
             successors,
-        } = self.healed.get(&pings.address)?;
+        } = self.healed_macs.get(&pings.address)?;
         let mac = self.mac_in_use(pings.with, pings.network)?;
         let is_back = pings.bound_mac_without_agent() == Some(*replaced)
             && successors.contains(&mac)
@@ -360,7 +363,7 @@ impl LimitTracker {
         if matches!(self.agent, Agent::Absent | Agent::Paused) {
             return 0;
         }
-        let last_loss_at = with
+        let last_lost_ping_at = with
             .echoes
             .values()
             .flatten()
@@ -370,7 +373,7 @@ impl LimitTracker {
             .max();
         let last_loss_at = match *step {
             Step::Connect(.., seconds) => Some(Duration::from_secs(seconds.into())),
-            Step::Ping(..) | Step::Talk(..) => last_loss_at,
+            Step::Ping(..) | Step::Talk(..) => last_lost_ping_at,
             _ => return 0,
         };
 
@@ -395,7 +398,8 @@ impl LimitTracker {
     /// Excuses a static binding for a node's address that is stale or is still being verified.
     fn excuse_static_binding(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         let address = pings.address;
-        if matches!(self.agent, Agent::Absent | Agent::Paused) || !self.contested.contains(&address)
+        if matches!(self.agent, Agent::Absent | Agent::Paused)
+            || !self.contested_addresses.contains(&address)
         {
             return None;
         }
@@ -405,7 +409,11 @@ impl LimitTracker {
             return Some(Limit::StaticBinding.excuse_for(self.until_healed(pings, mac)));
         }
         // The agent also probes on startup.
-        let claimed_at = self.last_claim.get(&address).copied().unwrap_or_default();
+        let claimed_at = self
+            .last_claim_at
+            .get(&address)
+            .copied()
+            .unwrap_or_default();
         let end = claimed_at.max(self.agent_changed_at) + NODE_PROBE_INTERVAL;
         Some(Limit::NodeProbes.excuse_for(pings.time_until(end)))
     }
@@ -413,7 +421,7 @@ impl LimitTracker {
     /// Excuses a follower that had to resolve a neighbour for which the baseline already had a row.
     fn excuse_own_request(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
         let proxy = self.hosts.proxy(pings.address).map(Host::mac);
-        if let Some(limit) = self.proxied.get(&(pings.address, pings.network))
+        if let Some(limit) = self.proxied_followers.get(&(pings.address, pings.network))
             && pings
                 .bound_mac_with_agent()
                 .is_none_or(|mac| Some(mac) == proxy)
@@ -452,7 +460,7 @@ impl LimitTracker {
         let is_shared = pings.bound_mac_with_agent().is_none()
             && self.mac_in_use(pings.with, pings.network) == Some(stray);
         let is_unchecked = self.agent != Agent::Running
-            && *self.last_claim.get(&pings.address)? >= self.agent_changed_at;
+            && *self.last_claim_at.get(&pings.address)? >= self.agent_changed_at;
         let outage = pings.time_until(self.agent_changed_at + LOOKUP_TIMEOUT);
         (is_shared && is_unchecked).then(|| Limit::AgentDead.excuse_for(outage))
     }
@@ -499,7 +507,7 @@ impl LimitTracker {
             with.requests_for(Some(*address))
                 .min(claims * MAX_NODE_PROBES)
         };
-        self.contested
+        self.contested_addresses
             .iter()
             .map(|address| (*address, probes(address)))
             .collect()
@@ -508,7 +516,7 @@ impl LimitTracker {
     /// Returns the virtual-MAC addresses whose rows were written by an agent that is no longer
     /// running.
     pub(super) fn addresses_with_staggered_rows(&self) -> impl Iterator<Item = Address> {
-        self.steered.iter().copied().filter(|address| {
+        self.steered_addresses.iter().copied().filter(|address| {
             let mut owners = self.hosts.responders(*address).into_iter();
             self.agent != Agent::Running && owners.any(|owner| owner.mac == MacKind::VirtualMac)
         })
@@ -563,7 +571,8 @@ impl LimitTracker {
     pub(super) fn limit_for_extra_requests(&self, pings: &PingComparison<'_>) -> Option<Limit> {
         let lacks_row =
             pings.bound_mac_with_agent().is_none() && pings.bound_mac_without_agent().is_some();
-        if !lacks_row || !self.steered.contains(&pings.address) || pings.network == SOURCE {
+        if !lacks_row || !self.steered_addresses.contains(&pings.address) || pings.network == SOURCE
+        {
             None
         } else if self.missed_updates.contains(&pings.address) {
             Some(Limit::AgentDead)
@@ -574,7 +583,7 @@ impl LimitTracker {
         } else {
             let is_left_without_binding = match self.agent {
                 Agent::Running | Agent::Dead => {
-                    self.unmirrored.contains(&pings.address)
+                    self.unmirrored_addresses.contains(&pings.address)
                         && !pings.with.rows.contains_key(&SOURCE)
                 }
                 Agent::Absent | Agent::Paused | Agent::Expired => true,

@@ -43,8 +43,8 @@ impl Pace {
         stops_at_reply: true,
     };
 
-    /// Sends five pings per second, which stays below OVN's rate limit of 25 even if no router has
-    /// a MAC binding.
+    /// Sends five pings per second, which stays below OVN's rate limit of 25 per second even if no
+    /// router has a MAC binding.
     pub(super) fn talk(seconds: u8) -> Self {
         Self {
             interval: Duration::from_millis(200),
@@ -93,7 +93,12 @@ impl Pods {
             for ipv6 in [false, true] {
                 // All pod traffic leaves with the node's address, so the ICMP identifiers must be
                 // unique.
-                let open = |nth| ping_socket(ipv6, 1000 * u16::from(nth) + u16::from(network));
+                let open = |connection_index| {
+                    ping_socket(
+                        ipv6,
+                        1000 * u16::from(connection_index) + u16::from(network),
+                    )
+                };
                 let pod_sockets: nix::Result<_> =
                     pod.enter(|| (1..=MAX_CONNECTIONS).map(open).collect())?;
                 sockets.insert(
@@ -120,12 +125,12 @@ impl Pods {
         let ipv6 = destinations.iter().any(IpAddr::is_ipv6);
         let mut sockets = Vec::new();
         let mut connections = Vec::new();
-        for nth in 0..usize::from(connection_count) {
+        for connection_index in 0..usize::from(connection_count) {
             for &network in networks {
                 let socket = self
                     .sockets
                     .get(&(network, ipv6))
-                    .and_then(|sockets| sockets.get(nth))
+                    .and_then(|sockets| sockets.get(connection_index))
                     .with_context(|| format!("the lab has no network {network}"))?;
                 sockets.push(socket);
                 connections.extend(destinations.iter().map(|&destination| Connection {
@@ -138,10 +143,10 @@ impl Pods {
         }
 
         let first_sequence = self.sequence;
-        let end = pace.interval * pace.count.saturating_sub(1) + TIMEOUT;
+        let time_limit = pace.interval * pace.count.saturating_sub(1) + TIMEOUT;
         let start = Instant::now();
         let mut round = 0;
-        while start.elapsed() < end
+        while start.elapsed() < time_limit
             && !connections
                 .iter()
                 .all(|connection| connection.is_done(pace))
@@ -170,9 +175,9 @@ impl Pods {
 
             // Wait for a reply, the next round or the deadline.
             let wake_at = if round < pace.count {
-                (pace.interval * round).min(end)
+                (pace.interval * round).min(time_limit)
             } else {
-                end
+                time_limit
             };
             let mut poll_fds: Vec<_> = sockets
                 .iter()
@@ -188,12 +193,12 @@ impl Pods {
                 let mut reply = [0; 8];
                 while let Ok((_, from)) = socket.recv_from(&mut reply) {
                     let [.., high, low] = reply;
-                    let nth = u16::from_be_bytes([high, low]).wrapping_sub(first_sequence);
+                    let echo_index = u16::from_be_bytes([high, low]).wrapping_sub(first_sequence);
                     let connection = socket_connections
                         .iter_mut()
                         .find(|connection| connection.destination == from.ip());
                     if let Some(echo) = connection
-                        .and_then(|connection| connection.echoes.get_mut(usize::from(nth)))
+                        .and_then(|connection| connection.echoes.get_mut(usize::from(echo_index)))
                     {
                         echo.answered.get_or_insert(start.elapsed());
                     }
@@ -215,16 +220,17 @@ impl Pods {
 /// Opens an ICMP datagram socket. It is wrapped in a `UdpSocket`, whose system calls work for it
 /// too.
 fn ping_socket(ipv6: bool, identifier: u16) -> nix::Result<UdpSocket> {
-    let (family, protocol, any) = if ipv6 {
-        let any = IpAddr::from(Ipv6Addr::UNSPECIFIED);
-        (AddressFamily::Inet6, SockProtocol::IcmpV6, any)
+    let (family, protocol, wildcard) = if ipv6 {
+        let wildcard = IpAddr::from(Ipv6Addr::UNSPECIFIED);
+        (AddressFamily::Inet6, SockProtocol::IcmpV6, wildcard)
     } else {
-        let any = IpAddr::from(Ipv4Addr::UNSPECIFIED);
-        (AddressFamily::Inet, SockProtocol::Icmp, any)
+        let wildcard = IpAddr::from(Ipv4Addr::UNSPECIFIED);
+        (AddressFamily::Inet, SockProtocol::Icmp, wildcard)
     };
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let socket = socket(family, SockType::Datagram, flags, protocol)?;
-    let address = SockaddrStorage::from(std::net::SocketAddr::new(any, identifier));
+    // A ping socket uses its bound port as the ICMP identifier.
+    let address = SockaddrStorage::from(std::net::SocketAddr::new(wildcard, identifier));
     bind(socket.as_raw_fd(), &address)?;
     Ok(socket.into())
 }

@@ -1,5 +1,7 @@
 //! Observations collected while playing a history on one lab, such as rows, ping results and
 //! request counts. These are compared between the *twins*: one lab with the agent and one without.
+//!
+//! A *history* is a scripted sequence of network events, and a *row* is a router's MAC binding.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,8 +26,8 @@ pub(super) struct Observation {
     pub(super) static_mac: Option<Mac>,
     /// The same step in the [control](super::control), if one was played.
     pub(super) control: Option<Box<Observation>>,
-    /// Each network's `MAC_Binding` for the address before the step ran. Blocks use their last
-    /// address.
+    /// Each network's `MAC_Binding` for the address before the step ran. For a block of
+    /// addresses, this is the binding of the last one.
     pub(super) rows: BTreeMap<u8, Mac>,
     /// Each network's echo requests, by connection.
     pub(super) echoes: BTreeMap<u8, Vec<Vec<Echo>>>,
@@ -63,8 +65,12 @@ impl Observation {
     /// Returns the time of the first reply on each connection, in ascending order. Unanswered
     /// connections are omitted.
     pub(super) fn first_replies(&self, network: u8) -> Vec<Duration> {
-        let first = |echoes: &Vec<Echo>| echoes.iter().filter_map(|echo| echo.answered).min();
-        let mut times: Vec<_> = self.connections(network).iter().filter_map(first).collect();
+        let first_reply = |echoes: &Vec<Echo>| echoes.iter().filter_map(|echo| echo.answered).min();
+        let mut times: Vec<_> = self
+            .connections(network)
+            .iter()
+            .filter_map(first_reply)
+            .collect();
         times.sort();
         times
     }
@@ -89,7 +95,7 @@ impl Observation {
 impl fmt::Display for Observation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Abbreviate each MAC as a host (`h1`), multicast (`mc`) or virtual router (`vr`).
-        let row = |network| match self.rows.get(&network) {
+        let row_label = |network| match self.rows.get(&network) {
             None => "-".to_owned(),
             Some(Mac([0x02, .., host])) => format!("h{host}"),
             Some(mac) if mac.is_multicast() => "mc".to_owned(),
@@ -102,7 +108,7 @@ impl fmt::Display for Observation {
                 .rows
                 .keys()
                 .fold(DEFAULT_UDNS, |last, network| last.max(*network));
-            let rows: Vec<_> = (0..=last_network).map(row).collect();
+            let rows: Vec<_> = (0..=last_network).map(row_label).collect();
             parts.push(format!("rows {}", rows.join(" ")));
         }
         if self.has_replied {

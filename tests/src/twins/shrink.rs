@@ -1,4 +1,7 @@
 //! Shrinks a failing history to a short one that still reproduces the difference.
+//!
+//! A *history* is a scripted sequence of network events. It fails if there is a *difference*: a lab
+//! with the agent does worse than a lab without it.
 
 use super::history::{DEFAULT_THRESHOLD, History, Networks, Owner, Step};
 
@@ -22,6 +25,7 @@ fn reduce(
 ) -> Option<()> {
     // Each run takes seconds, so never try the same candidate twice.
     let mut rejected = Vec::new();
+    // Adopts `candidate` if it still fails. Returns whether it did, or `None` on a timeout.
     let mut try_candidate = |history: &mut History, candidate: History| {
         if candidate == *history || rejected.contains(&candidate) {
             return Some(false);
@@ -53,13 +57,13 @@ fn reduce(
     };
     try_candidate(history, candidate)?;
 
-    // Remove runs of steps, halving their length each round.
-    let mut run_length = (history.steps.len() / 3).max(1);
+    // Remove chunks of steps from back to front, halving the chunk length each round.
+    let mut chunk_length = (history.steps.len() / 3).max(1);
     loop {
         let steps_before = history.steps.len();
         let mut end = steps_before.saturating_sub(1);
         while end > 0 {
-            let removed = end.saturating_sub(run_length)..end;
+            let removed = end.saturating_sub(chunk_length)..end;
             // Keep at least one agent step, or there can be no difference.
             let first_agent_step = history
                 .steps
@@ -75,13 +79,13 @@ fn reduce(
             try_candidate(history, history.filter_steps(should_keep))?;
             end = removed.start;
         }
-        if run_length == 1 && history.steps.len() == steps_before {
+        if chunk_length == 1 && history.steps.len() == steps_before {
             break;
         }
-        run_length = run_length.div_ceil(2);
+        chunk_length = chunk_length.div_ceil(2);
     }
 
-    // Simplify each remaining step.
+    // Simplify each remaining step until none of its simpler variants fails.
     for index in 0..history.steps.len() {
         'simpler: loop {
             for step in simpler_variants(&history.steps[index]) {
@@ -115,8 +119,17 @@ fn simpler_variants(step: &Step) -> Vec<Step> {
     };
     // Reset either the kind of MAC or the reply style to its default.
     let simpler_owners = |owner: Owner| {
-        let Owner { mac, reply, .. } = Owner::plain(owner.host);
-        [Owner { mac, ..owner }, Owner { reply, ..owner }]
+        let plain = Owner::plain(owner.host);
+        [
+            Owner {
+                mac: plain.mac,
+                ..owner
+            },
+            Owner {
+                reply: plain.reply,
+                ..owner
+            },
+        ]
     };
     match *step {
         Step::Move(address, owner) => simpler_owners(owner)
@@ -150,6 +163,8 @@ mod tests {
                         move a4 h3 multicast-mac broadcast-replies; replace-flows; send a4 h3 announcement; \
                         agent kill; agent start; ping b6 0; ping a4 0-3 x3";
 
+    /// Stands in for a lab run. The simulated bug needs a started agent, an announced multicast MAC
+    /// and a final ping from network 2.
     fn multicast_is_lost(history: &History) -> bool {
         let text = history.to_string();
         let parts = ["agent start", "multicast-mac", "announcement"];
@@ -178,6 +193,7 @@ mod tests {
             (plays <= 3).then(|| multicast_is_lost(history))
         });
         assert_eq!(plays, 4);
-        assert!(multicast_is_lost(&short) && short.steps.len() < long.steps.len());
+        assert!(multicast_is_lost(&short));
+        assert!(short.steps.len() < long.steps.len());
     }
 }

@@ -1,7 +1,11 @@
 //! Collects the results of a campaign, decides whether it passed, and formats the report.
 //!
-//! A *campaign* plays many histories on two labs, one with the agent and one without. A difference
-//! between them is *confirmed* if reruns reproduce it.
+//! A *history* is a scripted sequence of network events, and a *play* is one run of it. A
+//! *campaign* plays many histories on two labs, one with the agent and a baseline without it.
+//!
+//! A *difference* is a way in which the lab with the agent did worse that no *limit* (a known
+//! limitation of the agent) explains. It is *confirmed* if reruns reproduce it. A *control* is an
+//! extra baseline run that checks whether the default network's loss also occurs without the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,7 +14,7 @@ use super::excuse::Limit;
 use super::history::History;
 use super::judge::Difference;
 use super::node::Mode;
-use super::text::word;
+use super::text::word as value_name;
 use crate::lab::{OvnVersion, Release};
 use crate::vm;
 
@@ -53,7 +57,7 @@ pub struct Outcome {
     /// Number of steps whose pings started while a redirect was active.
     pub redirected_steps: usize,
     /// The earliest difference in the first run, whether or not it was confirmed.
-    pub first: Option<Difference>,
+    pub first_difference: Option<Difference>,
     /// A table of the per-step observations from the first run.
     pub table: String,
     /// The difference, if it is confirmed.
@@ -61,7 +65,7 @@ pub struct Outcome {
     /// For an unconfirmed difference, the number of runs (including the first) that did worse than
     /// every baseline run.
     pub unconfirmed_plays: usize,
-    /// Whether the first run needed a [control](super::control) run.
+    /// Whether the first run needed a control run.
     pub has_control: bool,
 }
 
@@ -71,15 +75,15 @@ impl fmt::Display for Outcome {
         let mode = self.mode;
         write!(f, "{}, OVN {version}, {mode}: ", self.name)?;
         let command = replay_command(self.ovnkube);
-        match (&self.finding, &self.first) {
+        match (&self.finding, &self.first_difference) {
             (Some(finding), _) => write!(
                 f,
                 "DIFFERENCE: {}\n{}  {command} --ovn {version} --mirror {mode} --replay '{}'",
                 finding.difference, finding.table, finding.history
             ),
-            (None, Some(first)) => write!(
+            (None, Some(difference)) => write!(
                 f,
-                "not confirmed (worse plays: {}): {first}",
+                "not confirmed (worse plays: {}): {difference}",
                 self.unconfirmed_plays
             ),
             (None, None) => {
@@ -88,7 +92,7 @@ impl fmt::Display for Outcome {
                     write!(f, ", with a control")?;
                 }
                 for limit in &self.limits {
-                    write!(f, ", limit {}", word(limit))?;
+                    write!(f, ", limit {}", value_name(limit))?;
                 }
                 Ok(())
             }
@@ -146,7 +150,7 @@ impl fmt::Display for Summary {
         for ((version, mode), outcomes) in groups {
             let with_difference = outcomes
                 .iter()
-                .filter(|outcome| outcome.first.is_some())
+                .filter(|outcome| outcome.first_difference.is_some())
                 .count();
             let confirmed = outcomes
                 .iter()
@@ -165,7 +169,7 @@ impl fmt::Display for Summary {
             }
             let limits = limit_counts
                 .iter()
-                .map(|(limit, count)| format!("{} {count}", word(limit)));
+                .map(|(limit, count)| format!("{} {count}", value_name(limit)));
             writeln!(
                 f,
                 "{version:5}  {mode:8}  {histories:9}  {confirmed:11}  {unconfirmed:13}  \

@@ -32,8 +32,8 @@ fn segment(from: ([u8; 6], &str, u16), to: ([u8; 6], &str, u16), flags: u8) -> V
     let builder = builder.tcp(source_port, dest_port, 1, 65_000);
     builder.write_to_vec(&mut frame, &[]).unwrap();
     // The flags precede the window, the checksum and the urgent pointer, which take 6 bytes.
-    let index = frame.len() - 7;
-    frame[index] = flags;
+    let flags_offset = frame.len() - 7;
+    frame[flags_offset] = flags;
     frame
 }
 
@@ -105,8 +105,10 @@ fn reply_is_only_expected_from_known_open_ports() {
         );
         receive_segment(node, host, 80, SYN | ACK);
         wait_for_syns(&pair, host, Unanswered::NONE);
-        // The ports that have replied are remembered across an agent restart.
+
+        // Reattach, as a restarted agent does. Port 80 must still count as open afterwards.
         datapath::attach(&pair.options(Hook::Tc)).unwrap();
+        // No reply is expected from another port, or for another source address.
         send_syn(node, host, 81);
         send_syn(egress_ip, host, 80);
         wait_for_syns(
@@ -159,6 +161,7 @@ fn data_amid_other_traffic_clears_attempts_only_after_retry() {
         // Reattach so that the program starts out not waiting for any packet.
         datapath::attach(&pair.options(Hook::Tc)).unwrap();
         send_syn(node, host, 80);
+        // After a single SYN, the host's ACK goes unnoticed amid other traffic, so both SYNs count.
         for _ in 0..100 {
             outside.send(&other_hosts_ack).unwrap();
         }
@@ -172,6 +175,8 @@ fn data_amid_other_traffic_clears_attempts_only_after_retry() {
                 to_open_ports: 0,
             },
         );
+
+        // The second SYN was a retry, so this time the host's ACK clears the count.
         for _ in 0..200 {
             outside.send(&other_hosts_ack).unwrap();
         }
@@ -187,6 +192,7 @@ fn unsolicited_syn_ack_does_not_mark_port_as_open() {
     for [node, _, host, _] in FAMILIES {
         send_syn(node, host, 80);
         receive_segment(node, host, 80, SYN | ACK);
+        // This SYN-ACK is unsolicited, because no SYN went to port 81.
         receive_segment(node, host, 81, SYN | ACK);
         wait_for_syns(&pair, host, Unanswered::NONE);
         send_syn(node, host, 81);

@@ -11,6 +11,7 @@ use crate::veth::*;
 
 #[test]
 fn three_capabilities_are_enough_to_attach_replace_and_detach() {
+    // The test reruns itself in a child process with reduced capabilities. This branch is the child.
     if let Some(bpffs) = inherited_bpffs() {
         for hook in [Hook::Tc, Hook::Xdp] {
             attach_replace_and_detach(&AttachOptions {
@@ -26,6 +27,8 @@ fn three_capabilities_are_enough_to_attach_replace_and_detach() {
         }
         return;
     }
+
+    // The parent prepares the interfaces and bpffs, then starts the child.
     let Some(pair) = VethPair::new() else { return };
 
     // Mounting needs CAP_SYS_ADMIN, so on a real node the host mounts bpffs.
@@ -49,10 +52,8 @@ fn attach_replace_and_detach(options: &AttachOptions) {
     for is_reattach in [false, true] {
         let attached =
             datapath::attach(options).unwrap_or_else(|error| panic!("{}", chain(&error)));
-        assert_eq!(
-            (attached.replaced, attached.counters_kept),
-            (is_reattach, is_reattach)
-        );
+        assert_eq!(attached.replaced, is_reattach);
+        assert_eq!(attached.counters_kept, is_reattach);
         let attachments = datapath::attachments(&options.bpffs).unwrap();
         let states: Vec<_> = attachments
             .iter()
@@ -61,6 +62,7 @@ fn attach_replace_and_detach(options: &AttachOptions) {
         assert_eq!(states, [State::Attached]);
     }
     assert_eq!(datapath::counters(UPLINK, &options.bpffs).unwrap(), []);
-    assert!(datapath::detach(UPLINK, &options.bpffs).unwrap());
+    let was_attached = datapath::detach(UPLINK, &options.bpffs).unwrap();
+    assert!(was_attached);
     assert_eq!(datapath::attachments(&options.bpffs).unwrap().len(), 0);
 }

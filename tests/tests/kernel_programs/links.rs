@@ -15,7 +15,9 @@ const PAIRS: usize = 100;
 
 #[test]
 fn watch_resyncs_after_socket_overflow() {
-    let Some(_pair) = VethPair::new() else { return };
+    let Some(_namespaces) = VethPair::new() else {
+        return;
+    };
     // With a single thread, the socket is not read while `ip` runs.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -24,16 +26,14 @@ fn watch_resyncs_after_socket_overflow() {
     runtime.block_on(async {
         let mut watch = LinkWatch::start().await.unwrap();
         assert_eq!(count_test_links(&mut watch), 0);
-        let lines = |verb: &str| -> String {
-            (0..PAIRS)
-                .map(|number| match verb {
-                    "add" => format!("link add many-{number} type veth peer name more-{number}\n"),
-                    _ => format!("link del many-{number}\n"),
-                })
-                .collect()
-        };
-        for (verb, expected) in [("add", PAIRS), ("del", 0)] {
-            run_ip_batch(&lines(verb));
+        let additions: String = (0..PAIRS)
+            .map(|number| format!("link add many-{number} type veth peer name more-{number}\n"))
+            .collect();
+        let deletions: String = (0..PAIRS)
+            .map(|number| format!("link del many-{number}\n"))
+            .collect();
+        for (verb, commands, expected) in [("add", additions, PAIRS), ("del", deletions, 0)] {
+            run_ip_batch(&commands);
             let result = timeout(vm::scaled(TIMEOUT), async {
                 while count_test_links(&mut watch) != expected {
                     watch.changed().await.unwrap();
@@ -74,14 +74,16 @@ fn run_ip_batch(lines: &str) {
 
 #[test]
 fn index_survives_rename_but_not_recreation() {
-    let Some(_pair) = VethPair::new() else { return };
+    let Some(_namespaces) = VethPair::new() else {
+        return;
+    };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     runtime.block_on(async {
         let mut watch = LinkWatch::start().await.unwrap();
-        let mut index_of = async |name: &'static str| {
+        let mut wait_for_index = async |name: &'static str| {
             let found = timeout(vm::scaled(TIMEOUT), async {
                 loop {
                     let table = watch.table();
@@ -97,12 +99,13 @@ fn index_survives_rename_but_not_recreation() {
         };
         let add = |name, peer| ip(&["link", "add", name, "type", "veth", "peer", "name", peer]);
         add("first", "other");
-        let first = index_of("first").await;
+        let original_index = wait_for_index("first").await;
         ip(&["link", "set", "first", "name", "second"]);
-        assert_eq!(index_of("second").await, first);
+        assert_eq!(wait_for_index("second").await, original_index);
         ip(&["link", "del", "second"]);
         add("second", "new");
-        index_of("new").await;
-        assert_ne!(index_of("second").await, first);
+        // Once the new peer is listed, the watch has also processed the deletion.
+        wait_for_index("new").await;
+        assert_ne!(wait_for_index("second").await, original_index);
     });
 }

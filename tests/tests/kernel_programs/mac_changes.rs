@@ -27,11 +27,12 @@ const IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 1);
 const OTHER_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 99);
 const OTHER_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0x99);
 
-/// Builds a broadcast request between other hosts.
+/// Builds a broadcast ARP request from `mac` that does not involve this node.
 fn request(mac: Mac) -> Vec<u8> {
     frames::who_has(mac, IPV4, OTHER_IPV4)
 }
 
+/// Inserts an 802.1Q tag after the two MAC addresses.
 fn tagged(frame: &[u8], vlan: u8) -> Vec<u8> {
     [&frame[..12], &[0x81, 0, 0, vlan], &frame[12..]].concat()
 }
@@ -56,11 +57,12 @@ fn deliver(pair: &VethPair, sending_interface: &str, interface: &str, frames: &[
                 Err(packet_count())
             }
         };
-        wait_until(TIMEOUT, "counted frames", probe).unwrap();
+        wait_until(TIMEOUT, "the frames to be counted", probe).unwrap();
     }
 }
 
-fn receive(pair: &VethPair, frames: &[Vec<u8>]) {
+/// Delivers frames from the outside to the uplink.
+fn deliver_to_uplink(pair: &VethPair, frames: &[Vec<u8>]) {
     deliver(pair, OUTSIDE, UPLINK, frames);
 }
 
@@ -103,7 +105,7 @@ fn each_mac_change_is_reported_once() {
     for hook in [Hook::Tc, Hook::Xdp] {
         pair.attach(hook);
         for build_frame in frame_builders {
-            receive(
+            deliver_to_uplink(
                 &pair,
                 &[MAC_A, MAC_A, MAC_B, MAC_B, MAC_A, MAC_A].map(build_frame),
             );
@@ -117,9 +119,10 @@ fn each_mac_change_is_reported_once() {
 fn request_does_not_suppress_later_announcement() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
-    let frames = [request(MAC_A), frames::who_has(MAC_A, IPV4, IPV4)];
-    receive(&pair, &frames);
-    receive(&pair, &frames);
+    let announcement = frames::who_has(MAC_A, IPV4, IPV4);
+    let frames = [request(MAC_A), announcement];
+    deliver_to_uplink(&pair, &frames);
+    deliver_to_uplink(&pair, &frames);
     expect_reports(&pair, &frames);
 }
 
@@ -138,18 +141,22 @@ fn irrelevant_frames_neither_trigger_nor_suppress_reports() {
     let router_solicitation = 133;
     let router_advertisement = 134;
     let ignored = [
+        // A reply to another host.
         frames::arp_reply(MAC_A, IPV4, MAC_B, OTHER_IPV4),
+        // Duplicate address probes, which have no sender address.
         frames::who_has(MAC_A, Ipv4Addr::UNSPECIFIED, IPV4),
         frames::neighbor_solicitation(MAC_A, Ipv6Addr::UNSPECIFIED, IPV6),
+        // NDP is only valid with a hop limit of 255.
         with_byte(hop_limit_offset, 64),
+        // Router discovery.
         with_byte(icmpv6_type_offset, router_solicitation),
         with_byte(icmpv6_type_offset, router_advertisement),
     ];
-    receive(&pair, &ignored);
+    deliver_to_uplink(&pair, &ignored);
     // Outgoing frames are ignored too.
     deliver(&pair, UPLINK, UPLINK, &[request(MAC_A)]);
     let reported = [solicitation, frames::who_has(MAC_A, IPV4, IPV4)];
-    receive(&pair, &reported);
+    deliver_to_uplink(&pair, &reported);
     expect_reports(&pair, &reported);
 }
 
@@ -160,23 +167,24 @@ fn changes_lost_to_overflow_are_reported_on_next_frame() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     let address = |number| Ipv4Addr::from(0x0a00_0001 + number);
-    let moves: Vec<_> = (0..ADDRESSES)
+    let requests: Vec<_> = (0..ADDRESSES)
         .map(|number| frames::who_has(MAC_A, address(number), OTHER_IPV4))
         .collect();
-    receive(&pair, &moves);
+    deliver_to_uplink(&pair, &requests);
     let changes = take_reports(&pair, 6_000);
-    let lost = &moves[changes.len()..];
+    let lost = &requests[changes.len()..];
     assert!(!lost.is_empty());
+    // Only the first report that is read carries the number of lost reports.
     assert_eq!(changes[0].lost as usize, lost.len());
     assert!(changes[1..].iter().all(|change| change.lost == 0));
     assert!(
         changes
             .iter()
-            .zip(&moves)
+            .zip(&requests)
             .all(|(change, sent)| change.frame == *sent)
     );
 
-    receive(&pair, &moves);
+    deliver_to_uplink(&pair, &requests);
     expect_reports(&pair, lost);
 }
 
@@ -220,7 +228,7 @@ fn reattach_keeps_unread_reports_and_clears_known_macs() {
     }
     for _ in 0..2 {
         assert!(pair.attach(Hook::Tc).counters_kept);
-        receive(&pair, &[request(MAC_A)]);
+        deliver_to_uplink(&pair, &[request(MAC_A)]);
     }
     expect_reports(&pair, &[MAC_A, MAC_A].map(request));
 }
@@ -271,19 +279,19 @@ fn bond_members_share_reports_until_removed() {
 
     let maps = |interface| MacChangeMaps::for_interface(interface, &pair.bpffs()).unwrap();
     assert_eq!(maps(UPLINK), maps(SECOND_UPLINK));
-    receive(&pair, &[request(MAC_A)]);
+    deliver_to_uplink(&pair, &[request(MAC_A)]);
     deliver(
         &pair,
         SECOND_OUTSIDE,
         SECOND_UPLINK,
         &[MAC_A, MAC_B].map(request),
     );
-    receive(&pair, &[request(MAC_A)]);
+    deliver_to_uplink(&pair, &[request(MAC_A)]);
     expect_reports(&pair, &[MAC_A, MAC_B, MAC_A].map(request));
 
     // Attaching to the first member alone stops it from sharing reports with the second.
     pair.attach(Hook::Tc);
     deliver(&pair, SECOND_OUTSIDE, SECOND_UPLINK, &[request(MAC_B)]);
-    receive(&pair, &[request(MAC_A)]);
+    deliver_to_uplink(&pair, &[request(MAC_A)]);
     expect_reports(&pair, &[request(MAC_A)]);
 }

@@ -1,5 +1,8 @@
 //! Checks that pins and counters stay with the right interface when interfaces are renamed or swap
 //! names while the agent is not running.
+//!
+//! The tests create their own veth pairs and identify each by its index, which survives renames.
+//! They use the `VethPair` fixture only for its private namespaces and bpffs.
 
 use neighsteer::datapath::packet::PacketSocket;
 use std::{fs, path::Path, thread};
@@ -22,13 +25,13 @@ fn link_based_hooks() -> &'static [Hook] {
 }
 
 /// Returns the name of the veth peer, which is never renamed.
-fn peer_name(number: usize) -> String {
-    format!("outside{number}")
+fn peer_name(pair_index: usize) -> String {
+    format!("outside{pair_index}")
 }
 
 fn create_pairs(names: &[&str]) {
-    for (number, name) in names.iter().enumerate() {
-        let outside = peer_name(number);
+    for (pair_index, name) in names.iter().enumerate() {
+        let outside = peer_name(pair_index);
         ip(&[
             "link", "add", &outside, "type", "veth", "peer", "name", name,
         ]);
@@ -39,8 +42,8 @@ fn create_pairs(names: &[&str]) {
 }
 
 fn delete_pairs(names: &[&str]) {
-    for number in 0..names.len() {
-        ip(&["link", "del", &peer_name(number)]);
+    for pair_index in 0..names.len() {
+        ip(&["link", "del", &peer_name(pair_index)]);
     }
 }
 
@@ -82,13 +85,13 @@ fn was_taken_over(attached: &Attached) -> bool {
     attached.replaced && attached.counters_kept
 }
 
-fn send_frame_on_pair(number: usize) {
-    send_frames(number, 1);
+fn send_frame_on_pair(pair_index: usize) {
+    send_frames(pair_index, 1);
 }
 
-fn send_frames(number: usize, frames: usize) {
-    let socket = PacketSocket::open(&peer_name(number)).unwrap();
-    for _ in 0..frames {
+fn send_frames(pair_index: usize, frame_count: usize) {
+    let socket = PacketSocket::open(&peer_name(pair_index)).unwrap();
+    for _ in 0..frame_count {
         socket.send(&arp_reply(BRIDGE_MAC)).unwrap();
     }
 }
@@ -104,8 +107,12 @@ fn wait_for_count(bpffs: &Path, interface: &str, expected: usize) {
             Err(packets.to_string())
         }
     };
-    wait_until(TIMEOUT, format!("{expected} frames by {interface}"), probe)
-        .unwrap_or_else(|error| panic!("{error}"));
+    wait_until(
+        TIMEOUT,
+        format!("{interface} to count {expected} frames"),
+        probe,
+    )
+    .unwrap_or_else(|error| panic!("{error}"));
 }
 
 fn assert_nothing_attached(names: &[&str]) {
@@ -117,17 +124,20 @@ fn assert_nothing_attached(names: &[&str]) {
 
 /// Attaches to each interface and sends it `index + 1` frames, so that all counters differ.
 fn attach_and_count(bpffs: &Path, names: &[&str], hook: Hook) {
-    for (number, name) in names.iter().enumerate() {
+    for (pair_index, name) in names.iter().enumerate() {
         attach(bpffs, name, hook);
-        send_frames(number, number + 1);
-        wait_for_count(bpffs, name, number + 1);
+        let frame_count = pair_index + 1;
+        send_frames(pair_index, frame_count);
+        wait_for_count(bpffs, name, frame_count);
     }
 }
 
 #[test]
 fn pins_and_counters_follow_cyclic_renames() {
-    let Some(pair) = VethPair::new() else { return };
-    let bpffs = pair.bpffs();
+    let Some(fixture) = VethPair::new() else {
+        return;
+    };
+    let bpffs = fixture.bpffs();
     for hook in link_based_hooks() {
         for names in [&NAMES[..2], &NAMES] {
             create_pairs(names);
@@ -142,17 +152,17 @@ fn pins_and_counters_follow_cyclic_renames() {
                     });
                 }
             });
-            for number in 0..names.len() {
-                send_frame_on_pair(number);
-                let new_name = names[(number + 1) % names.len()];
-                let frames_before = number + 1;
+            for pair_index in 0..names.len() {
+                send_frame_on_pair(pair_index);
+                let new_name = names[(pair_index + 1) % names.len()];
+                let frames_before = pair_index + 1;
                 wait_for_count(&bpffs, new_name, frames_before + 1);
             }
-            assert_eq!(entry_count(&pair.version_dir()), names.len());
+            assert_eq!(entry_count(&fixture.version_dir()), names.len());
             for name in names {
                 assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
             }
-            assert!(pair.is_clean());
+            assert!(fixture.is_clean());
             assert_nothing_attached(names);
             delete_pairs(names);
         }
@@ -161,8 +171,10 @@ fn pins_and_counters_follow_cyclic_renames() {
 
 #[test]
 fn detach_works_directly_after_cyclic_renames() {
-    let Some(pair) = VethPair::new() else { return };
-    let bpffs = pair.bpffs();
+    let Some(fixture) = VethPair::new() else {
+        return;
+    };
+    let bpffs = fixture.bpffs();
     for hook in link_based_hooks() {
         create_pairs(&NAMES);
         attach_and_count(&bpffs, &NAMES, *hook);
@@ -172,17 +184,19 @@ fn detach_works_directly_after_cyclic_renames() {
             assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
             assert_nothing_attached(&[name]);
             remaining -= 1;
-            assert_eq!(entry_count(&pair.version_dir()), remaining);
+            assert_eq!(entry_count(&fixture.version_dir()), remaining);
         }
-        assert!(pair.is_clean());
+        assert!(fixture.is_clean());
         delete_pairs(&NAMES);
     }
 }
 
 #[test]
 fn rename_can_reuse_vacated_name() {
-    let Some(pair) = VethPair::new() else { return };
-    let bpffs = pair.bpffs();
+    let Some(fixture) = VethPair::new() else {
+        return;
+    };
+    let bpffs = fixture.bpffs();
     for hook in link_based_hooks() {
         create_pairs(&NAMES[..2]);
         attach_and_count(&bpffs, &NAMES[..2], *hook);
@@ -191,6 +205,7 @@ fn rename_can_reuse_vacated_name() {
         assert!(was_taken_over(&attach(&bpffs, "p1", *hook)));
         send_frame_on_pair(0);
         send_frame_on_pair(1);
+        // Before the renames, these interfaces had counted one and two frames respectively.
         wait_for_count(&bpffs, "p1", 2);
         wait_for_count(&bpffs, "pz", 3);
         let attachments = datapath::attachments(&bpffs).unwrap();
@@ -203,15 +218,17 @@ fn rename_can_reuse_vacated_name() {
             assert!(datapath::detach(name, &bpffs).unwrap());
             assert_nothing_attached(&[name]);
         }
-        assert!(pair.is_clean());
+        assert!(fixture.is_clean());
         delete_pairs(&NAMES[..2]);
     }
 }
 
 #[test]
 fn new_interface_with_reused_name_does_not_steal_pins() {
-    let Some(pair) = VethPair::new() else { return };
-    let bpffs = pair.bpffs();
+    let Some(fixture) = VethPair::new() else {
+        return;
+    };
+    let bpffs = fixture.bpffs();
     for hook in link_based_hooks() {
         create_pairs(&["p0"]);
         attach_and_count(&bpffs, &["p0"], *hook);
@@ -234,7 +251,7 @@ fn new_interface_with_reused_name_does_not_steal_pins() {
         for name in ["p0", "pz"] {
             assert!(datapath::detach(name, &bpffs).unwrap());
         }
-        assert!(pair.is_clean());
+        assert!(fixture.is_clean());
         ip(&["link", "del", "p0"]);
         delete_pairs(&["pz"]);
     }
@@ -242,12 +259,14 @@ fn new_interface_with_reused_name_does_not_steal_pins() {
 
 #[test]
 fn pins_moved_aside_are_recovered_after_crash() {
-    let Some(pair) = VethPair::new() else { return };
-    let bpffs = pair.bpffs();
+    let Some(fixture) = VethPair::new() else {
+        return;
+    };
+    let bpffs = fixture.bpffs();
     // Swapping pin directories goes through a temporary name. Simulate a crash at that point.
     let move_to_temporary_name = |name: &str| {
-        let aside = pair.version_dir().join(format!("%aside-{name}"));
-        fs::rename(pair.version_dir().join(name), aside).unwrap();
+        let aside = fixture.version_dir().join(format!("%aside-{name}"));
+        fs::rename(fixture.version_dir().join(name), aside).unwrap();
     };
     for hook in link_based_hooks() {
         create_pairs(&NAMES[..2]);
@@ -260,7 +279,7 @@ fn pins_moved_aside_are_recovered_after_crash() {
         send_frame_on_pair(0);
         wait_for_count(&bpffs, "p1", 2);
         wait_for_count(&bpffs, "p0", 2);
-        assert_eq!(entry_count(&pair.version_dir()), 2);
+        assert_eq!(entry_count(&fixture.version_dir()), 2);
 
         // `cleanup` detaches every listed interface, so the list must include pins that were moved
         // aside.
@@ -274,20 +293,23 @@ fn pins_moved_aside_are_recovered_after_crash() {
         let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
         assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), ["p1"]);
         assert!(datapath::detach("p1", &bpffs).unwrap());
-        assert!(pair.is_clean());
+        assert!(fixture.is_clean());
     }
 }
 
 #[test]
 fn unremovable_pin_only_fails_its_own_interface() {
-    let Some(pair) = VethPair::new() else { return };
-    let bpffs = pair.bpffs();
+    let Some(fixture) = VethPair::new() else {
+        return;
+    };
+    let bpffs = fixture.bpffs();
     create_pairs(&NAMES);
     for name in ["p0", "p1"] {
         attach(&bpffs, name, Hook::Xdp);
     }
-    ip(&["link", "del", "outside1"]);
-    fs::create_dir(pair.version_dir().join("p1/unmovable")).unwrap();
+    // Delete p1 and put a subdirectory among its stale pins, so that they cannot be removed.
+    ip(&["link", "del", &peer_name(1)]);
+    fs::create_dir(fixture.version_dir().join("p1/unmovable")).unwrap();
     rename("p0", "p1");
     let error = datapath::attach(&options(&bpffs, "p1", Hook::Xdp)).unwrap_err();
     assert!(error.to_string().contains("p1/unmovable"), "{error}");
@@ -296,10 +318,10 @@ fn unremovable_pin_only_fails_its_own_interface() {
     let error = datapath::detach("p1", &bpffs).unwrap_err();
     assert!(error.to_string().contains("p1/unmovable"), "{error}");
     assert_nothing_attached(&["p1"]);
-    assert!(!pair.version_dir().join("p0").exists());
-    fs::remove_dir(pair.version_dir().join("p1/unmovable")).unwrap();
+    assert!(!fixture.version_dir().join("p0").exists());
+    fs::remove_dir(fixture.version_dir().join("p1/unmovable")).unwrap();
     datapath::detach("p1", &bpffs).unwrap();
-    assert!(pair.is_clean());
+    assert!(fixture.is_clean());
 }
 
 #[test]
@@ -317,8 +339,10 @@ fn three_capabilities_are_enough_after_cyclic_renames() {
         }
         return;
     }
-    let Some(pair) = VethPair::new() else { return };
-    let bpffs = pair.bpffs();
+    let Some(fixture) = VethPair::new() else {
+        return;
+    };
+    let bpffs = fixture.bpffs();
     let names_by_hook: Vec<_> = link_based_hooks()
         .iter()
         .map(|hook| NAMES.map(|name| format!("{name}-{hook}")))
@@ -341,5 +365,5 @@ fn three_capabilities_are_enough_after_cyclic_renames() {
     for name in &interfaces {
         assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
     }
-    assert!(pair.is_clean());
+    assert!(fixture.is_clean());
 }

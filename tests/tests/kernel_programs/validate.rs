@@ -31,7 +31,7 @@ struct Setup {
     /// The interface that the program is attached to.
     interface: &'static str,
     /// The interface that frames are sent from.
-    outside: &'static str,
+    sending_interface: &'static str,
 }
 
 const SETUPS: [Setup; 4] = [
@@ -39,26 +39,26 @@ const SETUPS: [Setup; 4] = [
         hook: Hook::Tc,
         clsact: false,
         interface: UPLINK,
-        outside: OUTSIDE,
+        sending_interface: OUTSIDE,
     },
     Setup {
         hook: Hook::Tc,
         clsact: true,
         interface: UPLINK,
-        outside: OUTSIDE,
+        sending_interface: OUTSIDE,
     },
     Setup {
         hook: Hook::Xdp,
         clsact: false,
         interface: UPLINK,
-        outside: OUTSIDE,
+        sending_interface: OUTSIDE,
     },
     // The loopback driver has no native XDP, so generic XDP is used.
     Setup {
         hook: Hook::Xdp,
         clsact: false,
         interface: "lo",
-        outside: "lo",
+        sending_interface: "lo",
     },
 ];
 
@@ -78,7 +78,7 @@ fn advertisement(hop_limit: u8, index: u16) -> Vec<u8> {
     .to_bytes()
 }
 
-fn checks(pair: &VethPair, interface: &str) -> Checks {
+fn check_counters(pair: &VethPair, interface: &str) -> Checks {
     datapath::checks(interface, &pair.bpffs()).unwrap()
 }
 
@@ -143,7 +143,7 @@ fn drop_mode_only_drops_invalid_advertisements() {
         let mut options = pair.options(setup.hook);
         options.clsact = setup.clsact;
         options.interface = setup.interface.to_owned();
-        let outside = PacketSocket::open(setup.outside).unwrap();
+        let sender = PacketSocket::open(setup.sending_interface).unwrap();
         for (validate, invalid_frame_arrives) in [
             (Validate::Off, true),
             (Validate::Count, true),
@@ -155,28 +155,28 @@ fn drop_mode_only_drops_invalid_advertisements() {
             let is_generic = attached.mode == Mode::XdpGeneric;
             assert_eq!(is_generic, setup.interface == "lo", "{}", attached.mode);
             let case = format!("{} {validate}", attached.mode);
-            let before = checks(&pair, setup.interface);
+            let before = check_counters(&pair, setup.interface);
             let receiver = Receiver::open(setup.interface);
 
             let invalid = advertisement(ROUTED_HOP_LIMIT, 1);
             let valid = advertisement(VALID_HOP_LIMIT, 2);
-            outside.send(&invalid).unwrap();
-            outside.send(&valid).unwrap();
+            sender.send(&invalid).unwrap();
+            sender.send(&valid).unwrap();
             if invalid_frame_arrives {
                 assert_eq!(receiver.next().unwrap(), invalid, "{case}");
             }
             // Delivery is in order, so this also proves that a dropped frame never arrived.
             assert_eq!(receiver.next().unwrap(), valid, "{case}");
 
-            let after = checks(&pair, setup.interface);
+            let after = check_counters(&pair, setup.interface);
             let expected_failures = u64::from(validate != Validate::Off);
             assert_eq!(
                 hop_limit_failures(&after) - hop_limit_failures(&before),
                 expected_failures,
                 "{case}"
             );
-            let dropped = u64::from(validate == Validate::Drop);
-            assert_eq!(after.dropped - before.dropped, dropped, "{case}");
+            let expected_drops = u64::from(validate == Validate::Drop);
+            assert_eq!(after.dropped - before.dropped, expected_drops, "{case}");
         }
         // Four rounds of two frames each. The dropped frame is counted too.
         let counters = datapath::counters(setup.interface, &pair.bpffs()).unwrap();
@@ -191,10 +191,10 @@ fn drop_mode_only_drops_invalid_advertisements() {
 fn counters_survive_validation_mode_change() {
     let Some(pair) = VethPair::new() else { return };
     let mut options = pair.options(Hook::Tc);
-    for (index, validate) in (1..).zip([Validate::Count, Validate::Drop, Validate::Count]) {
+    for (round, validate) in (1..).zip([Validate::Count, Validate::Drop, Validate::Count]) {
         options.validate = validate;
         let attached = datapath::attach(&options).unwrap();
-        assert_eq!(attached.replaced, index > 1);
+        assert_eq!(attached.replaced, round > 1);
         let receiver = Receiver::open(UPLINK);
         let invalid_hop_limit = 1;
         send(&advertisement(invalid_hop_limit, 1));
@@ -202,10 +202,10 @@ fn counters_survive_validation_mode_change() {
         // Once the valid frame arrives, the invalid one has been processed too.
         while receiver.next().unwrap() != advertisement(VALID_HOP_LIMIT, 2) {}
         assert_eq!(
-            hop_limit_failures(&checks(&pair, UPLINK)),
-            index,
+            hop_limit_failures(&check_counters(&pair, UPLINK)),
+            round,
             "{validate}"
         );
     }
-    assert_eq!(checks(&pair, UPLINK).dropped, 1);
+    assert_eq!(check_counters(&pair, UPLINK).dropped, 1);
 }

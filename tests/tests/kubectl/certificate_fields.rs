@@ -51,7 +51,11 @@ fn sequence(content: &[u8]) -> Vec<u8> {
 }
 
 /// Adds the extension 2.5.29.`id`.
-fn extension(id: u64, is_critical: bool, value: &[u8]) -> impl Fn(&mut CertificateParams) + use<> {
+fn with_extension(
+    id: u64,
+    is_critical: bool,
+    value: &[u8],
+) -> impl Fn(&mut CertificateParams) + use<> {
     let mut extension = CustomExtension::from_oid_content(&[2, 5, 29, id], value.to_vec());
     extension.set_criticality(is_critical);
     move |params| params.custom_extensions.push(extension.clone())
@@ -60,21 +64,22 @@ fn extension(id: u64, is_critical: bool, value: &[u8]) -> impl Fn(&mut Certifica
 /// Sets two subject alternative names: the server's address and `name`.
 fn with_alt_name(tag: u8, name: &[u8]) -> impl Fn(&mut CertificateParams) + use<> {
     let names = [der(IP, &[127, 0, 0, 1]), der(tag, name)].concat();
-    let add = extension(SUBJECT_ALT_NAME, NON_CRITICAL, &sequence(&names));
+    let add_extension = with_extension(SUBJECT_ALT_NAME, NON_CRITICAL, &sequence(&names));
     move |params| {
         params.subject_alt_names.clear();
-        add(params);
+        add_extension(params);
     }
 }
 
-/// Adds a nameConstraints extension with one subtree in `list`.
-fn constraint(
+/// Adds a nameConstraints extension with one subtree in `list`, which is `PERMITTED` or `EXCLUDED`.
+/// `tag` is the GeneralName type of the subtree, and `base` is its value.
+fn with_name_constraint(
     list: u8,
     tag: u8,
     base: &[u8],
     is_critical: bool,
 ) -> impl Fn(&mut CertificateParams) + use<> {
-    extension(
+    with_extension(
         NAME_CONSTRAINTS,
         is_critical,
         &sequence(&der(list, &sequence(&der(tag, base)))),
@@ -83,15 +88,15 @@ fn constraint(
 
 #[test]
 fn unknown_extensions_and_critical_policies_are_accepted() {
-    let unknown = extension(UNKNOWN_EXTENSION, NON_CRITICAL, NULL);
+    let unknown = with_extension(UNKNOWN_EXTENSION, NON_CRITICAL, NULL);
     assert_chain_outcome(&[&[CA, &unknown], &[CA, &unknown], &[&unknown]], Accepted);
 
-    let policy = extension(
+    let policy = with_extension(
         CERTIFICATE_POLICIES,
         CRITICAL,
         &sequence(&sequence(&der(OBJECT_IDENTIFIER, &[42, 1]))),
     );
-    let requires_policy = extension(
+    let requires_policy = with_extension(
         POLICY_CONSTRAINTS,
         NON_CRITICAL,
         &sequence(&der(REQUIRE_EXPLICIT_POLICY, &[0])),
@@ -117,16 +122,17 @@ fn non_hostname_alt_names_are_ignored() {
 #[test]
 fn unknown_name_constraint_is_ignored_unless_critical() {
     for (tag, base) in [(DIRECTORY, sequence(b"")), (REGISTERED_ID, vec![42, 3])] {
-        let unknown = constraint(PERMITTED, tag, &base, NON_CRITICAL);
+        let unknown = with_name_constraint(PERMITTED, tag, &base, NON_CRITICAL);
         assert_chain_outcome(&[&[CA, &unknown], &[PLAIN]], Accepted);
         assert_chain_outcome(&[&[CA], &[CA, &unknown], &[PLAIN]], Accepted);
     }
-    let critical = constraint(PERMITTED, DIRECTORY, &sequence(b""), CRITICAL);
+    let critical = with_name_constraint(PERMITTED, DIRECTORY, &sequence(b""), CRITICAL);
     assert_chain_outcome(&[&[CA, &critical], &[PLAIN]], Rejected);
 }
 
 #[test]
 fn name_constraints_apply_to_all_hostnames_and_addresses() {
+    // A GeneralName, as its DER tag and its content.
     type Name = (u8, &'static [u8]);
     // 127.0.0.0/9, as an address followed by a mask.
     let loopback: Name = (IP, b"\x7f\0\0\0\xff\x80\0\0");
@@ -171,15 +177,15 @@ fn name_constraints_apply_to_all_hostnames_and_addresses() {
         (PERMITTED, (IP, &[0; 32]), (DNS, b"a"), Rejected),
     ];
 
-    // Go 1.19 also checks a CA's own names against its constraints.
+    // Go 1.19 also checks a CA's own names against its constraints, so the CA gets no names.
     let without_names = |params: &mut CertificateParams| params.subject_alt_names.clear();
-    for case @ (list, (kind, base), (tag, name), outcome) in cases {
+    for case @ (list, (subtree_tag, subtree), (name_tag, name), outcome) in cases {
         eprintln!("{case:?}");
-        let constraint = constraint(list, kind, base, CRITICAL);
+        let constrained = with_name_constraint(list, subtree_tag, subtree, CRITICAL);
         assert_chain_outcome(
             &[
-                &[CA, &without_names, &constraint],
-                &[&with_alt_name(tag, name)],
+                &[CA, &without_names, &constrained],
+                &[&with_alt_name(name_tag, name)],
             ],
             outcome,
         );

@@ -110,13 +110,13 @@ fn neighbors_reports_owner_and_mac_mismatches() {
         ]);
     }
 
-    let unknown = [
+    let unknown_address_lines = [
         "172.18.0.50 is unknown on 5 nodes",
         "belongs to: Service shop/web (load balancer)",
     ];
     plugin
         .run("neighbors 172.18.0.50")
-        .expect(EXIT_OK, &unknown);
+        .expect(EXIT_OK, &unknown_address_lines);
     plugin
         .run("neighbors fd00:0::3")
         .expect(EXIT_OK, &["belongs to: Node egress-1"]);
@@ -132,6 +132,7 @@ fn why_distinguishes_node_faults_from_segment_faults() {
         assert_eq!(args[1], if number == 7 { "shop/web" } else { "default" });
         let destination = args[2];
         match (destination, number) {
+            // These fail on the pod's node only, on every node, and on all but node 0.
             ("172.18.0.1", 7) | ("172.18.0.77", _) | ("172.18.0.3", 1..) => {
                 json_reply(&recorded("why-wrong"), EXIT_FAULT)
             }
@@ -211,8 +212,8 @@ fn why_distinguishes_node_faults_from_segment_faults() {
             .run(&format!("why shop/{arguments}"))
             .expect(code, &[text]);
     }
-    let by_kind = plugin.run("why -n shop pod/web 172.18.0.4");
-    by_kind.expect(EXIT_OK, &["from the pod shop/web on node-007"]);
+    let with_kind_prefix = plugin.run("why -n shop pod/web 172.18.0.4");
+    with_kind_prefix.expect(EXIT_OK, &["from the pod shop/web on node-007"]);
 }
 
 #[test]
@@ -237,7 +238,7 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
     // 60 routers at 58 resubmits each, which leaves room for 10 more.
     let near_limit = 60 * 58;
     let over_limit = 4_096 + 1;
-    let audit = |lookups: u32, routers: u32| {
+    let audit_reply = |lookups: u32, routers: u32| {
         let frame = json!({"lookups": lookups, "routers": routers, "over_limit": lookups > 4_096});
         json_reply(
             &json!([{"bridge": "br-ex", "steered": false, "lookups": [frame]}]),
@@ -245,10 +246,10 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
         )
     };
     let plugin = Plugin::new(cluster(6, move |number, args| match (number, args[0]) {
-        (1, "audit") => audit(near_limit, 60),
-        (2, "audit") => audit(over_limit, 70),
+        (1, "audit") => audit_reply(near_limit, 60),
+        (2, "audit") => audit_reply(over_limit, 70),
         (3, "audit") => json_reply(&recorded("audit-steered"), EXIT_OK),
-        (4, "audit") => audit(0, 0),
+        (4, "audit") => audit_reply(0, 0),
         (4, "agent") if args[1] == "--dry-run" => {
             let mut run = recorded("dry-run");
             run["bridges"][0]["standing_down"] = json!(true);
@@ -284,6 +285,7 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
 #[test]
 fn check_shows_audit_verdict_and_headroom() {
     let plugin = Plugin::new(cluster(2, |number, args| {
+        // `room` is how many more networks fit. The table must take it from `need`, not `verdict`.
         let (needs_steering, room) = if number == 1 { ("yes", 0) } else { ("no", 14) };
         let need = json!({"answer": needs_steering, "room": room});
         let verdict = json!({"limit": "below", "resubmits": 639, "room": 59, "description": "", "need": need});

@@ -1,5 +1,8 @@
 //! Checks that the plugin and the agent pick the same credentials from a kubeconfig as a real
 //! kubectl.
+//!
+//! Each `expect_from_*` call runs the named clients and checks what the mock server received.
+//! `invented-token` is the token that they should send, and `old` is one that they should not.
 
 use neighsteer_tests::exit_code::EXIT_OK;
 
@@ -15,25 +18,25 @@ fn write_config(network: &MockNetwork, port: u16, user: &str) {
     write_config_with_entries(network, port, user, "", "");
 }
 
-/// Writes a kubeconfig with the given `user` fields, plus extra `users` and `contexts` entries.
+/// Writes a kubeconfig with the given `user` fields, plus additional users and contexts.
 fn write_config_with_entries(
     network: &MockNetwork,
     port: u16,
     user: &str,
-    users: &str,
-    contexts: &str,
+    extra_users: &str,
+    extra_contexts: &str,
 ) {
     let cluster = cluster_fields("127.0.0.1", port);
     let text = format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: c\nclusters: [{{name: c, cluster: {{{cluster}}}}}]\n\
-         contexts: [{{name: c, context: {{cluster: c, user: u}}}}, {contexts}]\nusers: [{{name: u, user: {{{user}}}}}, {users}]\n"
+         contexts: [{{name: c, context: {{cluster: c, user: u}}}}, {extra_contexts}]\nusers: [{{name: u, user: {{{user}}}}}, {extra_users}]\n"
     );
     network.write("config", &text);
 }
 
 /// Writes a credential plugin that prints `status` and logs each invocation to `runs`. Returns the
 /// `exec` field for the kubeconfig.
-fn credential_plugin(network: &MockNetwork, status: &str) -> String {
+fn write_credential_plugin(network: &MockNetwork, status: &str) -> String {
     let version = "client.authentication.k8s.io/v1beta1";
     let output = format!(
         r#"{{"apiVersion": "{version}", "kind": "ExecCredential", "status": {{{status}}}}}"#
@@ -46,7 +49,7 @@ fn credential_plugin(network: &MockNetwork, status: &str) -> String {
 }
 
 /// Returns and clears the credential plugin's log, which has one line per invocation.
-fn take_runs(network: &MockNetwork) -> Vec<String> {
+fn take_invocations(network: &MockNetwork) -> Vec<String> {
     let runs = fs::read_to_string(network.folder().join("runs")).unwrap_or_default();
     network.write("runs", "");
     runs.lines().map(str::to_owned).collect()
@@ -107,9 +110,12 @@ fn global_kubectl_flags_are_accepted() {
         .collect();
     assert!(flags.len() > 20, "{options}");
     for (flag, default) in flags {
-        let flag = format!("{flag}={}", if default == "false" { default } else { "1" });
+        // Boolean flags keep their default. All others get an arbitrary value.
+        let value = if default == "false" { default } else { "1" };
+        let argument = format!("{flag}={value}");
+        // The flag must be accepted both before and after the subcommand.
         let output = Command::new(binary())
-            .args([&flag, "version", &flag])
+            .args([&argument, "version", &argument])
             .output();
         PluginOutput::from(output.unwrap()).expect(EXIT_OK, &[env!("CARGO_PKG_VERSION")]);
     }
@@ -120,10 +126,13 @@ fn token_precedence_is_flag_then_file_then_inline() {
     let (network, port) = start_tls_server();
     network.write("token", "invented-token\n");
     write_config(&network, port, "token: old, tokenFile: token");
-    // This matches kubectl 1.34. Debian 12 ships kubectl 1.20, which behaves differently.
+    // The file overrides the inline token, as in kubectl 1.34. kubectl itself is not run here,
+    // because Debian 12's version 1.20 behaves differently.
     network.expect_from_plugin_and_agent(NO_ENV, &[SERVED]);
+    // The flag overrides the file.
     network.write("token", "old");
     network.expect_from_plugin("--token invented-token", &[SERVED]);
+    // The inline token is the fallback for a missing file.
     write_config(&network, port, "token: invented-token, tokenFile: gone");
     network.expect_from_all(NO_ENV, &[SERVED]);
 }
@@ -132,22 +141,25 @@ fn token_precedence_is_flag_then_file_then_inline() {
 fn credential_plugin_runs_once_non_interactively() {
     let (network, port) = start_tls_server();
     let status = r#""token": "invented-token", "clientCertificateData": "", "clientKeyData": """#;
-    let exec = credential_plugin(&network, status);
+    let exec = write_credential_plugin(&network, status);
     write_config(&network, port, &exec);
     network.expect_from_plugin("", &[SERVED]);
-    let runs = take_runs(&network);
+    let runs = take_invocations(&network);
     assert_eq!(runs.len(), 1);
     assert!(runs[0].contains(r#""interactive":false"#), "{runs:?}");
+
+    // With `--token`, the credential plugin is not run at all.
     network.expect_from_plugin("--token invented-token", &[SERVED]);
-    assert_eq!(take_runs(&network), Vec::<String>::new());
+    assert_eq!(take_invocations(&network), Vec::<String>::new());
     network.expect_from_all(NO_ENV, &[SERVED]);
 }
 
 #[test]
 fn credential_plugin_reruns_after_token_expiry() {
     let (network, port) = start_tls_server();
+    // The script prints an expired `$token`: `old` on its first run, and the right one afterwards.
     let status = r#""token": "'$token'", "expirationTimestamp": "2020-01-01T00:00:00Z""#;
-    let exec = credential_plugin(&network, status);
+    let exec = write_credential_plugin(&network, status);
     let script = fs::read_to_string(network.folder().join("login.sh")).unwrap();
     let stale_token_first = "token=old; [ -s runs ] && token=invented-token";
     network.write("login.sh", &format!("{stale_token_first}\n{script}"));

@@ -68,6 +68,7 @@ impl MockNetwork {
         self.write("config", &text);
     }
 
+    /// Listens on a free port and returns it. Each connection is handled by `serve` on a new thread.
     fn listen(
         &mut self,
         serve: impl Fn(TcpStream, &RequestLog) -> io::Result<()> + Send + Sync + 'static,
@@ -135,17 +136,17 @@ impl MockNetwork {
     pub fn http_proxy(&mut self, server_port: u16) -> u16 {
         self.listen(move |mut client, requests| {
             let request = read_http_head(&mut client)?;
-            let args: Vec<_> = request.split_whitespace().collect();
-            let method = args[0];
-            let target = args[1];
+            let words: Vec<_> = request.split_whitespace().collect();
+            let method = words[0];
+            let target = words[1];
             let host = target.trim_start_matches("http://").split(':').next();
             // The header is `Proxy-Authorization: Basic LOGIN`.
-            let login = args
+            let login = words
                 .iter()
                 .skip_while(|word| !word.eq_ignore_ascii_case("proxy-authorization:"))
                 .nth(2)
                 .unwrap_or(&"-");
-            let entry = format!("{} {} {login}", method, host.unwrap());
+            let entry = format!("{method} {} {login}", host.unwrap());
             requests.lock().unwrap().push(entry);
             let mut server = TcpStream::connect(("127.0.0.1", server_port))?;
             if method == "CONNECT" {
@@ -164,7 +165,8 @@ impl MockNetwork {
             let _version = read_bytes(&mut client, 1)?;
             let mut login = "-".to_owned();
             // Method 2 is authentication with a user name and password.
-            if read_string(&mut client)?.contains('\x02') {
+            let offered_methods = read_string(&mut client)?;
+            if offered_methods.contains('\x02') {
                 client.write_all(&[5, 2])?;
                 let _version = read_bytes(&mut client, 1)?;
                 login = format!(
@@ -179,7 +181,8 @@ impl MockNetwork {
                 client.write_all(&[5, 0])?;
             }
             // Address type 1 is IPv4. Otherwise expect a domain name.
-            let host = match read_bytes(&mut client, 4)?[3] {
+            let address_type = read_bytes(&mut client, 4)?[3];
+            let host = match address_type {
                 1 => format!("{:?}", read_bytes(&mut client, 4)?),
                 _ => read_string(&mut client)?,
             };

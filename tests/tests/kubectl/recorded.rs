@@ -1,4 +1,6 @@
 //! Tests running commands offline with `--from`, using bundles recorded on one or more nodes.
+//!
+//! `binary()` is the kubectl plugin. The node CLI is the `neighsteer` binary that runs on a node.
 
 use std::{fs, io::Read as _, path::Path, process::Command};
 
@@ -22,13 +24,14 @@ fn bundle_dir() -> TempDir {
         .windows(name.len())
         .position(|window| window == name)
         .unwrap();
+    // The digit comes just before the closing quote.
     let last_digit = offset + name.len() - 2;
     tar[last_digit] = b'8';
     fs::write(dir.path().join("other.tar"), tar).unwrap();
     dir
 }
 
-fn run(program: &Path, dir: &TempDir, line: &str) -> PluginOutput {
+fn run_program(program: &Path, dir: &TempDir, line: &str) -> PluginOutput {
     Command::new(program)
         .env_clear()
         .env("HOME", dir.path())
@@ -42,7 +45,7 @@ fn run(program: &Path, dir: &TempDir, line: &str) -> PluginOutput {
 #[test]
 fn plugin_merges_all_bundles_in_directory() {
     let dir = bundle_dir();
-    let run = |line: &str| run(&binary(), &dir, &format!("{line} --from ."));
+    let run = |line: &str| run_program(&binary(), &dir, &format!("{line} --from ."));
     let recording_note = "worker-7, worker-8: recorded ";
     run("incidents").expect(
         EXIT_FAULT,
@@ -78,14 +81,14 @@ fn damaged_bundle_is_reported_as_unresponsive_node() {
     )
     .unwrap();
     let expected = ["1 of 2 nodes did not answer:\n worker-7: its bundle is damaged"];
-    run(&binary(), &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
+    run_program(&binary(), &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
 }
 
 #[test]
 fn node_cli_lists_bundles_when_path_is_ambiguous() {
     let dir = bundle_dir();
-    let program = neighsteer_tests::lab::binary().unwrap();
-    let listing = run(program.as_ref(), &dir, "topology --from .");
+    let node_cli = neighsteer_tests::lab::binary().unwrap();
+    let listing = run_program(node_cli.as_ref(), &dir, "topology --from .");
     let listing = listing.expect(EXIT_ERROR, &["node worker-7 at 20", "it has 2 bundles"]);
     assert_eq!(listing.stdout, "");
     let line = listing
@@ -95,30 +98,31 @@ fn node_cli_lists_bundles_when_path_is_ambiguous() {
         .unwrap();
     // The line ends with the flag that selects this bundle.
     let flag = line.rsplit(' ').next().unwrap();
-    run(program.as_ref(), &dir, &format!("topology {flag}"))
+    run_program(node_cli.as_ref(), &dir, &format!("topology {flag}"))
         .expect(EXIT_OK, &["this is node worker-8"]);
 }
 
 #[test]
 fn plugin_and_node_cli_warn_about_empty_bundle() {
     let dir = bundle_dir();
-    let program = neighsteer_tests::lab::binary().unwrap();
+    let node_cli = neighsteer_tests::lab::binary().unwrap();
     fs::write(dir.path().join("other.tar"), "").unwrap();
-    for program in [program.as_ref(), &*binary()] {
+    for program in [node_cli.as_ref(), &*binary()] {
         let expected = [
             "warning: not searched for bundles: ./other.tar: ",
             "worker-7",
         ];
-        run(program, &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
+        run_program(program, &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
     }
 }
 
 #[test]
 fn missing_manifest_is_an_error_but_damaged_log_is_not() {
     let dir = bundle_dir();
-    let run = |line: &str| run(&binary(), &dir, line);
+    let run = |line: &str| run_program(&binary(), &dir, line);
     fs::write(dir.path().join("ovn.log.gz"), &BUNDLE[..100]).unwrap();
     run("audit --from .").expect(EXIT_OK, &["worker-7", "worker-8"]);
+    // An empty bundle, and one that is truncated before its manifest can be read.
     for bytes in [&[][..], &BUNDLE[..100]] {
         fs::write(dir.path().join("worker-7.tar.gz"), bytes).unwrap();
         run("audit --from .").expect(
@@ -132,7 +136,7 @@ fn missing_manifest_is_an_error_but_damaged_log_is_not() {
 #[test]
 fn repeated_or_nonexistent_from_path_is_rejected() {
     let dir = bundle_dir();
-    let run = |line: &str| run(&binary(), &dir, line);
+    let run = |line: &str| run_program(&binary(), &dir, line);
     run("audit --from other.tar/nope").expect(EXIT_ERROR, &["the archive has no entry nope"]);
     run("--from other.tar audit --from worker-7.tar.gz")
         .expect(EXIT_ERROR, &["--from takes one path"]);
@@ -141,14 +145,15 @@ fn repeated_or_nonexistent_from_path_is_rejected() {
 #[test]
 fn node_flags_before_and_after_subcommand_are_merged() {
     let line = "--node worker-7 -o wide --from . audit --node worker-8";
-    run(&binary(), &bundle_dir(), line).expect(EXIT_OK, &["worker-7 br-ex", "worker-8 br-ex"]);
+    run_program(&binary(), &bundle_dir(), line)
+        .expect(EXIT_OK, &["worker-7 br-ex", "worker-8 br-ex"]);
 }
 
 #[test]
 fn plugin_and_node_cli_read_from_pipe() {
     let dir = bundle_dir();
-    let program = neighsteer_tests::lab::binary().unwrap();
-    for program in [program.as_ref(), &*binary()] {
+    let node_cli = neighsteer_tests::lab::binary().unwrap();
+    for program in [node_cli.as_ref(), &*binary()] {
         for script in [
             "cat other.tar | \"$0\" audit --from -",
             "cat other.tar | \"$0\" audit --from /dev/stdin",
@@ -170,5 +175,5 @@ fn plugin_rejects_bundle_with_duplicate_entries() {
     tar.extend_from_within(..);
     fs::write(dir.path().join("other.tar"), tar).unwrap();
     let expected = ["worker-8: its bundle was rejected: it has a second entry"];
-    run(&binary(), &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
+    run_program(&binary(), &dir, "incidents --from .").expect(EXIT_FAULT, &expected);
 }

@@ -40,12 +40,13 @@ fn doctor_and_audit_group_findings_and_keep_node_verdicts() {
     plugin
         .run("doctor --node node-000")
         .expect(EXIT_OK, &["warnings:"]);
-    let observed = "only observe:\n node-000, node-001: br-ex: it is not steered";
-    let findings = "findings:\n node-002, node-003: br-ex: fan-out";
+    let observing_section = "only observe:\n node-000, node-001: br-ex: it is not steered";
+    let findings_section = "findings:\n node-002, node-003: br-ex: fan-out";
     let audit = "audit --bridge br-ex";
-    plugin
-        .run(audit)
-        .expect(EXIT_FAULT, &["node-002 br-ex no 639", observed, findings]);
+    plugin.run(audit).expect(
+        EXIT_FAULT,
+        &["node-002 br-ex no 639", observing_section, findings_section],
+    );
     plugin
         .run(&format!("{audit} --node node-000"))
         .expect(EXIT_OK, &[]);
@@ -55,9 +56,10 @@ fn doctor_and_audit_group_findings_and_keep_node_verdicts() {
 fn bindings_reads_oldest_format_and_keeps_node_verdicts() {
     let plugin = Plugin::new(cluster(2, |number, args| {
         assert_eq!(args, ["bindings", "--output", "json"]);
-        let total = json!({"right": 5, "missing": 1, "stale": 0, "wrong": number, "expiring": 0, "other_datapath": 0});
-        let bridge = json!({"bridge": "br-ex", "bindings": vec![json!({}); 5_000], "followers": [{}, {}], "total": total});
         // Only node 1 has a wrong row.
+        let wrong_rows = usize::from(number == 1);
+        let total = json!({"right": 5, "missing": 1, "stale": 0, "wrong": wrong_rows, "expiring": 0, "other_datapath": 0});
+        let bridge = json!({"bridge": "br-ex", "bindings": vec![json!({}); 5_000], "followers": [{}, {}], "total": total});
         let exit_code = if number == 0 { EXIT_OK } else { EXIT_FAULT };
         json_reply(&json!([bridge]), exit_code)
     }));
@@ -142,23 +144,23 @@ fn closed_incidents_are_merged_and_exit_zero() {
     let plugin = Plugin::new(cluster(2, |number, args| {
         let mut closed = incident("no-answer", "172.18.0.1", "no reply");
         closed["last_ms"] = json!(now_ms() - 600_000 * (number as i64 + 1));
-        let over = if args.contains(&"--all") {
+        let closed_incidents = if args.contains(&"--all") {
             vec![closed]
         } else {
             Vec::new()
         };
         let not_seen = json!({"br-ex": "frames are offloaded"});
         json_reply(
-            &json!({"open": [], "over": over, "left_out": 0, "not_seen": not_seen}),
+            &json!({"open": [], "over": closed_incidents, "left_out": 0, "not_seen": not_seen}),
             EXIT_OK,
         )
     }));
-    let over = "over:\non 2 of 2 nodes: br-ex: no reply (no-answer, ended 10 min ago)";
+    let closed_section = "over:\non 2 of 2 nodes: br-ex: no reply (no-answer, ended 10 min ago)";
     plugin.run("incidents --all").expect(
         EXIT_OK,
         &[
             "no incident is open",
-            over,
+            closed_section,
             "node-000, node-001: br-ex: frames are offloaded",
         ],
     );
@@ -182,6 +184,7 @@ fn status_reads_json_problems_and_flags_failing_old_agents() {
                     "br-ex": {"state": "unavailable", "reason": "no table"},
                 });
             }
+            // Node 1 runs an old agent whose text has no `problem:` line for the plugin to parse.
             (_, ["status"]) => {
                 return Exec::Exits("trouble: a lock\n".into(), String::new(), EXIT_FAULT);
             }
@@ -226,9 +229,9 @@ fn check_counts_rows_at_scale_for_old_and_new_agents() {
         if args[0] != "agent" {
             return old_agent_reply(args);
         }
-        let mut run = recorded("dry-run");
+        let mut dry_run = recorded("dry-run");
         let warning_count = if number == 0 { 1_001 } else { 0 };
-        run["nodes"] =
+        dry_run["nodes"] =
             json!({"static_rows": ROWS, "warnings": vec!["a row is in the way"; warning_count]});
         match (number, args[1]) {
             // Node 0 runs an old agent, which lists every row instead of a count.
@@ -236,10 +239,10 @@ fn check_counts_rows_at_scale_for_old_and_new_agents() {
                 let padding = " ".repeat(80);
                 let row = format!(r#"{{"ip": "172.18.0.9",{padding}"port": "rtoe-GR_blue"}}"#);
                 let rows = format!("[{}]", vec![row; ROWS].join(","));
-                let run = run.to_string().replace(&ROWS.to_string(), &rows);
-                Exec::Exits(run.into(), String::new(), EXIT_OK)
+                let stdout = dry_run.to_string().replace(&ROWS.to_string(), &rows);
+                Exec::Exits(stdout.into(), String::new(), EXIT_OK)
             }
-            (1.., "--dry-run=counts") => json_reply(&run, EXIT_OK),
+            (1.., "--dry-run=counts") => json_reply(&dry_run, EXIT_OK),
             _ => error_reply(
                 "unexpected value 'counts' for '--dry-run' found; no more were expected",
             ),
@@ -263,6 +266,7 @@ fn plugin_with_pods(namespaces: &[&str]) -> Plugin {
         json_reply(&why, EXIT_OK)
     });
     cluster.add_agent(&node(0), |_| {});
+    // The pod in `shop` belongs to a tenant. It has the agent's label but must never be used.
     for (namespace, name) in [("agents", "custom"), ("shop", "tenants-own")] {
         let agent = json!({
             "metadata": {"name": name, "labels": {"k8s-app": "neighsteer"}},
@@ -280,7 +284,7 @@ fn plugin_with_pods(namespaces: &[&str]) -> Plugin {
 
 #[test]
 fn namespace_flag_resolves_to_pod_or_agent_namespace() {
-    for (namespaces, flags, pod, agent) in [
+    for (pod_namespaces, flags, expected_pod, expected_agent) in [
         (&["shop"][..], "-n shop web", "shop/web", "agent-node-000"),
         (&["shop"], "-n shop shop/web", "shop/web", "agent-node-000"),
         (
@@ -304,10 +308,11 @@ fn namespace_flag_resolves_to_pod_or_agent_namespace() {
             "agent-node-000",
         ),
     ] {
-        let output = plugin_with_pods(namespaces).run(&format!("why {flags} 172.18.0.1 -o json"));
+        let output =
+            plugin_with_pods(pod_namespaces).run(&format!("why {flags} 172.18.0.1 -o json"));
         let report: Value = output.json();
-        assert_eq!(report["pod"], pod, "{flags}");
-        assert_eq!(report["router"], agent, "{flags}");
+        assert_eq!(report["pod"], expected_pod, "{flags}");
+        assert_eq!(report["router"], expected_agent, "{flags}");
     }
 }
 

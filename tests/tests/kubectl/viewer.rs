@@ -13,6 +13,7 @@ use crate::{access::parse_roles, error_reply, node, old_agent_reply, plugin::Plu
 fn viewer_rights() -> Vec<Right> {
     let template = include_str!("../../../deploy/helm/neighsteer/templates/viewer.yaml");
     let template = template.replace("{{ $namespace }}", "ovn-kubernetes");
+    // Drop the Helm directives, which leaves plain YAML.
     let lines: Vec<_> = template
         .lines()
         .filter(|line| !line.starts_with("{{"))
@@ -22,8 +23,8 @@ fn viewer_rights() -> Vec<Right> {
 }
 
 /// Builds a cluster with a current agent on node-000, release a98ed01 on node-001, and no listener
-/// on node-002.
-fn plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
+/// on node-002. `exec` handles the commands that the plugin runs in an agent pod.
+fn mixed_cluster_plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
     let mut cluster = Cluster::new(move |_, args| exec(&args[1..]));
     for number in 0..3 {
         cluster.add_agent(&node(number), |pod| {
@@ -35,25 +36,32 @@ fn plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
     cluster.add("/api/v1/namespaces/shop/pods", pod);
     cluster.rights = rights;
+    // Serve port-forwarded HTTP requests. `None` means that nothing listens on the port.
     cluster.ports = Arc::new(|pod, port, request| {
-        let is_new = pod == "agent-node-000";
+        let is_current_agent = pod == "agent-node-000";
         let route = request.split([' ', '?']).nth(1)?;
-        let (status, body) = match route {
-            _ if pod == "agent-node-002" || port != 9_999 => return None,
+        if pod == "agent-node-002" || port != 9_999 {
+            return None;
+        }
+        let (http_status, body) = match route {
             "/status" => {
                 let mut status = recorded("status");
-                status["problems"] = if is_new { json!([]) } else { json!(null) };
+                status["problems"] = if is_current_agent {
+                    json!([])
+                } else {
+                    json!(null)
+                };
                 (200, status)
             }
             "/incidents" => (200, json!({"open": [], "over": [], "left_out": 0})),
             "/neighbors" => (200, recorded("neighbors")),
-            "/why" if is_new => (200, recorded("why")),
+            "/why" if is_current_agent => (200, recorded("why")),
             _ => (404, json!("try /status")),
         };
         let body = body.to_string();
         let length = body.len();
         Some(format!(
-            "HTTP/1.1 {status} x\r\nContent-Length: {length}\r\n\r\n{body}"
+            "HTTP/1.1 {http_status} x\r\nContent-Length: {length}\r\n\r\n{body}"
         ))
     });
     Plugin::new(cluster)
@@ -71,7 +79,7 @@ const READ_ONLY_COMMANDS: [&str; 4] = [
 
 #[test]
 fn viewer_can_query_but_not_exec() {
-    let plugin = plugin(Some(viewer_rights()), old_agent_reply);
+    let plugin = mixed_cluster_plugin(Some(viewer_rights()), old_agent_reply);
     for command in READ_ONLY_COMMANDS {
         plugin
             .run(&format!("{command} --node node-000"))
@@ -108,16 +116,18 @@ fn viewer_can_query_but_not_exec() {
 
 #[test]
 fn exec_is_only_a_fallback_for_port_forward() {
-    let admin = plugin(UNRESTRICTED, |_| error_reply("exec was used"));
+    let admin = mixed_cluster_plugin(UNRESTRICTED, |_| error_reply("exec was used"));
     for command in READ_ONLY_COMMANDS {
         let output = admin.run(&format!("{command} --node node-000"));
         assert!(!output.expect(EXIT_OK, &[]).stdout.contains("exec was used"));
     }
-    plugin(UNRESTRICTED, old_agent_reply)
+    // node-002 has no listener, so the plugin falls back to exec.
+    mixed_cluster_plugin(UNRESTRICTED, old_agent_reply)
         .run("status")
         .expect(EXIT_OK, &["node-002"]);
+    // The Role in deploy/krew/rbac.yaml permits that fallback.
     let role = crate::access::shipped_rights().role;
-    plugin(Some(role), old_agent_reply)
+    mixed_cluster_plugin(Some(role), old_agent_reply)
         .run("status")
         .expect(EXIT_OK, &["node-002"]);
 }
@@ -127,7 +137,7 @@ fn permission_error_suggests_port_forward_over_exec() {
     let mut rights = viewer_rights();
     rights.retain(|right| right.resource != "pods/portforward");
     let missing = ["you lack permission to get pods/portforward in the namespace ovn-kubernetes"];
-    plugin(Some(rights), old_agent_reply)
+    mixed_cluster_plugin(Some(rights), old_agent_reply)
         .run("incidents")
         .expect(EXIT_ERROR, &missing);
 }

@@ -1,5 +1,7 @@
 //! Tests that the agent stays cheap and responsive under load: with a northbound database sized for
 //! a large cluster, under a flood of updates, and while its main thread is stalled.
+//!
+//! A zone is the part of the cluster's OVN topology that one node's databases hold.
 
 use std::{
     sync::mpsc::{self, RecvTimeoutError},
@@ -82,9 +84,10 @@ fn cpu_cost_per_pod_does_not_scale_with_zone_size() {
         agent.cpu().unwrap()
     };
 
-    let cost_of_pods = |round: u8| {
-        let before = cpu_after_all_updates(round);
-        for name in (0..30).map(|number| format!("pod{round}_{number}")) {
+    // Returns the CPU time that the agent spends on 30 new pods. Each call needs a new `marker`.
+    let cost_of_pods = |marker: u8| {
+        let before = cpu_after_all_updates(marker);
+        for name in (0..30).map(|number| format!("pod{marker}_{number}")) {
             let add_to_switch = json!({
                 "op": "mutate",
                 "table": "Logical_Switch",
@@ -152,8 +155,10 @@ fn deleted_flows_are_restored_while_main_thread_is_stopped() {
     ptrace::seize(main_thread, ptrace::Options::empty()).unwrap();
     ptrace::interrupt(main_thread).unwrap();
     waitpid(main_thread, None).unwrap();
-    let ours = format!("cookie={COOKIE}/-1");
-    rig.lab.ofctl_on("br-ex", &["del-flows"], &[&ours]).unwrap();
+    let cookie_filter = format!("cookie={COOKIE}/-1");
+    rig.lab
+        .ofctl_on("br-ex", &["del-flows"], &[&cookie_filter])
+        .unwrap();
     // Stay below the watchdog's timeout.
     let restored = wait_until(TIMEOUT / 2, "our flows", || {
         rig.our_flows().pop().ok_or("none")

@@ -16,7 +16,7 @@ fn wait_for_lock(rig: &Rig, state: &str) {
 
 /// Waits until the mirror has pending writes, and checks that only the source has the row.
 fn assert_not_mirrored(rig: &Rig, address: IpAddr) {
-    rig.wait_for_status("rows to be written", |status| {
+    rig.wait_for_status("pending writes", |status| {
         status["mirror"]["br-ex"]["lag_ms"].as_u64()
     });
     rig.wait_for_bindings(address, &[0]);
@@ -28,11 +28,8 @@ fn agent_mirrors_only_while_holding_chassis_lock() {
     let first_holder = LockHolder::start(&rig, "steal");
     let _agent = rig.agent(&STEER);
     // The holder steals the lock, so it has the lock even if the agent connected first.
-    rig.wait_for_status("another client to hold the lock", |status| {
-        ["waiting", "stolen"]
-            .iter()
-            .find(|state| status["mirror_lock"] == **state)
-            .map(drop)
+    rig.wait_until_status("another client to hold the lock", |status| {
+        status["mirror_lock"] == "waiting" || status["mirror_lock"] == "stolen"
     });
 
     let output = rig.status_command().output().unwrap();
@@ -51,12 +48,14 @@ fn agent_mirrors_only_while_holding_chassis_lock() {
 
     let first_ip = "172.18.7.7".parse().unwrap();
     let second_ip = "172.18.7.8".parse().unwrap();
+    // A row learnt without the lock is only mirrored once the other client releases it.
     rig.source_learns_next_hop("172.18.7.7");
     assert_not_mirrored(&rig, first_ip);
     drop(first_holder);
     wait_for_lock(&rig, "held");
     rig.wait_for_bindings(first_ip, &[0, 1, 2]);
 
+    // The same applies when the lock is stolen from an agent that is already mirroring.
     let second_holder = LockHolder::start(&rig, "steal");
     wait_for_lock(&rig, "stolen");
     rig.source_learns_next_hop("172.18.7.8");

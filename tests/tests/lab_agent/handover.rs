@@ -30,6 +30,7 @@ const FLAGS: [&str; 6] = [
     METRICS,
 ];
 
+/// Starts a new agent and waits until it has passed the checks that precede a handover.
 fn start_successor(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let mut agent = rig.agent(flags);
     agent
@@ -107,11 +108,12 @@ fn standby_agent_resumes_on_successor_exit_but_not_reload() {
     let mut old = rig.steering_agent_with(&FLAGS);
     let new = start_successor(&rig, &FLAGS);
     old.wait_for_log("standing by", TIMEOUT).unwrap();
-    for starts in 1..=15 {
+    // Reload the new agent repeatedly. The old one must never mistake a reload for an exit.
+    for expected_starts in 1..=15 {
         eventually("the new agent's start", || {
             assert!(!old.log().contains("taking the node back"));
             let log = new.log();
-            if log.matches(STARTUP_LOG_LINE).count() == starts {
+            if log.matches(STARTUP_LOG_LINE).count() == expected_starts {
                 Ok(())
             } else {
                 Err(log)
@@ -208,13 +210,16 @@ fn misconfigured_new_agent_exits_without_taking_over() {
         rig.lab.start_agent(command).unwrap()
     };
 
-    let empty = tempfile::tempdir().unwrap();
-    let empty = empty.path().display();
+    let empty_dir = tempfile::tempdir().unwrap();
+    let empty_path = empty_dir.path().display();
     assert_refused(
-        start_with_flag("--ovn-nb", &format!("unix:{empty}/nb.sock")),
+        start_with_flag("--ovn-nb", &format!("unix:{empty_path}/nb.sock")),
         "nb.sock",
     );
-    assert_refused(start_with_flag("--ovs-rundir", &empty.to_string()), "br-ex");
+    assert_refused(
+        start_with_flag("--ovs-rundir", &empty_path.to_string()),
+        "br-ex",
+    );
     assert_refused(rig.lab.agent_with_capabilities(&[], FLAGS).unwrap(), "CAP_");
     wait_for_steering_and_mirroring(&rig, "172.18.7.7");
 }
@@ -232,6 +237,7 @@ fn waiting_agent_serves_probes_and_exits_on_sigterm() {
     assert!(new.terminate(TIMEOUT).unwrap().success());
     assert!(has_lock(&rig, &old));
 
+    // A waiting agent takes over when the old one crashes.
     let _new = start_successor(&rig, &flags);
     drop(old);
     wait_for_http_status_at(&rig, other_address, "/status", "200");

@@ -46,8 +46,8 @@ fn wait_for_ping(rig: &Rig, network: Network, address: impl Into<IpAddr> + Copy)
     });
 }
 
-/// Waits until a bridge is steered and mirrored, and `programs` interfaces have an eBPF program.
-fn wait_for_steering(rig: &Rig, bridge: &str, programs: usize) {
+/// Waits until a bridge is steered and mirrored, and `program_count` interfaces have an eBPF program.
+fn wait_for_steering(rig: &Rig, bridge: &str, program_count: usize) {
     rig.wait_for_status("steering, mirroring and programs", |status| {
         let steering = rig::bridge(status, bridge)?;
         let attached = status["datapath"]
@@ -57,7 +57,7 @@ fn wait_for_steering(rig: &Rig, bridge: &str, programs: usize) {
             .count();
         let is_steered = steering["converged"] == true && steering["flows"] != 0;
         let is_mirrored = status["mirror"][bridge]["synced"] == true;
-        if is_steered && is_mirrored && attached == programs {
+        if is_steered && is_mirrored && attached == program_count {
             Some(())
         } else {
             None
@@ -90,18 +90,18 @@ fn steered_replies(rig: &Rig) -> [u64; 2] {
 
 /// Fails each bond member in turn. Followers must resolve new neighbours through the other member.
 fn assert_bond_failover(rig: &Rig) {
-    for (failed, other) in [(0, 1), (1, 0)] {
-        rig.lab.set_carrier(MEMBERS[failed], false).unwrap();
-        let no_carrier = format!("{} (no carrier)", MEMBERS[failed]);
+    for (failed_index, surviving_index) in [(0, 1), (1, 0)] {
+        rig.lab.set_carrier(MEMBERS[failed_index], false).unwrap();
+        let no_carrier = format!("{} (no carrier)", MEMBERS[failed_index]);
         wait_for_output(rig, &["status"], EXIT_OK, &no_carrier);
         wait_for_output(rig, &["topology"], EXIT_OK, &no_carrier);
 
         let before = steered_replies(rig);
-        let neighbour = IpAddr::from([172, 18, 5, 1 + u8::try_from(failed).unwrap()]);
+        let neighbour = IpAddr::from([172, 18, 5, 1 + u8::try_from(failed_index).unwrap()]);
         rig.lab.add_external_host(neighbour).unwrap();
         wait_for_ping(rig, Network(1), neighbour);
         rig.wait_for_bindings(neighbour, &[0, 1]);
-        assert!(steered_replies(rig)[other] > before[other]);
+        assert!(steered_replies(rig)[surviving_index] > before[surviving_index]);
         wait_for_output(
             rig,
             &["why", "tenant-1", &neighbour.to_string()],
@@ -118,7 +118,7 @@ fn assert_bond_failover(rig: &Rig) {
                 .any(|line| line.starts_with("warning") && line.contains(&no_carrier)),
             "{doctor}"
         );
-        rig.lab.set_carrier(MEMBERS[failed], true).unwrap();
+        rig.lab.set_carrier(MEMBERS[failed_index], true).unwrap();
     }
 
     for member in MEMBERS {
@@ -135,9 +135,14 @@ fn bond_behind_patch_port_is_steered_across_failover() {
     rig.lab.bond_uplink(bond_location, FlowSet::Legacy).unwrap();
     let _agent = rig.steering_agent();
     wait_for_steering(&rig, BRIDGE, MEMBERS.len());
-    let path = "patch-ex-to-phy to bridge br-phy, bond bond0 of member0, member1\n";
-    wait_for_output(&rig, &["topology"], EXIT_OK, path);
-    wait_for_output(&rig, &[&["doctor"], &STEER[..]].concat(), EXIT_OK, path);
+    let uplink_description = "patch-ex-to-phy to bridge br-phy, bond bond0 of member0, member1\n";
+    wait_for_output(&rig, &["topology"], EXIT_OK, uplink_description);
+    wait_for_output(
+        &rig,
+        &[&["doctor"], &STEER[..]].concat(),
+        EXIT_OK,
+        uplink_description,
+    );
     wait_for_output(&rig, &["audit"], EXIT_OK, BRIDGE);
     wait_for_ping(&rig, Network(1), GATEWAY_IPV6);
     rig.wait_for_bindings(GATEWAY_IPV6.into(), &[0, 1, 2]);
@@ -188,6 +193,7 @@ fn access_port_ignores_other_vlans_and_reflected_frames() {
 
     // A claim is a MAC that was seen using an address.
     let claims = |neighbour: &Value| neighbour["claims"].as_array().cloned().unwrap_or_default();
+    // A host on the access VLAN must be recorded, with the uplink as its port.
     let listing = eventually("a host that announces itself", || {
         let frame = arp_announcement(HOST, same_vlan_ip);
         rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
@@ -270,12 +276,12 @@ fn egress_gateway_bridge_forms_separate_group() {
     );
     wait_for_output(&rig, &["audit"], EXIT_OK, EGRESS_BRIDGE);
 
-    let mut ports: Vec<_> = rig
+    let mut egress_ports: Vec<_> = rig
         .lab
         .networks()
         .map(|network| format!("exgw-{}", network.external_port()))
         .collect();
-    ports.sort();
+    egress_ports.sort();
     for gateway in [
         EGRESS_GATEWAY_IPV4.into(),
         IpAddr::from(EGRESS_GATEWAY_IPV6),
@@ -287,7 +293,7 @@ fn egress_gateway_bridge_forms_separate_group() {
             wait_for_ping(&rig, Network(2), gateway);
             let rows = rig.lab.mac_bindings(gateway).unwrap();
             let found = rows.iter().map(|row| &row.logical_port);
-            if found.eq(&ports) {
+            if found.eq(&egress_ports) {
                 Ok(())
             } else {
                 Err(format!("{rows:?}"))
@@ -310,6 +316,7 @@ fn egress_gateway_bridge_forms_separate_group() {
     );
     wait_for_output(&rig, &["status", "--details"], EXIT_OK, "mirror br-ex1");
 
+    // `cleanup` removes this bridge's FDB entry even if an OVN-Kubernetes flow is present.
     agent.kill().unwrap();
     let ovnkube_flow = ["cookie=0xdeff105,priority=1,actions=NORMAL"];
     rig.lab
@@ -346,6 +353,7 @@ fn dpdk_port_behind_patched_bridges_is_steered_without_warning() {
         commands += &format!(" -- add-br {bridge} -- set bridge {bridge} datapath_type=netdev");
     }
 
+    // Chain the bridges with patch ports: br-ex, br-sfc, br-hbn, br-phy.
     for (bridge, port, peer) in [
         ("br-sfc", "patch-phy-to-ex", UPLINK_PATCH),
         ("br-sfc", "sfc-hbn", "hbn-sfc"),
@@ -385,7 +393,7 @@ fn dpdk_port_behind_patched_bridges_is_steered_without_warning() {
     assert!(doctor.contains("dpdk"), "{doctor}");
 
     let is_alarm = |line: &str| {
-        line.starts_with("error") || line.starts_with("warning") && line.contains(BRIDGE)
+        line.starts_with("error") || (line.starts_with("warning") && line.contains(BRIDGE))
     };
     assert!(!doctor.lines().any(is_alarm), "{doctor}");
 }

@@ -40,6 +40,7 @@ fn cleanup_reverts_only_the_agents_changes() {
 
     let flow_count_before = rig.lab.flows("br-ex").unwrap().len();
     let mut agent = rig.steering_agent();
+    // While the agent is running, `cleanup` only works as a dry run.
     let refused = rig.run(&["cleanup"]);
     assert_eq!(refused.status.code(), Some(EXIT_ERROR));
     assert!(String::from_utf8_lossy(&refused.stderr).contains(&format!("pid {}", agent.pid())));
@@ -54,32 +55,32 @@ fn cleanup_reverts_only_the_agents_changes() {
 
     agent.kill().unwrap();
     assert_eq!(cleanup(&["--dry-run"]), dry_run_report);
+    // The real run must report the same changes as the dry run.
     dry_run_report["dry_run"] = false.into();
     assert_eq!(cleanup(&[]), dry_run_report);
     assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flow_count_before);
     assert_eq!(rig.lab.no_flood_ports().unwrap(), [Network(1).patch_port()]);
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
 
-    let attached = rig
+    let tc_filters = rig
         .lab
         .node_netns()
         .command("tc")
         .args(["filter", "show", "dev", &rig.lab.uplink(), "ingress"])
         .output()
         .unwrap();
-    assert!(attached.stdout.is_empty(), "{attached:?}");
+    assert!(tc_filters.stdout.is_empty(), "{tc_filters:?}");
 
-    let again = rig.run(&["cleanup"]);
+    let second_cleanup = rig.run(&["cleanup"]);
     assert!(
-        String::from_utf8_lossy(&again.stdout).contains("nothing of ours"),
-        "{again:?}"
+        String::from_utf8_lossy(&second_cleanup.stdout).contains("nothing of ours"),
+        "{second_cleanup:?}"
     );
 }
 
 #[test]
 fn shared_fdb_entry_survives_pause_gate_off_and_cleanup() {
     let rig = Rig::new(Lab::builder().manager(false).udns(1));
-    let run_command = |command: &str| stdout(&mut rig.query(&[command]));
     for teardown in ["cleanup", "gate", "pause"] {
         // Reproduce the order after an ovs-vswitchd restart: the agent writes the entry first, then
         // ovnkube-node writes it again.
@@ -87,7 +88,7 @@ fn shared_fdb_entry_survives_pause_gate_off_and_cleanup() {
         let mut agent = rig.steering_agent();
         rig.lab.add_static_fdb_entry().unwrap();
         if teardown == "pause" {
-            run_command("pause");
+            stdout(&mut rig.query(&["pause"]));
         }
         agent.terminate(TIMEOUT).unwrap();
         if teardown == "cleanup" {
@@ -110,15 +111,16 @@ fn cleanup_restores_replaced_foreign_fdb_entry() {
     let rig = Rig::with_udns(1);
     let uplink = rig.lab.uplink();
     rig.lab.add_static_fdb_entry_to(&uplink).unwrap();
-    let foreign = rig.lab.static_fdb_entry().unwrap();
+    let foreign_port = rig.lab.static_fdb_entry().unwrap();
     let mut agent = rig.steering_agent();
-    let ours = rig.lab.static_fdb_entry().unwrap();
-    assert_eq!(ours.as_deref(), Some("LOCAL"));
+    let port_while_steering = rig.lab.static_fdb_entry().unwrap();
+    assert_eq!(port_while_steering.as_deref(), Some("LOCAL"));
     agent.terminate(TIMEOUT).unwrap();
+    // The second run must leave the restored entry alone.
     for _ in 0..2 {
         let cleanup_output = rig.run(&["cleanup"]);
         assert!(cleanup_output.status.success(), "{cleanup_output:?}");
-        assert_eq!(rig.lab.static_fdb_entry().unwrap(), foreign);
+        assert_eq!(rig.lab.static_fdb_entry().unwrap(), foreign_port);
     }
 }
 

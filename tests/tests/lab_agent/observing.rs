@@ -28,6 +28,7 @@ fn frame_counts(rig: &Rig) -> [u64; 3] {
     ]
 }
 
+/// Sends each of the [`frames`] this many times, and waits until all have been counted.
 fn send_and_wait(rig: &Rig, times: usize) {
     let before = frame_counts(rig);
     let sent: Vec<_> = std::iter::repeat_n(frames(), times).flatten().collect();
@@ -50,17 +51,18 @@ fn send_and_wait(rig: &Rig, times: usize) {
 #[test]
 fn observer_counts_frames_and_changes_nothing() {
     let rig = Rig::new(Lab::builder().manager(false).udns(2));
-    let flows = rig.lab.flows("br-ex").unwrap().len();
-    let flags = rig.lab.no_flood_ports().unwrap();
-    let rows = rig.lab.all_mac_bindings().unwrap().len();
+    let flow_count_before = rig.lab.flows("br-ex").unwrap().len();
+    let no_flood_before = rig.lab.no_flood_ports().unwrap();
+    let binding_count_before = rig.lab.all_mac_bindings().unwrap().len();
     let _agent = rig.agent(&[]);
-    rig.wait_for_status("an attached datapath", |status| {
-        status["datapath"][0]["mode"].as_str().map(str::to_owned)
+    rig.wait_until_status("an attached datapath", |status| {
+        status["datapath"][0]["mode"].is_string()
     });
     send_and_wait(&rig, 10);
-    assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flows);
-    assert_eq!(rig.lab.no_flood_ports().unwrap(), flags);
-    assert!(rig.lab.all_mac_bindings().unwrap().len() >= rows);
+    assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flow_count_before);
+    assert_eq!(rig.lab.no_flood_ports().unwrap(), no_flood_before);
+    // OVN may learn new bindings from the frames, so the count may grow.
+    assert!(rig.lab.all_mac_bindings().unwrap().len() >= binding_count_before);
 }
 
 #[test]
@@ -92,8 +94,8 @@ fn counters_and_steering_survive_agent_crash() {
 fn externally_detached_program_is_reattached() {
     let rig = Rig::with_udns(1);
     let _agent = rig.agent(&["--check-interval", "1"]);
-    rig.wait_for_status("an attached datapath", |status| {
-        status["datapath"][0]["mode"].as_str().map(str::to_owned)
+    rig.wait_until_status("an attached datapath", |status| {
+        status["datapath"][0]["mode"].is_string()
     });
     let detached = rig.datapath(&["detach", &rig.lab.uplink()]);
     assert!(detached.status.success(), "{detached:?}");
@@ -113,17 +115,22 @@ fn externally_detached_program_is_reattached() {
 #[test]
 fn metrics_are_served_only_to_allowed_networks() {
     let rig = Rig::with_udns(1);
-    let from = GATEWAY_IPV4.to_string();
-    let mut agent = rig.agent(&["--metrics", "0.0.0.0:9478", "--metrics-from", &from]);
-    let port = format!("{NODE_IPV4}:9478");
+    let allowed_client = GATEWAY_IPV4.to_string();
+    let mut agent = rig.agent(&[
+        "--metrics",
+        "0.0.0.0:9478",
+        "--metrics-from",
+        &allowed_client,
+    ]);
+    let metrics_address = format!("{NODE_IPV4}:9478");
     eventually("the external host to fetch metrics", || {
-        match http_get(rig.lab.external_netns(), &port, "/metrics") {
+        match http_get(rig.lab.external_netns(), &metrics_address, "/metrics") {
             Ok(metrics) if metrics.contains("200 OK") => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
-    let other = http_get(rig.lab.node_netns(), &port, "/metrics");
-    assert_eq!(other.unwrap_or_default(), "");
+    let response_to_node = http_get(rig.lab.node_netns(), &metrics_address, "/metrics");
+    assert_eq!(response_to_node.unwrap_or_default(), "");
     let log = format!("refused a metrics client that is not in --metrics-from client={NODE_IPV4}");
     agent.wait_for_log(&log, TIMEOUT).unwrap();
 }

@@ -25,8 +25,9 @@ use crate::rig::{
     wait_for_steering_and_mirroring,
 };
 
-fn send_and_count_replies(rig: &Rig, sent: usize) -> u64 {
-    let frames = vec![gateway_reply(); sent];
+/// Sends one ARP reply, and returns how many the datapath has counted so far.
+fn send_reply_and_read_count(rig: &Rig) -> u64 {
+    let frames = [gateway_reply()];
     rig.lab.send_from_outside(&frames, Duration::ZERO).unwrap();
     packets(rig, "arp-reply", "steer-arp")
 }
@@ -39,7 +40,7 @@ fn pins_from_other_versions_are_adopted_with_their_counters() {
     let attached = rig.datapath(&["attach", &uplink, "--bridge-mac", &mac]);
     assert!(attached.status.success(), "{attached:?}");
 
-    let nonzero_count = || match send_and_count_replies(&rig, 1) {
+    let nonzero_count = || match send_reply_and_read_count(&rig) {
         0 => Err("none".to_owned()),
         counted => Ok(counted),
     };
@@ -64,7 +65,7 @@ fn pins_from_other_versions_are_adopted_with_their_counters() {
         assert!(status["datapath"][0]["mode"].is_string(), "{status}");
         assert!(!other_pins.exists());
         let after = packets(&rig, "arp-reply", "steer-arp");
-        assert!(after >= before, "{after}, {before} before");
+        assert!(after >= before, "the count fell from {before} to {after}");
         before = after;
         assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
@@ -106,6 +107,7 @@ pub fn assert_steers_without_datapath(rig: &Rig, neighbour: &str, expected_error
 #[test]
 fn steering_and_mirroring_continue_if_no_program_can_be_attached() {
     let rig = Rig::with_udns(1);
+    // First, `--bpffs` names a regular file, so nothing can be pinned.
     let file = rig.lab.directory().join("no-bpffs");
     fs::write(&file, "").unwrap();
     let file = file.display().to_string();
@@ -114,6 +116,7 @@ fn steering_and_mirroring_continue_if_no_program_can_be_attached() {
     assert_steers_without_datapath(&rig, "172.18.7.1", "bpffs");
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 
+    // Second, the agent has no capabilities either.
     let mut agent = rig.lab.agent_with_capabilities(&[], &flags).unwrap();
     assert_steers_without_datapath(&rig, "172.18.7.2", "CAP_BPF");
     let warnings = agent
@@ -131,7 +134,7 @@ fn chart_capabilities_suffice_and_only_datapath_needs_them() {
     let pins = rig.bpffs().display().to_string();
     let flags = [&STEER[..], &["--bpffs", &pins]].concat();
 
-    // Skip NET_RAW, which is only needed by `why` to send probes.
+    // Withhold each capability in turn, except NET_RAW, which only `why` needs to send probes.
     for (index, missing) in capabilities
         .iter()
         .filter(|capability| *capability != "net_raw")
@@ -418,11 +421,11 @@ fn agent_exits_on_sigterm_while_waiting_for_database() {
     command.stderr(File::options().append(true).open(&log).unwrap());
     let mut agent = command.spawn().unwrap();
 
-    let is_waiting = || match fs::read_to_string(&log).unwrap() {
+    let check_log = || match fs::read_to_string(&log).unwrap() {
         text if text.contains("for a database") => Ok(()),
         text => Err(text),
     };
-    let wait_result = wait_until(TIMEOUT, "the agent to wait", is_waiting);
+    let wait_result = wait_until(TIMEOUT, "the agent to wait", check_log);
     let pid = nix::unistd::Pid::from_raw(agent.id().try_into().unwrap());
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).unwrap();
     assert!(agent.wait().unwrap().success());
@@ -434,6 +437,7 @@ fn unprivileged_directory_locks_do_not_block_startup() {
     let rig = Rig::with_udns(1);
     let state = rig.lab.state_directory();
     fs::create_dir(&state).unwrap();
+    // Any user who can read a directory can lock it, so the agent must not depend on these locks.
     let locked_dirs = [&state, rig.lab.directory()].map(|path| File::open(path).unwrap());
     for file in &locked_dirs {
         file.try_lock().unwrap();
@@ -458,7 +462,7 @@ fn ovn_sockets_are_discovered_in_ovs_run_directory() {
     rig.lab
         .vsctl(["set", "Open_vSwitch", ".", &remote])
         .unwrap();
-    let bindings = |arguments: &[&str]| {
+    let bindings_command = |arguments: &[&str]| {
         let mut command = rig.lab.neighsteer(&["bindings"]).unwrap();
         command
             .args(arguments)
@@ -468,10 +472,10 @@ fn ovn_sockets_are_discovered_in_ovs_run_directory() {
         command
     };
 
-    let output = bindings(&["--output", "json"]).output().unwrap();
+    let output = bindings_command(&["--output", "json"]).output().unwrap();
     assert_ne!(output.status.code(), Some(EXIT_ERROR), "{output:?}");
     // `--watch` connects in the same way as the agent.
-    let mut watcher = bindings(&["--watch"])
+    let mut watcher = bindings_command(&["--watch"])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();

@@ -1,5 +1,7 @@
 //! Tests how a running agent installs, restores and removes its steering state on the bridge:
 //! OpenFlow flows, no-flood port flags and the static FDB entry.
+//!
+//! The *source* is the default network's gateway router, and the *followers* are the UDNs' routers.
 
 use std::time::Duration;
 
@@ -47,10 +49,14 @@ fn steered_frames_reach_only_source_and_host_at_any_scale() {
         })
     };
 
+    // The number of flow table lookups per frame must not grow with the number of networks.
     let with_one_udn = count_lookups(1);
     let with_six_udns = count_lookups(6);
-    for (one, six) in with_one_udn.into_iter().zip(with_six_udns) {
-        assert!(one.abs_diff(six) <= 2, "{with_one_udn:?} {with_six_udns:?}");
+    for (lookups_with_one, lookups_with_six) in with_one_udn.into_iter().zip(with_six_udns) {
+        assert!(
+            lookups_with_one.abs_diff(lookups_with_six) <= 2,
+            "{with_one_udn:?} {with_six_udns:?}"
+        );
     }
 }
 
@@ -113,11 +119,11 @@ fn agent_writes_nothing_on_idle_node() {
         )
     };
 
-    let checks = || rig.status()["steering"][0]["checks"].as_u64().unwrap();
+    let check_count = || rig.status()["steering"][0]["checks"].as_u64().unwrap();
     // The routers' startup announcements are mirrored. After that, nothing needs to be written.
     eventually("two checks that write nothing", || {
         let before = write_counters();
-        let checks_before = checks();
+        let checks_before = check_count();
         rig.wait_until_status("two more checks", |status| {
             status["steering"][0]["checks"]
                 .as_u64()
@@ -201,6 +207,7 @@ fn routers_still_learn_neighbours_after_agent_dies() {
         FLOWS,
         "flows should outlive the agent"
     );
+    // The lease is a flow that expires unless the agent renews it. Steering ends with it.
     rig.wait_for_lease_removal();
     for host in ["172.18.9.9", "fd00:18::9:9"] {
         let host = host.parse().unwrap();

@@ -119,6 +119,7 @@ fn audit_covers_stock_steered_and_tampered_flows() {
     assert_tampering_is_detected(&rig);
     assert_invalid_trace_input_is_rejected(&rig);
 
+    // Without ovs-vswitchd, `audit` fails with a one-line hint.
     rig.lab.stop_daemon(Daemon::Vswitchd).unwrap();
     let output = rig.run(&["audit"]);
     let message = String::from_utf8_lossy(&output.stderr);
@@ -161,13 +162,14 @@ fn host_replies_are_steered_and_audit_reports_their_fan_out() {
     let trace_host_reply = || resubmits_and_routers(&["--from", &host, "--in-port", "LOCAL"]);
     install_steering(&rig);
     let (gateway_resubmits, _) = resubmits_and_routers(&["--from", &gateway]);
-    let (host_resubmits, routers) = trace_host_reply();
+    let (host_resubmits, router_count) = trace_host_reply();
     assert!(
         host_resubmits <= gateway_resubmits,
-        "{host_resubmits} and {gateway_resubmits}"
+        "the host's reply takes {host_resubmits} resubmits, the gateway's {gateway_resubmits}"
     );
-    assert_eq!(routers, 1);
+    assert_eq!(router_count, 1);
 
+    // Without its steering flow, the host's reply fans out again.
     ofctl(
         &rig,
         "del-flows",
@@ -248,6 +250,7 @@ fn released_flows_report_flood_fan_out_and_stray_no_flood() {
             );
         }
 
+        // These releases rely on flooding, so every command must report a no-flood port as a fault.
         let _observer = rig.agent(&[]);
         let state = rig.lab.state_directory().display().to_string();
         let audit = ["audit", "--state-dir", &state];
@@ -275,7 +278,8 @@ fn released_flows_report_flood_fan_out_and_stray_no_flood() {
     }
 }
 
-fn assert_topology_output(rig: &Rig, secondary: &str) {
+fn assert_topology_output(rig: &Rig, secondary_port: &str) {
+    // A gateway router on another chassis must be skipped.
     let insert_remote_router = serde_json::json!({
         "op": "insert", "table": "Logical_Router",
         "row": {"name": "GR_elsewhere", "options": ["map", [["chassis", "another"]]]},
@@ -294,7 +298,7 @@ fn assert_topology_output(rig: &Rig, secondary: &str) {
         group["followers"].as_array().unwrap().len(),
         usize::from(UDNS)
     );
-    assert_eq!(group["secondary"][0]["name"], secondary);
+    assert_eq!(group["secondary"][0]["name"], secondary_port);
     assert_eq!(group["bridge_mac"], BRIDGE_MAC.to_string());
     assert_eq!(topology["skipped"][0]["object"], "GR_elsewhere");
 
@@ -302,7 +306,7 @@ fn assert_topology_output(rig: &Rig, secondary: &str) {
     let text = String::from_utf8(output.stdout).unwrap();
     let skipped_count = "1 router";
     let router = Network(UDNS).gateway_router();
-    for expected_text in [secondary, &rig.lab.uplink(), &router, skipped_count] {
+    for expected_text in [secondary_port, &rig.lab.uplink(), &router, skipped_count] {
         assert!(
             text.contains(expected_text),
             "{expected_text} is not in\n{text}"
@@ -412,10 +416,10 @@ fn assert_stock_flows_fan_out(rig: &Rig) {
 ///
 /// `copies` is how many times it should receive a broadcast. The flows from OVN-Kubernetes' master
 /// branch deliver two copies, with or without steering.
-fn assert_frames_reach_only_source(rig: &Rig, secondary: &str, copies: usize) {
+fn assert_frames_reach_only_source(rig: &Rig, secondary_port: &str, copies: usize) {
     let source = Network::DEFAULT.gateway_router();
     let from_v6 = format!("{GATEWAY_IPV6}/{GATEWAY_MAC}");
-    for in_port in [rig.lab.uplink(), secondary.to_owned()] {
+    for in_port in [rig.lab.uplink(), secondary_port.to_owned()] {
         let (reply, code) = trace_arp_reply(rig, &["--in-port", &in_port]);
         let arguments = ["trace", "--na", "--from", &from_v6, "--in-port", &in_port];
         let (advertisement, na_code) = rig.json_and_code(&arguments);
@@ -509,6 +513,7 @@ fn assert_tampering_is_detected(rig: &Rig) {
         .map(|network| format!("output:{}", ports[&network.patch_port()]))
         .collect();
     let uplink = ports[&rig.lab.uplink()];
+    // Add a foreign flow that outranks steering and copies requests to every network.
     let bypass = format!("cookie=0xabc,priority=110,in_port={uplink},arp,arp_op=1,arp_tpa=5.5.5.5");
     let actions = format!("actions=LOCAL,{}", outputs.join(","));
     ofctl(rig, "add-flow", &format!("{bypass},{actions}"));

@@ -22,6 +22,7 @@ const SETUP_SCRIPT: &str = "
         ip link set to-$name up
     done";
 
+/// Runs `script` with `neighsteer` defined as the binary under test, which is passed as `$0`.
 fn shell(script: &str) -> String {
     let script = format!("neighsteer() {{ \"$0\" \"$@\"; }}\n{script}");
     stdout(
@@ -33,18 +34,21 @@ fn shell(script: &str) -> String {
 
 /// Sends the gateway's ARP reply and NA to an interface.
 fn send_gateway_replies(interface: &str) {
-    let gateway = Mac([0x52, 0x54, 0, 0x12, 0x34, 0x56]);
-    let node = Mac([2, 0x42, 0xac, 0x12, 0, 3]);
-    let from = Ipv4Addr::new(172, 18, 0, 1);
-    let to = Ipv4Addr::new(172, 18, 0, 3);
+    let gateway_mac = Mac([0x52, 0x54, 0, 0x12, 0x34, 0x56]);
+    let node_mac = Mac([2, 0x42, 0xac, 0x12, 0, 3]);
+    let gateway_ipv4 = Ipv4Addr::new(172, 18, 0, 1);
+    let node_ipv4 = Ipv4Addr::new(172, 18, 0, 3);
     let socket = PacketSocket::open(&format!("to-{interface}")).unwrap();
-    socket.send(&arp_reply(gateway, from, node, to)).unwrap();
-
-    let from = "fd00:18::1".parse().unwrap();
-    let to = "fd00:18::3".parse().unwrap();
-    let packet = Ndp::solicited_advertisement(from, gateway).packet(from, to);
     socket
-        .send(&packet.frame(gateway, node).to_bytes())
+        .send(&arp_reply(gateway_mac, gateway_ipv4, node_mac, node_ipv4))
+        .unwrap();
+
+    let gateway_ipv6 = "fd00:18::1".parse().unwrap();
+    let node_ipv6 = "fd00:18::3".parse().unwrap();
+    let packet =
+        Ndp::solicited_advertisement(gateway_ipv6, gateway_mac).packet(gateway_ipv6, node_ipv6);
+    socket
+        .send(&packet.frame(gateway_mac, node_mac).to_bytes())
         .unwrap();
 }
 
@@ -90,6 +94,8 @@ fn documented_examples_and_pins_match_actual_output() {
         }
     }
     assert!(comparisons > 0);
+
+    // The page must mention every pinned object.
     for pin in shell("ls /sys/fs/bpf/neighsteer/*/eth0").lines() {
         assert!(page.contains(&format!("`{pin}`")), "{pin}");
     }

@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 /// number of rows.
 fn compare_with_ovsdb_tool(lab: &Lab, file: &Path) -> usize {
     let text = fs::read_to_string(file).unwrap();
+    // The schema is the first record, after a one-line header.
     let schema_text = text.lines().nth(1).unwrap();
     let schema: Value = serde_json::from_str(schema_text).unwrap();
     let mut request = MonitorRequest::new();
@@ -40,15 +41,15 @@ fn compare_with_ovsdb_tool(lab: &Lab, file: &Path) -> usize {
     assert_eq!(results.len(), layouts.len());
 
     for (layout, result) in layouts.iter().zip(&results) {
-        let expected = result["rows"].as_array().unwrap().iter().map(|row| {
+        let reference_rows = result["rows"].as_array().unwrap().iter().map(|row| {
             let uuid: Uuid = row["_uuid"][1].as_str().unwrap().parse().unwrap();
             let values = layout
                 .columns
                 .iter()
                 .zip(&layout.types)
-                .map(|(column, kind)| {
+                .map(|(column, column_type)| {
                     let datum: Datum = serde_json::from_value(row[&**column].clone()).unwrap();
-                    kind.conform(datum).unwrap()
+                    column_type.conform(datum).unwrap()
                 });
             (uuid, values.collect::<Vec<_>>())
         });
@@ -58,7 +59,7 @@ fn compare_with_ovsdb_tool(lab: &Lab, file: &Path) -> usize {
         });
         assert_eq!(
             rows.collect::<BTreeMap<_, _>>(),
-            expected.collect::<BTreeMap<_, _>>(),
+            reference_rows.collect::<BTreeMap<_, _>>(),
             "{}",
             layout.table
         );
@@ -100,12 +101,16 @@ fn parser_matches_ovsdb_tool_after_deletions_and_compaction() {
         EXIT_FAULT,
         &["br-ex 3 heal 8 ~", "disagree on the neighbour 172.18.9.9"],
     );
+
+    // Compact the files, then append more changes. Removing UDN 3 ends the disagreement.
     for daemon in [Daemon::Northbound, Daemon::Southbound] {
         lab.appctl(daemon, &["ovsdb-server/compact"]).unwrap();
     }
     lab.remove_udn(3).unwrap();
     lab.recreate_udn(1).unwrap();
     check_database_copies(&lab).expect(EXIT_OK, &["br-ex 2 nothing 12 ~"]);
+
+    // A crowded localnet exceeds the resubmit limit, which steering cannot fix.
     let port_count = 300;
     let vlan = Some(200);
     lab.crowd_localnet(port_count, vlan).unwrap();

@@ -87,10 +87,11 @@ fn plugin_commands_work_with_real_agent() {
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&["--datapath=xdp", "--http", HTTP]);
     let plugin = plugin_for(&rig, "pods/exec");
+    // A viewer may not run commands in pods, and reads the agent through its HTTP port instead.
     let viewer = plugin_for(&rig, "pods/portforward");
 
     // Repeats `setup` and the command until the exit code and output are as expected.
-    let expect_with_setup = |setup: &dyn Fn(), arguments: &str, code, expected: &[&str]| {
+    let expect_while_repeating = |setup: &dyn Fn(), arguments: &str, code, expected: &[&str]| {
         wait_until(TIMEOUT, arguments, || {
             setup();
             let outcome = plugin.run(arguments);
@@ -102,7 +103,7 @@ fn plugin_commands_work_with_real_agent() {
     };
 
     let expect = |arguments: &str, code, expected: &[&str]| {
-        expect_with_setup(&|| {}, arguments, code, expected)
+        expect_while_repeating(&|| {}, arguments, code, expected)
     };
 
     // The expected texts are parts of table rows, with runs of spaces collapsed.
@@ -157,7 +158,7 @@ fn plugin_commands_work_with_real_agent() {
         let pace = Duration::from_millis(100);
         rig.lab.send_from_outside(&claims, pace).unwrap();
     };
-    expect_with_setup(
+    expect_while_repeating(
         &send_conflicting_claims,
         "incidents",
         EXIT_FAULT,
@@ -165,7 +166,7 @@ fn plugin_commands_work_with_real_agent() {
     );
 
     let claimants = ["duplicate: claimed by 52:00:00:00:00:00, 52:00:00:00:00:01"];
-    expect_with_setup(
+    expect_while_repeating(
         &send_conflicting_claims,
         "neighbors 52:00:00:00:00:01",
         EXIT_FAULT,

@@ -78,20 +78,23 @@ fn status_and_cleanup_report_correct_flow_counts() {
     };
 
     // ovs-ofctl lists each "lasting" flow (one that survives ovnkube-node's flow sync) twice.
-    let steering = count_flows(COOKIE) / 2;
+    let steering_count = count_flows(COOKIE) / 2;
     let status = successful_output(&rig, "status --details");
     let expected = format!(
-        " {steering} steering flows with the cookie {COOKIE} (without fallback flows; ovs-ofctl \
+        " {steering_count} steering flows with the cookie {COOKIE} (without fallback flows; ovs-ofctl \
          lists a lasting flow twice)"
     );
     assert!(status.contains(&expected), "{status}");
 
-    let mut fallback = rig.lab.merged_flows(BRIDGE).unwrap();
+    let mut fallback_flows = rig.lab.merged_flows(BRIDGE).unwrap();
     let cookies =
         [FALLBACK_COOKIE, OVERRIDE_COOKIE, LEASE_COOKIE].map(|cookie| format!("cookie={cookie}"));
-    fallback.retain(|flow| cookies.iter().any(|cookie| flow.starts_with(cookie)));
+    fallback_flows.retain(|flow| cookies.iter().any(|cookie| flow.starts_with(cookie)));
     let cleanup = successful_output(&rig, "cleanup --dry-run");
-    let deleted_total = format!("{BRIDGE}: {} flows deleted", steering + fallback.len());
+    let deleted_total = format!(
+        "{BRIDGE}: {} flows deleted",
+        steering_count + fallback_flows.len()
+    );
     for expected in [&*deleted_total, "unlike `status`, this counts fallback"] {
         assert!(cleanup.contains(expected), "{expected}: {cleanup}");
     }
@@ -150,6 +153,8 @@ fn audit_and_doctor_mention_eight_follower_trace_limit() {
         let text = successful_output(&rig, command);
         assert!(text.contains("only 8 of 12 followers"), "{text}");
     }
+
+    // Break every network. `audit` names those it traced, while the agent finds them all.
     let flow = "table=9,priority=999,arp,arp_op=2,actions=drop";
     rig.lab.ofctl_on("br-int", &["add-flow"], &[flow]).unwrap();
     let text = String::from_utf8(rig.run(&["audit"]).stdout).unwrap();

@@ -16,11 +16,12 @@ use neighsteer_tests::{
 
 use crate::{assert_no_incident, start_node};
 
-fn assert_all_faults_heal(builder: Builder, flag: &str) {
-    let (rig, _agent) = start_node(builder, flag);
+fn assert_all_faults_heal(builder: Builder, mode_flag: &str) {
+    let (rig, _agent) = start_node(builder, mode_flag);
     heal_each_fault(&rig);
     assert_no_incident(&rig);
-    if flag == "--heal" {
+    // Healing alone must neither install flows nor take the mirror lock.
+    if mode_flag == "--heal" {
         for bridge in [BRIDGE, "br-int"] {
             let flows = rig.lab.flows(bridge).unwrap();
             let our_cookie_prefix = "cookie=0x6e656967";

@@ -24,6 +24,7 @@ use crate::{
 };
 
 const OWNER_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 7]);
+const PROXY_MAC: Mac = OTHER_MAC;
 /// The rate at which [`while_sending_udp`] sends to each address.
 const PACKETS_PER_SECOND: usize = 5;
 
@@ -62,13 +63,14 @@ fn assert_proxy_does_not_displace_owner(mode_flag: &str) {
         .map(|literal| literal.parse::<IpAddr>().unwrap());
     let mut hosts = Vec::new();
     for (index, ip) in addresses.into_iter().enumerate() {
+        // The first two owners ignore unicast requests. The other two are slower than the proxy.
         let ignores_unicast = index < 2;
         let delay_ms = if ignores_unicast { 0 } else { 700 };
         hosts.push(Host {
             ignores_unicast,
             ..Host::new(OWNER_MAC, ip, Duration::from_millis(delay_ms))
         });
-        hosts.push(Host::new(OTHER_MAC, ip, Duration::from_millis(300)));
+        hosts.push(Host::new(PROXY_MAC, ip, Duration::from_millis(300)));
         rig.lab
             .send_from_outside(&[reply(OWNER_MAC, ip)], Duration::ZERO)
             .unwrap();
@@ -104,10 +106,8 @@ fn assert_proxy_does_not_displace_owner(mode_flag: &str) {
         });
     });
     let status = status(&rig);
-    assert!(
-        status["requests"] == 2 && status["neighbor_repairs"] == 0,
-        "{status}"
-    );
+    assert_eq!(status["requests"], 2, "{status}");
+    assert_eq!(status["neighbor_repairs"], 0, "{status}");
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn moved_host_wins_over_later_proxy_reply() {
     for ip in addresses {
         hosts.extend([
             Host::new(OWNER_MAC, ip, Duration::ZERO),
-            Host::new(OTHER_MAC, ip, Duration::from_millis(500)),
+            Host::new(PROXY_MAC, ip, Duration::from_millis(500)),
         ]);
         let old_mac_reply = reply(Mac([2, 0xaa, 0, 0, 0, 6]), ip);
         rig.lab
@@ -151,7 +151,7 @@ fn moved_host_wins_over_later_proxy_reply() {
                         few => Err(few),
                     }
                 });
-                assert!(sent_to(OTHER_MAC) <= 3, "{ip}: {}", sent_to(OTHER_MAC));
+                assert!(sent_to(PROXY_MAC) <= 3, "{ip}: {}", sent_to(PROXY_MAC));
             }
         });
     });
@@ -162,21 +162,31 @@ fn moved_host_wins_over_later_proxy_reply() {
 fn moved_address_heals_despite_traffic_from_old_and_new_mac() {
     let (rig, _agent) = start_node(Lab::builder(), "--heal");
     let lab = &rig.lab;
-    let old = lab.add_peer_node(1).unwrap();
-    let new = lab.add_peer_node(2).unwrap();
+    let old_owner = lab.add_peer_node(1).unwrap();
+    let new_owner = lab.add_peer_node(2).unwrap();
     let address = IpAddr::from([172, 18, 0, 70]);
     let pod = lab.pod_netns(Network(1));
-    old.namespace()
+    old_owner
+        .namespace()
         .ip(&format!("addr add {address}/16 dev eth0\n"))
         .unwrap();
-    let _old_owner_traffic =
-        Stream::start(&pod, old.namespace(), old.ipv4().into(), Kind::Queries).unwrap();
+    let _old_owner_traffic = Stream::start(
+        &pod,
+        old_owner.namespace(),
+        old_owner.ipv4().into(),
+        Kind::Queries,
+    )
+    .unwrap();
     rig.ping(Network(1), address);
 
     // Give the new owner a static entry for the node. Otherwise it would send an ARP request that
     // corrects the rows.
-    old.namespace().sysctl("net/ipv4/ip_forward", "0").unwrap();
-    old.namespace()
+    old_owner
+        .namespace()
+        .sysctl("net/ipv4/ip_forward", "0")
+        .unwrap();
+    old_owner
+        .namespace()
         .ip(&format!("addr del {address}/16 dev eth0\n"))
         .unwrap();
     let ip_commands = format!(
@@ -184,9 +194,9 @@ fn moved_address_heals_despite_traffic_from_old_and_new_mac() {
          neigh replace {NODE_IPV4} lladdr {BRIDGE_MAC} dev eth0\n\
          route add {NODE_IPV4} dev eth0 src {address}\n"
     );
-    new.namespace().ip(&ip_commands).unwrap();
+    new_owner.namespace().ip(&ip_commands).unwrap();
     let inbound = Stream::start(
-        new.namespace(),
+        new_owner.namespace(),
         lab.node_netns(),
         NODE_IPV4.into(),
         Kind::OneWay,
@@ -194,7 +204,7 @@ fn moved_address_heals_despite_traffic_from_old_and_new_mac() {
     .unwrap();
     inbound.wait_for_exchanges(1).unwrap();
     let fault_time = Instant::now();
-    let stream = Stream::start(&pod, new.namespace(), address, Kind::Queries).unwrap();
+    let stream = Stream::start(&pod, new_owner.namespace(), address, Kind::Queries).unwrap();
     assert_recovered(&rig, &[stream], fault_time);
 }
 
@@ -216,12 +226,14 @@ fn probes_to_dead_hosts_are_rate_limited_and_fair_across_tenants() {
     let requests = || capture.count(|frame| dead_hosts.iter().any(|ip| is_request(frame, *ip)));
     while_sending_udp(&rig, Network::DEFAULT, &dead_hosts, || {
         let start = Instant::now();
+        // Another tenant's host must still heal while the dead hosts are being probed.
         healing::move_host(&rig, Network(1));
-        let count = requests();
+        let request_count = requests() as u64;
         let max_per_second = 10;
+        let max_requests = max_per_second * (start.elapsed().as_secs() + 1);
         assert!(
-            (20..=max_per_second * (start.elapsed().as_secs() + 1)).contains(&(count as u64)),
-            "{count}"
+            (20..=max_requests).contains(&request_count),
+            "sent {request_count} requests"
         );
 
         // Probes that fall due while ovs-vswitchd is stalled must not pile up and be sent in a

@@ -28,6 +28,7 @@ fn pause_stops_healing_and_later_repair_is_reported() {
     };
 
     let (server, runtime) = rig.lab.node_netns().enter(start_server).unwrap();
+    // Keep the API server running until the sender is dropped at the end of the test.
     let (_shutdown_tx, shutdown_rx) = tokio::sync::oneshot::channel::<()>();
     std::thread::spawn(move || runtime.block_on(shutdown_rx));
     server.put(
@@ -37,6 +38,8 @@ fn pause_stops_healing_and_later_repair_is_reported() {
     let kubeconfig = format!("--kubeconfig={}", server.kubeconfig().display());
     let mut agent = healing_agent(&rig, &["--heal", "--nodes=kubernetes", &kubeconfig]);
     let streams = routed_streams(&rig, Network(1));
+
+    // While the agent is paused, it sends no probes and traffic does not recover.
     stdout(&mut rig.query(&["pause"]));
     let fault_time = set_gateway_mac(&rig, OTHER_MAC);
     assert_eq!(streams[0].outage(fault_time, Duration::from_secs(3)), None);
@@ -44,21 +47,19 @@ fn pause_stops_healing_and_later_repair_is_reported() {
     stdout(&mut rig.query(&["resume"]));
     assert_recovered(&rig, &streams, Instant::now());
 
-    let text =
+    let repair =
         format!("{GATEWAY_IPV4} answers at {OTHER_MAC}, and no longer at {GATEWAY_MAC}; healed ");
-    agent.wait_for_log(&text, TIMEOUT).unwrap();
-    assert!(stdout(&mut rig.query(&["events", "--recent"])).contains(&format!("repair: {text}")));
+    agent.wait_for_log(&repair, TIMEOUT).unwrap();
+    assert!(stdout(&mut rig.query(&["events", "--recent"])).contains(&format!("repair: {repair}")));
     let event = eventually("a Node event", || {
         server
             .events()
             .into_iter()
-            .find(|event| event["message"].as_str().unwrap().starts_with(&text))
+            .find(|event| event["message"].as_str().unwrap().starts_with(&repair))
             .ok_or("none")
     });
-    assert_eq!(
-        [&event["reason"], &event["type"]],
-        ["StaleMacHealed", "Normal"]
-    );
+    assert_eq!(event["reason"], "StaleMacHealed");
+    assert_eq!(event["type"], "Normal");
     eventually("both repairs to be counted", || match status(&rig) {
         status if status["neighbor_repairs"] == 2 => Ok(()),
         status => Err(status),

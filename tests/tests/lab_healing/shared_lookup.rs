@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use neighsteer_tests::{
-    frames::who_has,
+    frames::{Mac, who_has},
     healing::{OTHER_MAC, assert_recovered},
     lab::{Lab, NODE_IPV4, Network, PeerNode},
     rig::{Rig, eventually, now_ms},
@@ -20,6 +20,7 @@ fn add_known_host(rig: &Rig, number: u8) -> PeerNode {
     host
 }
 
+/// Asserts that a pod behind a follower can soon open connections to `host`.
 #[track_caller]
 fn assert_connects(rig: &Rig, host: &PeerNode) {
     let start = Instant::now();
@@ -36,26 +37,30 @@ fn assert_connects(rig: &Rig, host: &PeerNode) {
 #[test]
 fn recreated_host_is_reachable_even_after_follower_row_is_deleted() {
     let (rig, _agent) = start_node(Lab::builder(), "--steer");
-    let mut host = add_known_host(&rig, 1);
-    host.set_mac(OTHER_MAC).unwrap();
-    assert_connects(&rig, &host);
-    host.remove().unwrap();
 
-    let mut host = add_known_host(&rig, 2);
-    let ip = host.ipv4().to_string();
+    // Case 1: a host comes back with a new MAC, and the follower never had a row for it.
+    let mut first_host = add_known_host(&rig, 1);
+    first_host.set_mac(OTHER_MAC).unwrap();
+    assert_connects(&rig, &first_host);
+    first_host.remove().unwrap();
+
+    // Case 2: the follower has its own row when the MAC changes.
+    let mut second_host = add_known_host(&rig, 2);
+    let ip = second_host.ipv4().to_string();
     rig.lab
-        .insert_mac_binding(Network(1), &ip, &host.mac().to_string(), now_ms())
+        .insert_mac_binding(Network(1), &ip, &second_host.mac().to_string(), now_ms())
         .unwrap();
-    host.set_mac(neighsteer_tests::frames::Mac([2, 0xaa, 0, 0, 0, 2]))
-        .unwrap();
+    second_host.set_mac(Mac([2, 0xaa, 0, 0, 0, 2])).unwrap();
+    // Deleting the stale row is no cure: the follower then inherits the source's stale MAC.
     rig.lab.delete_mac_binding(Network(1), &ip).unwrap();
-    assert_connects(&rig, &host);
+    assert_connects(&rig, &second_host);
 }
 
 #[test]
 fn traffic_moves_to_second_mac_once_first_stops_answering() {
     let (rig, _agent) = start_node(Lab::builder(), "--steer");
     let mut host = add_known_host(&rig, 1);
+    // A second MAC claims the host's address while the first still answers.
     let request = who_has(OTHER_MAC, host.ipv4(), NODE_IPV4);
     rig.lab
         .send_from_outside(&[request], Duration::ZERO)
@@ -75,6 +80,8 @@ fn traffic_moves_to_second_mac_once_first_stops_answering() {
             }
         },
     );
+
+    // The first MAC stops answering.
     host.set_mac(OTHER_MAC).unwrap();
     assert_connects(&rig, &host);
 }

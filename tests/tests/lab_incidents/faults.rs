@@ -64,6 +64,7 @@ pub(crate) fn sync_with_marker(rig: &Rig, number: u8) {
     });
 }
 
+/// Sends frames from the external network, 100 ms apart.
 pub(crate) fn send(rig: &Rig, frames: &[Vec<u8>]) {
     rig.lab
         .send_from_outside(frames, Duration::from_millis(100))
@@ -164,6 +165,7 @@ pub(crate) fn incident_addresses(rig: &Rig) -> BTreeSet<IpAddr> {
 
 fn check_unanswered_requests(mode: Mode) {
     let (rig, _agent) = start_node(Lab::builder(), mode);
+    // No host owns `UNUSED_IP`. `dropped_ip` answers, but the bridge drops its replies.
     let dropped_ip = Ipv4Addr::new(172, 18, 0, 78);
     rig.lab.add_external_host(dropped_ip.into()).unwrap();
     rig.lab.pause_manager().unwrap();
@@ -182,28 +184,26 @@ fn check_unanswered_requests(mode: Mode) {
     });
 
     // Take the gateway down and send traffic from the default network only.
-    let hops = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
-    for hop in hops {
+    let next_hops = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
+    for hop in next_hops {
         rig.lab.remove_external_host(hop).unwrap();
     }
     rig.lab.clear_mac_bindings().unwrap();
-    let remote = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().unwrap());
-    let expected = hops.map(|hop| (format!("no-answer {hop}"), "whole networks are cut off"));
+    let remote_ips = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().unwrap());
+    let expected = next_hops.map(|hop| (format!("no-answer {hop}"), "whole networks are cut off"));
     for incident in provoke_incidents(&rig, expected, || {
-        send_from_pod(&rig, Network::DEFAULT, &remote)
+        send_from_pod(&rig, Network::DEFAULT, &remote_ips)
     }) {
         let figures = &incident["figures"];
         assert!(
             incident["what"].as_str().unwrap().contains("the next hop"),
             "{incident}"
         );
-        assert!(
-            figures["is_next_hop"] == true && figures["count"].as_u64().unwrap() >= 3,
-            "{incident}"
-        );
+        assert_eq!(figures["is_next_hop"], true, "{incident}");
+        assert!(figures["count"].as_u64().unwrap() >= 3, "{incident}");
     }
     eventually("both next hops in the metrics", || {
-        send_from_pod(&rig, Network::DEFAULT, &remote);
+        send_from_pod(&rig, Network::DEFAULT, &remote_ips);
         let metrics = get_from_agent(&rig, "/metrics");
         let line = "\nneighsteer_next_hop_incidents{cause=\"no-answer\"} 2";
         if metrics.contains(line) {
@@ -214,9 +214,16 @@ fn check_unanswered_requests(mode: Mode) {
     });
     assert_eq!(
         incident_addresses(&rig),
-        [UNUSED_IP.into(), dropped_ip.into(), hops[0], hops[1]].into()
+        [
+            UNUSED_IP.into(),
+            dropped_ip.into(),
+            next_hops[0],
+            next_hops[1]
+        ]
+        .into()
     );
 
+    // A pod that sends to many unused addresses is reported as a scan.
     let scan_targets: Vec<IpAddr> = (100..112).map(|host| [172, 18, 0, host].into()).collect();
     let expected = match mode {
         Mode::Observing => (
@@ -340,10 +347,8 @@ fn rate_limited_burst_reports_meter_rate_and_drops() {
             }
         });
         let figures = &incident["figures"];
-        assert!(
-            figures["limit"] == 25 && figures["count"].as_u64().unwrap() > 0,
-            "{incident}"
-        );
+        assert_eq!(figures["limit"], 25, "{incident}");
+        assert!(figures["count"].as_u64().unwrap() > 0, "{incident}");
     }
 }
 
@@ -351,7 +356,7 @@ fn rate_limited_burst_reports_meter_rate_and_drops() {
 fn conflicting_requests_and_announcements_raise_dispute() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     // For three seconds one host sends requests, and the other announcements.
-    let pair = || {
+    let conflicting_frames = || {
         [
             who_has(MAC_A, HOST_IP, GATEWAY_IPV4),
             arp_announcement(MAC_B, HOST_IP),
@@ -362,7 +367,7 @@ fn conflicting_requests_and_announcements_raise_dispute() {
         "its MAC changed at least",
     )];
     provoke_incidents(&rig, expected, || {
-        let frames: Vec<_> = (0..15).flat_map(|_| pair()).collect();
+        let frames: Vec<_> = (0..15).flat_map(|_| conflicting_frames()).collect();
         send(&rig, &frames);
     });
 }
@@ -373,7 +378,7 @@ fn address_conflict_advice_matches_likely_cause() {
     // Two nodes answer for the same load balancer address. One of them also still claims an
     // EgressIP that has moved to this node.
     let load_balancer_ip = Ipv4Addr::new(172, 18, 4, 1);
-    let egress = Ipv4Addr::new(172, 18, 4, 2);
+    let egress_ip = Ipv4Addr::new(172, 18, 4, 2);
     let nodes = [1, 2].map(|number| rig.lab.add_peer_node(number).unwrap());
     for node in &nodes {
         run_on_host(
@@ -388,7 +393,7 @@ fn address_conflict_advice_matches_likely_cause() {
             ],
         );
     }
-    add_host_address(&rig, egress);
+    add_host_address(&rig, egress_ip);
 
     // A proxy ARP router replies for three hosts, each time just after the real owner.
     let proxy = Mac([2, 0, 0, 0, 4, 0xff]);
@@ -398,7 +403,7 @@ fn address_conflict_advice_matches_likely_cause() {
         .iter()
         .flat_map(|(mac, ip)| [*mac, proxy].map(|mac| arp_reply(mac, *ip, BRIDGE_MAC, NODE_IPV4)))
         .collect();
-    frames.push(arp_announcement(nodes[0].mac(), egress));
+    frames.push(arp_announcement(nodes[0].mac(), egress_ip));
 
     let (_, proxied_ip) = proxied_hosts[0];
     let expected = [
@@ -407,7 +412,7 @@ fn address_conflict_advice_matches_likely_cause() {
             "load balancer nodes",
         ),
         (
-            format!("node-address-taken {egress}"),
+            format!("node-address-taken {egress_ip}"),
             "a VIP or EgressIP of this node",
         ),
         (

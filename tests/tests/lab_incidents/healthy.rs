@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Long enough for any fault to raise an incident. The node checks, for example, wait 15.5 s.
-const DURATION: Duration = Duration::from_secs(25);
+const TRAFFIC_DURATION: Duration = Duration::from_secs(25);
 const STALL: Duration = Duration::from_secs(6);
 
 fn assert_no_incidents(mode: Mode) {
@@ -46,17 +46,20 @@ fn assert_no_incidents(mode: Mode) {
     rig.lab
         .send_from_outside(&replies, Duration::from_millis(300))
         .unwrap();
-    let masquerade = Network(1).snat_ipv4();
-    let peer_probes = [MAC_A, MAC_B].map(|mac| who_has(mac, masquerade, GATEWAY_IPV4));
-    let unspecified_target = [who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED)];
+
+    // Repeat traffic that only looks faulty: two nodes probing from the same masquerade address,
+    // a request for 0.0.0.0, and pod traffic to the node's own addresses.
+    let masquerade_ip = Network(1).snat_ipv4();
+    let peer_probes = [MAC_A, MAC_B].map(|mac| who_has(mac, masquerade_ip, GATEWAY_IPV4));
+    let request_for_unspecified_ip = [who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED)];
     let start = Instant::now();
-    while start.elapsed() < DURATION {
+    while start.elapsed() < TRAFFIC_DURATION {
         send(&rig, &peer_probes);
         rig.lab
             .send(
                 rig.lab.node_netns(),
                 &rig.lab.uplink(),
-                &unspecified_target,
+                &request_for_unspecified_ip,
                 Duration::ZERO,
             )
             .unwrap();

@@ -23,16 +23,16 @@ fn start_node(mode: Mode) -> (Rig, Manifests, AgentProcess) {
     let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([0, 1]));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let manifests = rig.lab.manifests().unwrap();
-    let nodes = ["--nodes", manifests.directory().to_str().unwrap()];
+    let nodes_flag = ["--nodes", manifests.directory().to_str().unwrap()];
     let agent = match mode {
-        Mode::Observing => rig.agent(&nodes),
-        Mode::Steering => rig.steering_agent_with(&[&STEER[..], &nodes].concat()),
+        Mode::Observing => rig.agent(&nodes_flag),
+        Mode::Steering => rig.steering_agent_with(&[&STEER[..], &nodes_flag].concat()),
     };
     sync_with_marker(&rig, 1);
     (rig, manifests, agent)
 }
 
-fn causes(rig: &Rig) -> Vec<Value> {
+fn incident_causes(rig: &Rig) -> Vec<Value> {
     all_incidents(rig)
         .into_iter()
         .map(|incident| incident["cause"].clone())
@@ -54,6 +54,7 @@ fn cloned_node_mac_is_detected_from_node_object_and_frames() {
         assert!(text.contains("another host has this node's MAC"), "{text}");
         assert!(text.contains("the node clone"), "{text}");
 
+        // Without its Node object, the clone is still detected from the frames it sends.
         manifests.remove("clone").unwrap();
         let frames = [
             who_has(BRIDGE_MAC, HOST_IP, GATEWAY_IPV4),
@@ -61,7 +62,7 @@ fn cloned_node_mac_is_detected_from_node_object_and_frames() {
         ];
         let expected_text = format!("it sends ARP or NDP as {HOST_IP}, {ipv6}");
         provoke_incidents(&rig, [(key, &*expected_text)], || send(&rig, &frames));
-        assert_eq!(causes(&rig), ["node-address-taken"]);
+        assert_eq!(incident_causes(&rig), ["node-address-taken"]);
     }
 }
 
@@ -70,27 +71,30 @@ fn new_bridge_mac_and_link_local_address_are_recognised_as_local() {
     const LINK_LOCAL: &str = "fe80::42:acff:fe12:77";
     for mode in [Mode::Observing, Mode::Steering] {
         let (rig, _manifests, _agent) = start_node(mode);
-        let setting = "other_config:hwaddr=\"02:42:ac:12:00:77\"";
-        rig.lab.vsctl(["set", "bridge", "br-ex", setting]).unwrap();
-        let on_host = |command: &str| {
+        let new_mac_setting = "other_config:hwaddr=\"02:42:ac:12:00:77\"";
+        rig.lab
+            .vsctl(["set", "bridge", "br-ex", new_mac_setting])
+            .unwrap();
+        let run_on_node = |command: &str| {
             let mut shell = rig.lab.node_netns().command("sh");
             shell.args(["-c", command]).stdout(Stdio::null());
             shell.status().unwrap().success()
         };
-        assert!(on_host(&format!(
+        assert!(run_on_node(&format!(
             "ip addr replace {LINK_LOCAL}/64 dev br-ex nodad"
         )));
-        let resolve = || {
-            on_host("ip neigh flush dev br-ex");
-            on_host(&format!("ping -c1 -W1 {}", IpAddr::from(GATEWAY_IPV4)));
-            on_host(&format!("ping -c1 -W1 -I {LINK_LOCAL}%br-ex fe80::9%br-ex"));
+        // Makes the host send ARP and NDP from its new MAC. The pings need not succeed.
+        let send_requests = || {
+            run_on_node("ip neigh flush dev br-ex");
+            run_on_node(&format!("ping -c1 -W1 {}", IpAddr::from(GATEWAY_IPV4)));
+            run_on_node(&format!("ping -c1 -W1 -I {LINK_LOCAL}%br-ex fe80::9%br-ex"));
         };
         let expected = ("old-mac this node".to_owned(), "restart ovnkube-node");
-        provoke_incidents(&rig, [expected], resolve);
+        provoke_incidents(&rig, [expected], send_requests);
         // Wait long enough that an incident would open if the agent treated the address as a VIP
         // claimed by another host.
         for marker in 2..7 {
-            resolve();
+            send_requests();
             sync_with_marker(&rig, marker);
         }
         eventually(
@@ -104,6 +108,6 @@ fn new_bridge_mac_and_link_local_address_are_recognised_as_local() {
                 }
             },
         );
-        assert_eq!(causes(&rig), ["old-mac"]);
+        assert_eq!(incident_causes(&rig), ["old-mac"]);
     }
 }

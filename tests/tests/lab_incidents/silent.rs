@@ -96,6 +96,14 @@ fn ignore_pings(namespace: &Namespace) {
     }
 }
 
+/// Returns whether two timestamps of an incident are more than `gap_ms` apart. Returns `false` if
+/// they are missing because the incident is not open.
+fn are_further_apart(start_ms: Option<i64>, end_ms: Option<i64>, gap_ms: i64) -> bool {
+    start_ms
+        .zip(end_ms)
+        .is_some_and(|(start, end)| end - start > gap_ms)
+}
+
 fn check_changed_mac_incidents(mode: Mode) {
     // Use a high age threshold, or OVN's refresh probes would repair the stale bindings.
     let (rig, mut agent) = start_node(Lab::builder().age_threshold(3_600), mode);
@@ -110,13 +118,14 @@ fn check_changed_mac_incidents(mode: Mode) {
     let firewall = rig.lab.add_peer_node(2).unwrap();
     let ignore_pings_key = "net/ipv4/icmp_echo_ignore_all";
     firewall.namespace().sysctl(ignore_pings_key, "1").unwrap();
-    let remote = "192.0.2.1".parse().unwrap();
+    let remote_ip = "192.0.2.1".parse().unwrap();
     let blocked_ip = "198.51.100.1".parse().unwrap();
-    rig.lab.add_external_host(remote).unwrap();
+    rig.lab.add_external_host(remote_ip).unwrap();
     let [ipv4, ipv6] = peer.addresses();
-    wait_for_ping_replies(&rig, &[ipv4, ipv6, remote]);
+    wait_for_ping_replies(&rig, &[ipv4, ipv6, remote_ip]);
     sync_with_marker(&rig, 3);
 
+    // The peer changes its MAC. The other targets never answered, so they raise no incident.
     let old_mac = peer.mac();
     peer.set_mac(MAC_B).unwrap();
     let expected = [ipv4, ipv6].map(|ip| (format!("silent-host {ip}"), "answers no packets"));
@@ -136,7 +145,7 @@ fn check_changed_mac_incidents(mode: Mode) {
     );
 
     let expected = [(format!("silent-host {GATEWAY_IPV4}"), "the next hop")];
-    let [incident] = provoke_incidents(&rig, expected, || ping_each(&rig, &[remote]));
+    let [incident] = provoke_incidents(&rig, expected, || ping_each(&rig, &[remote_ip]));
     assert_eq!(incident["figures"]["is_next_hop"], true, "{incident}");
 }
 
@@ -155,13 +164,13 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let firewall = rig.lab.add_peer_node(1).unwrap();
     let stopped_host = rig.lab.add_peer_node(2).unwrap();
-    let remote = "192.0.2.1".parse().unwrap();
-    rig.lab.add_external_host(remote).unwrap();
+    let remote_ip = "192.0.2.1".parse().unwrap();
+    rig.lab.add_external_host(remote_ip).unwrap();
     add_permanent_node_entries(firewall.namespace(), "eth0");
     add_permanent_node_entries(stopped_host.namespace(), "eth0");
     block_tcp_port(firewall.namespace(), FILTERED_PORT);
     block_tcp_port(rig.lab.external_netns(), FILTERED_PORT);
-    let ips_on_gateway = [remote, GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
+    let ips_on_gateway = [remote_ip, GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
     let firewalled_ips = [&firewall.addresses()[..], &ips_on_gateway].concat();
     let [ipv4, ipv6] = stopped_host.addresses();
     wait_for_ping_replies(&rig, &firewalled_ips);
@@ -176,9 +185,10 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
         });
     }
 
+    // The host stops answering pings and SYNs, but still answers ARP and NDP.
     ignore_pings(stopped_host.namespace());
     block_tcp_port(stopped_host.namespace(), SERVICE_PORT);
-    let send = || {
+    let send_unanswered_traffic = || {
         thread::scope(|scope| {
             for &address in &firewalled_ips {
                 let rig = &rig;
@@ -194,11 +204,11 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
             .map(|key| (key, "is answered, packets are not"))
     };
     // The hosts reply to the agent's healing probes.
-    provoke_incidents(&rig, expected(), send);
+    provoke_incidents(&rig, expected(), send_unanswered_traffic);
     assert_eq!(open_incidents(&rig), keys);
 
     for (address, protocol) in [(ipv4, "ARP"), (ipv6, "NDP")] {
-        send();
+        send_unanswered_traffic();
         let why = rig.run(&["why", "tenant-1", &address.to_string()]);
         let text = String::from_utf8_lossy(&why.stdout);
         assert_eq!(why.status.code(), Some(EXIT_FAULT), "{text}");
@@ -207,7 +217,7 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
             "{text}"
         );
     }
-    provoke_incidents(&rig, expected(), send);
+    provoke_incidents(&rig, expected(), send_unanswered_traffic);
     assert_eq!(open_incidents(&rig), keys);
     assert_eq!(incident_addresses(&rig), [ipv4, ipv6].into());
 }
@@ -271,8 +281,7 @@ fn dead_host_incident_stays_open_until_host_replies() {
                 let since_ms = incident["since_ms"].as_i64();
                 let changed_ms = incident["changed_ms"].as_i64();
                 let last_ms = incident["last_ms"].as_i64();
-                // All are `None` if the incident is not open, which makes the comparison false.
-                last_ms > changed_ms.or(since_ms).map(|at| at + 30_000)
+                are_further_apart(changed_ms.or(since_ms), last_ms, 30_000)
             };
             if is_still_open(0) && is_still_open(1) {
                 Ok(())
@@ -316,8 +325,7 @@ fn unplugging_and_replugging_cable_raises_single_incident() {
         let (report, _) = rig.query_json(&["incidents"]);
         let since_ms = report["open"][0]["since_ms"].as_i64();
         let last_ms = report["open"][0]["last_ms"].as_i64();
-        // Both are `None` until the incident opens, which makes the comparison false.
-        if last_ms > since_ms.map(|since_ms| since_ms + 9_000) {
+        if are_further_apart(since_ms, last_ms, 9_000) {
             Ok(())
         } else {
             Err(report)
@@ -340,6 +348,7 @@ fn unplugging_and_replugging_cable_raises_single_incident() {
     });
     assert_eq!(incident_addresses(&rig), [].into());
 
+    // With the cable back, unanswered requests are reported per host again.
     let expected = [(format!("no-answer {UNUSED_IP}"), "no host answers")];
     provoke_incidents(&rig, expected, || ping_each(&rig, &[UNUSED_IP.into()]));
 }
@@ -400,6 +409,7 @@ fn late_forwarding_and_link_flaps_are_attributed_to_uplink() {
         ping_each(&rig, &resolved_ips)
     });
 
+    // Now the link flaps.
     provoke_incidents(&rig, expected("times in 10 s"), || {
         set_cable(&rig, "down");
         set_cable(&rig, "up");
@@ -413,8 +423,8 @@ fn late_forwarding_and_link_flaps_are_attributed_to_uplink() {
 #[test]
 fn forwarding_gateway_may_drop_pings_without_incident() {
     let (rig, _agent) = start_node(Lab::builder().age_threshold(3_600), Mode::Observing);
-    let remote = "192.0.2.1".parse().unwrap();
-    rig.lab.add_external_host(remote).unwrap();
+    let remote_ip = "192.0.2.1".parse().unwrap();
+    rig.lab.add_external_host(remote_ip).unwrap();
     let gateways = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
     add_permanent_node_entries(rig.lab.external_netns(), EXTERNAL_INTERFACE);
     wait_for_ping_replies(&rig, &gateways);
@@ -422,7 +432,7 @@ fn forwarding_gateway_may_drop_pings_without_incident() {
     for marker in 3..8 {
         ping_each(&rig, &gateways);
         // Only the traffic matters here: it shows that the gateway still forwards.
-        is_syn_answered(&rig, remote, SERVICE_PORT);
+        is_syn_answered(&rig, remote_ip, SERVICE_PORT);
         sync_with_marker(&rig, marker);
     }
     assert_eq!(incident_addresses(&rig), [].into());

@@ -30,16 +30,16 @@ fn incident_stays_open_while_check_cannot_run() {
         .unwrap();
     // Each reading updates `last_ms`. An incident closes 10 s after its fault was last found.
     let last_ms = || all_incidents(&rig)[0]["last_ms"].as_i64().unwrap();
-    rig.wait_for_status("a failed check", |status| {
-        status["not_checked"][BRIDGE].as_str().map(drop)
+    rig.wait_until_status("a failed check", |status| {
+        status["not_checked"][BRIDGE].is_string()
     });
 
-    let failed_ms = last_ms();
+    let check_failed_ms = last_ms();
     eventually("further readings", || {
-        if last_ms() > failed_ms + 4_000 {
+        if last_ms() > check_failed_ms + 4_000 {
             Ok(())
         } else {
-            Err("none")
+            Err("the incident has not been updated for long enough")
         }
     });
     assert_eq!(open_incidents(&rig), [key]);
@@ -65,10 +65,13 @@ fn southbound_write_failure_is_reported_with_io_error() {
     agent.signal(Signal::SIGSTOP).unwrap();
     rig.source_learns_next_hop(&HOST_IP.to_string());
     let pid = rig.lab.pid(Daemon::Southbound).unwrap().to_string();
-    let set_limit = Command::new("prlimit")
-        .args(["--fsize=1:", "--pid", &pid])
-        .status();
-    assert!(set_limit.unwrap().success());
+    let set_file_size_limit = |bytes: &str| {
+        let status = Command::new("prlimit")
+            .args([&format!("--fsize={bytes}:"), "--pid", &pid])
+            .status();
+        assert!(status.unwrap().success());
+    };
+    set_file_size_limit("1");
     agent.signal(Signal::SIGCONT).unwrap();
     let expected_error = "OVN_Southbound cannot write: I/O error";
     provoke_incidents(
@@ -84,10 +87,7 @@ fn southbound_write_failure_is_reported_with_io_error() {
     );
     assert!(!text.contains("ovn-controller runs"), "{text}");
 
-    let clear_limit = Command::new("prlimit")
-        .args(["--fsize=unlimited:", "--pid", &pid])
-        .status();
-    assert!(clear_limit.unwrap().success());
+    set_file_size_limit("unlimited");
     wait_for_incidents(&rig, &[], || {});
 }
 
@@ -98,9 +98,9 @@ fn wrong_switch_port_vlan_raises_single_incident() {
         .vsctl(["set", "port", "access0", "tag=200"])
         .unwrap();
     rig.lab.clear_mac_bindings().unwrap();
-    let remote = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().unwrap());
+    let remote_ips = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().unwrap());
     let hosts = (100..112).map(|host| IpAddr::from([172, 18, 0, host]));
-    let addresses: Vec<_> = remote.into_iter().chain(hosts).collect();
+    let addresses: Vec<_> = remote_ips.into_iter().chain(hosts).collect();
     wait_until(TIMEOUT * 2, "one incident for all hosts", || {
         send_from_pod(&rig, Network(1), &addresses);
         let (report, _) = rig.query_json(&["incidents"]);

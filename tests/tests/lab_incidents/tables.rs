@@ -29,8 +29,8 @@ fn stale_rows_covered_by_redirect_raise_no_incident() {
         status["mirror_lock"] != "held"
     });
     send(&rig, &[arp_announcement(MAC_B, HOST_IP)]);
-    rig.wait_for_status("a redirect", |status| {
-        status["redirects"]["br-ex"]["active"].get(0).map(drop)
+    rig.wait_until_status("a redirect", |status| {
+        status["redirects"]["br-ex"]["active"].get(0).is_some()
     });
 
     // Wait out the 5 s grace period for routers to learn a MAC. Readings are 2 s apart.
@@ -39,6 +39,7 @@ fn stale_rows_covered_by_redirect_raise_no_incident() {
     }
 
     let (neighbours, _) = rig.query_json(&["neighbors", &HOST_IP.to_string()]);
+    // Both followers still have a MAC other than the source's.
     assert_eq!(neighbours[0]["others"], 2, "{neighbours}");
 
     let (report, code) = rig.query_json(&["incidents"]);
@@ -60,22 +61,22 @@ fn table_growth_from_always_learn_option_is_reported() {
         .map(|host| arp_announcement(Mac([2, 0, 0, 0, 1, host]), Ipv4Addr::new(172, 18, 1, host)))
         .collect();
     let key = "binding-table-grows always_learn_from_arp_request".to_owned();
-    let expected = "rows for 5 gateway routers with always_learn_from_arp_request=true";
+    let text_after_count = "rows for 5 gateway routers with always_learn_from_arp_request=true";
     let udn_ports: Vec<_> = rig.lab.udns().map(Network::external_port).collect();
     // The row count is not fixed, because these routers also learn any other host that happens to
     // send a request.
-    let (incident, expected) = wait_until(TIMEOUT * 2, "the reported row count to match", || {
+    let (incident, full_text) = wait_until(TIMEOUT * 2, "the reported row count to match", || {
         let pace = Duration::from_millis(10);
         let announce = || rig.lab.send_from_outside(&announcements, pace).unwrap();
-        let [incident] = provoke_incidents(&rig, [(key.clone(), expected)], announce);
+        let [incident] = provoke_incidents(&rig, [(key.clone(), text_after_count)], announce);
         let mut rows = rig.lab.all_mac_bindings().unwrap();
         rows.retain(|row| udn_ports.contains(&row.logical_port));
-        let expected = format!("MAC_Binding has {} {expected}", rows.len());
-        let count_matches = incident["what"].as_str().unwrap().starts_with(&expected);
+        let full_text = format!("MAC_Binding has {} {text_after_count}", rows.len());
+        let count_matches = incident["what"].as_str().unwrap().starts_with(&full_text);
         if rows.len() >= udn_ports.len() * announcements.len() && count_matches {
-            Ok((incident, expected))
+            Ok((incident, full_text))
         } else {
-            Err(format!("{expected}: {incident}"))
+            Err(format!("{full_text}: {incident}"))
         }
     })
     .unwrap();
@@ -86,5 +87,5 @@ fn table_growth_from_always_learn_option_is_reported() {
     );
 
     let doctor = String::from_utf8(rig.run(&["doctor"]).stdout).unwrap();
-    assert_eq!(doctor.matches(&expected).count(), 1, "{doctor}");
+    assert_eq!(doctor.matches(&full_text).count(), 1, "{doctor}");
 }

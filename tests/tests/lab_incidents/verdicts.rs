@@ -37,6 +37,8 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
     let ping = || {
         rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING).unwrap();
     };
+
+    // A second host takes the gateway's IPv4 address.
     change_address("add");
     let expected = [format!("address-disputed {gateway}")];
     wait_for_incidents(&rig, &expected, || {
@@ -53,11 +55,15 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
                 .contains("neighsteer_next_hop_incidents{cause=\"address-disputed\"} 1")
         );
     }
+
+    // Traffic through the disputed gateway is affected, but IPv6 is not.
     assert!(failing_step(&rig, &["tenant-1", "8.8.8.8", "--passive"]).is_some());
     assert_eq!(
         failing_step(&rig, &["tenant-1", "fd00:18::1", "--passive"]),
         None
     );
+
+    // The host gives the address up silently, so the incident stays open for now.
     change_address("del");
     assert_eq!(open_incidents(&rig), expected);
     wait_for_incidents(&rig, &[], || {
@@ -123,7 +129,7 @@ fn unsolicited_advertisements_are_not_treated_as_replies() {
 #[test]
 fn suggested_fix_for_off_subnet_gateway_corrects_rows() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
-    let hop = "192.0.2.1".parse().unwrap();
+    let next_hop = "192.0.2.1".parse().unwrap();
     for network in [0, 1, 2].map(Network) {
         rig.nbctl(&[
             "lr-route-add",
@@ -135,13 +141,17 @@ fn suggested_fix_for_off_subnet_gateway_corrects_rows() {
     }
     rig.lab.sync().unwrap();
     rig.source_learns("192.0.2.1");
-    rig.wait_for_bindings(std::net::IpAddr::V4(hop), &[0, 1, 2]);
-    provoke_incidents(&rig, [(format!("old-mac {hop}"), "arping -A")], || {
-        send(&rig, &[arp_announcement(MAC_A, hop)])
+    rig.wait_for_bindings(std::net::IpAddr::V4(next_hop), &[0, 1, 2]);
+    // An announcement leaves the rows stale, so the incident advises sending a reply instead.
+    provoke_incidents(&rig, [(format!("old-mac {next_hop}"), "arping -A")], || {
+        send(&rig, &[arp_announcement(MAC_A, next_hop)])
     });
     eventually("the new MAC in all rows", || {
         // This is the frame that `arping -A` sends.
-        send(&rig, &[arp_reply(MAC_A, hop, Mac::BROADCAST, hop)]);
+        send(
+            &rig,
+            &[arp_reply(MAC_A, next_hop, Mac::BROADCAST, next_hop)],
+        );
         let (neighbours, _) = rig.query_json(&["neighbors", "192.0.2.1"]);
         if neighbours[0]["routers"] == 3 {
             Ok(())

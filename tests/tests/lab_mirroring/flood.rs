@@ -7,8 +7,10 @@ use neighsteer_tests::{flood::flood, own_process};
 const FOLLOWERS: usize = 500;
 const FORGED_NEIGHBOURS: usize = 15_000;
 const REAL_NEIGHBOURS: u8 = 5;
-/// The source has a row for each of the 15,000 forged and five legitimate neighbours.
-const SOURCE_ROWS: usize = 15_005;
+/// The source has a row for every neighbour, forged or legitimate.
+const SOURCE_ROWS: usize = FORGED_NEIGHBOURS + REAL_NEIGHBOURS as usize;
+const MAX_MEMORY_GROWTH_BYTES: u64 = 32_000_000;
+const MAX_BYTES_PER_ROW: u64 = 1_000;
 
 #[tokio::test]
 async fn flood_uses_bounded_memory_and_does_not_delay_real_neighbours() {
@@ -26,10 +28,19 @@ async fn flood_uses_bounded_memory_and_does_not_delay_real_neighbours() {
     )
     .await
     .unwrap();
-    assert_eq!(report.rows, SOURCE_ROWS + 5 * FOLLOWERS);
-    assert_eq!((report.left_out, report.max_forged_rows_ahead), (0, 0));
+
+    // Only the legitimate neighbours are mirrored to the followers.
+    assert_eq!(
+        report.rows,
+        SOURCE_ROWS + usize::from(REAL_NEIGHBOURS) * FOLLOWERS
+    );
+    assert_eq!(report.left_out, 0);
+    assert_eq!(report.max_forged_rows_ahead, 0);
     assert!(
-        report.growth.iter().all(|bytes| *bytes < 32_000_000),
+        report
+            .growth
+            .iter()
+            .all(|bytes| *bytes < MAX_MEMORY_GROWTH_BYTES),
         "{report:?}"
     );
 }
@@ -64,7 +75,7 @@ async fn mirror_all_caps_forged_neighbours() {
         report
             .growth
             .iter()
-            .all(|bytes| *bytes < 1_000 * report.rows as u64),
+            .all(|bytes| *bytes < MAX_BYTES_PER_ROW * report.rows as u64),
         "{report:?}"
     );
 }

@@ -1,6 +1,6 @@
 //! Tests the errors that the OpenFlow client returns when a bridge is missing, dead or misbehaving.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use neighsteer::openflow::{Flow, Switch, SwitchError};
 use tokio::{
@@ -11,6 +11,18 @@ use tokio::{
 use crate::{BRIDGE, Ovs, client};
 
 const CLIENT_HELLO_LEN: usize = 16;
+const DUMP_REQUEST_LEN: usize = 56;
+const FLOW_ENTRY_LEN: u8 = 56;
+
+const OPENFLOW_1_3: u8 = 4;
+// Message types.
+const HELLO: u8 = 0;
+const ECHO_REQUEST: u8 = 2;
+const MULTIPART_REPLY: u8 = 19;
+
+// Every message starts with a version byte, a type byte, and these two fields.
+const LENGTH_FIELD: Range<usize> = 2..4;
+const XID_FIELD: Range<usize> = 4..8;
 
 fn flow() -> Flow {
     "cookie=0x1, priority=1, table=0, arp, actions=NORMAL"
@@ -65,7 +77,7 @@ async fn fake_bridge<F: Future<Output = ()> + Send>(
     let listener = UnixListener::bind(path).unwrap();
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        let hello = [4, 0, 0, 8, 0, 0, 0, 1];
+        let hello = [OPENFLOW_1_3, HELLO, 0, 8, 0, 0, 0, 1];
         stream.write_all(&hello).await.unwrap();
         script(stream).await;
     });
@@ -100,7 +112,7 @@ async fn unresponsive_bridge_times_out() {
 async fn malformed_message_closes_connection() {
     let (_directory, switch) = fake_bridge(async |mut stream: UnixStream| {
         // An echo request with a length of 4, which is shorter than the header.
-        let echo = [4, 2, 0, 4, 0, 0, 0, 9];
+        let echo = [OPENFLOW_1_3, ECHO_REQUEST, 0, 4, 0, 0, 0, 9];
         stream.write_all(&echo).await.unwrap();
         let mut received = Vec::new();
         let _ = stream.read_to_end(&mut received).await;
@@ -124,22 +136,25 @@ async fn empty_change_does_not_contact_bridge() {
 async fn endless_flow_dump_is_aborted() {
     // A multipart reply with the "more" flag set and 1,000 flows. Each flow is a 56-byte entry for
     // table 0 with an empty match and no instructions.
-    let mut reply = vec![4, 19, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1, 0, 0, 0, 0];
+    let mut reply = vec![OPENFLOW_1_3, MULTIPART_REPLY, 0, 0, 0, 0, 0, 0];
+    // The multipart type (1 = flows), the flags (1 = more), and padding.
+    reply.extend_from_slice(&[0, 1, 0, 1, 0, 0, 0, 0]);
     for _ in 0..1000 {
-        let mut flow = [0; 56];
+        let mut flow = [0; FLOW_ENTRY_LEN as usize];
         // Set the entry's length, then the match header (type OXM, length 4).
-        flow[1] = 56;
+        flow[1] = FLOW_ENTRY_LEN;
         flow[48..52].copy_from_slice(&[0, 1, 0, 4]);
         reply.extend_from_slice(&flow);
     }
 
     let length = u16::try_from(reply.len()).unwrap();
-    reply[2..4].copy_from_slice(&length.to_be_bytes());
+    reply[LENGTH_FIELD].copy_from_slice(&length.to_be_bytes());
     let (_directory, switch) = fake_bridge(async move |mut stream: UnixStream| {
         // Read the HELLO and the dump request, and copy the request's xid into the reply.
-        let mut received = [0; CLIENT_HELLO_LEN + 56];
+        let mut received = [0; CLIENT_HELLO_LEN + DUMP_REQUEST_LEN];
         stream.read_exact(&mut received).await.unwrap();
-        reply[4..8].copy_from_slice(&received[20..24]);
+        let request = &received[CLIENT_HELLO_LEN..];
+        reply[XID_FIELD].copy_from_slice(&request[XID_FIELD]);
         while stream.write_all(&reply).await.is_ok() {}
     })
     .await;

@@ -3,7 +3,7 @@
 
 use std::{io::Write as _, time::Instant};
 
-use neighsteer::openflow::{Cookie, Flow, FlowChanges, Switch, SwitchError};
+use neighsteer::openflow::{Action, Cookie, Flow, FlowChanges, Switch, SwitchError};
 
 use crate::{BRIDGE, Ovs, client};
 
@@ -150,13 +150,13 @@ async fn flow_dump_round_trips_and_matches_ovs_ofctl() {
         &["cookie=0xdeff105,table=3,priority=7,actions=NORMAL"],
     );
 
-    let mut listed: Vec<Flow> = flows(&client, Some(COOKIE)).await;
+    let mut listed: Vec<Flow> = dump_flows(&client, Some(COOKIE)).await;
     let mut wanted = design_flows();
     listed.sort_by_key(Flow::key);
     wanted.sort_by_key(Flow::key);
     assert_eq!(listed, wanted);
 
-    let mut all = flows(&client, None).await;
+    let mut all = dump_flows(&client, None).await;
     let mut ofctl_flows = ovs.flows();
     all.sort_by_key(Flow::key);
     ofctl_flows.sort_by_key(Flow::key);
@@ -164,7 +164,7 @@ async fn flow_dump_round_trips_and_matches_ovs_ofctl() {
     assert_eq!(all.len(), wanted.len() + 1);
 }
 
-async fn flows(switch: &Switch, cookie: Option<Cookie>) -> Vec<Flow> {
+async fn dump_flows(switch: &Switch, cookie: Option<Cookie>) -> Vec<Flow> {
     switch
         .dump_flows(BRIDGE, cookie)
         .await
@@ -172,6 +172,15 @@ async fn flows(switch: &Switch, cookie: Option<Cookie>) -> Vec<Flow> {
         .into_iter()
         .map(|installed| installed.flow)
         .collect()
+}
+
+fn is_printed_differently(action: &Action) -> bool {
+    let Action::Other(text) = action else {
+        return false;
+    };
+    ["ct(", "resubmit(", "action("]
+        .iter()
+        .any(|prefix| text.starts_with(prefix))
 }
 
 #[tokio::test]
@@ -203,13 +212,11 @@ async fn foreign_flows_match_ovs_ofctl_except_unknown_actions() {
         flow.matches
             .other
             .retain(|field| !field.starts_with("ct_state"));
-        flow.actions.retain(|action| {
-            !matches!(action, neighsteer::openflow::Action::Other(text)
-                if ["ct(", "resubmit(", "action("].iter().any(|name| text.starts_with(name)))
-        });
+        flow.actions
+            .retain(|action| !is_printed_differently(action));
         flow
     };
-    let mut ours: Vec<Flow> = flows(&client(&ovs), None)
+    let mut ours: Vec<Flow> = dump_flows(&client(&ovs), None)
         .await
         .into_iter()
         .map(normalise)
@@ -293,6 +300,8 @@ async fn deletion_requires_exact_match_and_cookie() {
     ovs.add_ports(1..=4);
     let client = client(&ovs);
     let ours: Flow = DESIGN_FLOWS[0].parse().unwrap();
+
+    // Install the same flow under OVN-Kubernetes' cookie. Deleting ours must not remove it.
     ovs.ofctl(
         &["add-flow"],
         &[&DESIGN_FLOWS[0].replace("0x6e656967", "0xdeff105")],
@@ -329,7 +338,7 @@ async fn large_bundles_and_multipart_dumps_are_handled() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     let client = client(&ovs);
-    let add: Vec<Flow> = (0..5_000u16)
+    let valid_flows: Vec<Flow> = (0..5_000u16)
         .map(|index| {
             let [high, low] = index.to_be_bytes();
             let address = format!("10.0.{high}.{low}");
@@ -342,7 +351,7 @@ async fn large_bundles_and_multipart_dumps_are_handled() {
         })
         .collect();
     let started = Instant::now();
-    client.add_flows(BRIDGE, &add).await.unwrap();
+    client.add_flows(BRIDGE, &valid_flows).await.unwrap();
     let add_time = started.elapsed();
     let started = Instant::now();
     let listed = client.dump_flows(BRIDGE, Some(COOKIE)).await.unwrap();
@@ -350,11 +359,11 @@ async fn large_bundles_and_multipart_dumps_are_handled() {
         "5,000 flows: added in {add_time:?}, listed in {:?}",
         started.elapsed()
     );
-    assert_eq!(listed.len(), add.len());
+    assert_eq!(listed.len(), valid_flows.len());
 
     // The switch rejects every flow, so it sends thousands of errors while the client is still
     // writing.
-    let bad: Vec<Flow> = add
+    let bad: Vec<Flow> = valid_flows
         .iter()
         .map(|flow| {
             let mut flow = flow.clone();
@@ -366,10 +375,8 @@ async fn large_bundles_and_multipart_dumps_are_handled() {
     let SwitchError::Rejected { request, error, .. } = error else {
         panic!("{error:?}")
     };
-    assert_eq!(
-        (request, error.as_str()),
-        (format!("the flow `{}`", bad[0]), "OFPBMC_BAD_PREREQ")
-    );
+    assert_eq!(request, format!("the flow `{}`", bad[0]));
+    assert_eq!(error, "OFPBMC_BAD_PREREQ");
 
     let started = Instant::now();
     let single_flow: Flow = DESIGN_FLOWS[0].parse().unwrap();
@@ -402,12 +409,17 @@ async fn address_scan_creates_bounded_number_of_flows() {
         "the flow must read back unchanged"
     );
 
-    // Broadcast ARP requests. The learn action keeps 10 bits of the target, so 1,024 flows remain.
-    let requests: Vec<String> = (0..2_048).map(|target| {
-        format!(
-            "ffffffffffff0242ac120003080600010800060400010242ac120003ac120003000000000000ac12{target:04x}"
-        )
-    }).collect();
+    // A broadcast ARP request in hex, without the last two bytes of its target IP.
+    let request_prefix = concat!(
+        "ffffffffffff0242ac1200030806", // Ethernet header
+        "0001080006040001",             // ARP header
+        "0242ac120003ac120003",         // Sender MAC and IP
+        "000000000000ac12",             // Target MAC and start of target IP
+    );
+    // The learn action keeps 10 bits of the target, so 1,024 flows remain.
+    let requests: Vec<String> = (0..2_048)
+        .map(|target| format!("{request_prefix}{target:04x}"))
+        .collect();
     // `packet-out` takes the ingress port, the actions, and then the packets.
     let mut arguments = vec!["1", "resubmit(,0)"];
     arguments.extend(requests.iter().map(String::as_str));

@@ -92,11 +92,14 @@ impl Ovs {
     pub fn ports(&self) -> Vec<PortDescription> {
         let options = ["-O", "OpenFlow10", "dump-ports-desc"];
         let text = self.0.ofctl(&options, BRIDGE, &[]).unwrap();
-        let around_marker = text.split("): addr:").zip(text.split("): addr:").skip(1));
-        let mut ports: Vec<PortDescription> = around_marker
-            .filter_map(|(before, after)| {
-                let (number, name) = before.lines().last()?.trim_start().split_once('(')?;
-                let config = after.lines().find(|line| line.contains("config:"))?;
+        // Each piece ends with a port's number and name. The next piece holds that port's flags.
+        let pieces: Vec<&str> = text.split("): addr:").collect();
+        let mut ports: Vec<PortDescription> = pieces
+            .iter()
+            .zip(&pieces[1..])
+            .filter_map(|(heading, details)| {
+                let (number, name) = heading.lines().last()?.trim_start().split_once('(')?;
+                let config = details.lines().find(|line| line.contains("config:"))?;
                 Some(PortDescription {
                     ofport: OfPort::from_column(number.parse().ok())?,
                     name: name.to_owned(),

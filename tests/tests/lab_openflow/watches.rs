@@ -15,6 +15,8 @@ use crate::{BRIDGE, Ovs, TIMEOUT, client, within_timeout};
 
 const OUR_CONTROLLER_ID: u16 = 7;
 const OTHER_CONTROLLER_ID: u16 = 8;
+/// An arbitrary EtherType and payload, to follow the two MACs of a test frame.
+const FRAME_BODY: &[u8] = &[0x12, 0x34, 5, 6, 7];
 const OUR_FLOW: &str =
     "cookie=0x6e656967, priority=52, table=0, in_port=1, arp, actions=output:2,NORMAL";
 
@@ -63,11 +65,11 @@ async fn flow_watch_reports_initial_flows_and_later_changes() {
         FlowEvent::Added(ours.clone())
     );
 
-    let other: Flow = OUR_FLOW.replace(":2,", ":1,").parse().unwrap();
+    let modified: Flow = OUR_FLOW.replace("output:2", "output:1").parse().unwrap();
     ovs.ofctl(&["mod-flows"], &["arp,actions=output:1,NORMAL"]);
     assert_eq!(
         next_flow_event(&mut watch).await,
-        FlowEvent::Modified(other.clone())
+        FlowEvent::Modified(modified.clone())
     );
 
     let mut file = tempfile::NamedTempFile::new().unwrap();
@@ -78,7 +80,7 @@ async fn flow_watch_reports_initial_flows_and_later_changes() {
         next_flow_event(&mut watch).await,
         next_flow_event(&mut watch).await,
     ];
-    assert!(events.contains(&FlowEvent::Deleted(other)), "{events:?}");
+    assert!(events.contains(&FlowEvent::Deleted(modified)), "{events:?}");
 }
 
 #[tokio::test]
@@ -257,6 +259,8 @@ async fn port_watch_does_not_receive_packet_ins() {
             .await
             .unwrap();
     }
+
+    // Add a port, so that the watch has an event to read after any packet-ins.
     ovs.add_ports(9..=9);
     let event = next_port_event(&mut watch, "p9").await;
     assert!(matches!(event, PortEvent::Added(_)), "{event:?}");
@@ -305,15 +309,17 @@ async fn packet_in_is_routed_by_controller_id_and_frame_is_forwarded() {
             .await
             .unwrap();
         let packet_in = within_timeout(watch.next()).await;
-        assert_eq!(packet_in.in_port.to_string(), port[1..]);
-        assert_eq!(packet_in.bytes[6..12], [0x50, 0x54, 0, 0, 0, 9]);
+        assert_eq!(format!("p{}", packet_in.in_port), port);
+        let sender_mac = &packet_in.bytes[6..12];
+        assert_eq!(sender_mac, [0x50, 0x54, 0, 0, 0, 9]);
     }
 
     // Inject a broadcast. Its sender appears in the FDB once `NORMAL` has forwarded it.
-    let frame = [[0xff; 6], [0x50, 0x54, 0, 0, 0, 8]].concat();
+    let broadcast_mac = [0xff; 6];
+    let sender_mac = [0x50, 0x54, 0, 0, 0, 8];
+    let frame = [&broadcast_mac[..], &sender_mac, FRAME_BODY].concat();
     let port = OfPort::from_column(Some(2)).unwrap();
-    ours.output_normal(port, &[&frame[..], &[0x12, 0x34, 5, 6, 7]].concat())
-        .unwrap();
+    ours.output_normal(port, &frame).unwrap();
     let wait_for_fdb_entry = async {
         loop {
             // The packet-out is only sent while the watch is polled.
@@ -325,6 +331,8 @@ async fn packet_in_is_routed_by_controller_id_and_frame_is_forwarded() {
         }
     };
     let fdb = within_timeout(wait_for_fdb_entry).await;
+
+    // The frames that caused the packet-ins were forwarded too.
     assert!(fdb.contains("50:54:00:00:00:09"), "{fdb}");
 }
 
@@ -342,12 +350,9 @@ async fn packet_out_is_sent_only_on_requested_port() {
         .watch_frames(BRIDGE, OUR_CONTROLLER_ID)
         .await
         .unwrap();
-    let frame = [
-        &[0x50, 0x54, 0, 0, 0, 8][..],
-        &[2; 6],
-        &[0x12, 0x34, 5, 6, 7],
-    ]
-    .concat();
+    let destination_mac = [0x50, 0x54, 0, 0, 0, 8];
+    let sender_mac = [2; 6];
+    let frame = [&destination_mac[..], &sender_mac, FRAME_BODY].concat();
     let port = OfPort::from_column(Some(2)).unwrap();
     watch.output(port, &frame).unwrap();
     let contains_frame = |file: &[u8]| file.windows(frame.len()).any(|window| window == frame);
@@ -369,20 +374,20 @@ async fn watches_close_when_bridge_is_deleted_or_daemon_dies() {
     let (_, mut flows) = client.watch_flows(BRIDGE, &[]).await.unwrap();
     let (_, mut ports) = client.watch_ports(BRIDGE).await.unwrap();
     ovs.vsctl(&["del-br", BRIDGE]);
-    assert_closes(async || flows.next().await.map(drop)).await;
-    assert_closes(async || ports.next().await.map(drop)).await;
+    assert_closes(async || flows.next().await).await;
+    assert_closes(async || ports.next().await).await;
 
     ovs.add_bridge();
     let (_, mut flows) = client.watch_flows(BRIDGE, &[]).await.unwrap();
     ovs.kill_switch();
-    assert_closes(async || flows.next().await.map(drop)).await;
+    assert_closes(async || flows.next().await).await;
 }
 
 /// Skips the remaining events, and asserts that the connection then closes.
-async fn assert_closes(mut next: impl AsyncFnMut() -> Result<(), SwitchError>) {
+async fn assert_closes<Event>(mut next: impl AsyncFnMut() -> Result<Event, SwitchError>) {
     let error = loop {
         match tokio::time::timeout(TIMEOUT, next()).await.unwrap() {
-            Ok(()) => {}
+            Ok(_event) => {}
             Err(error) => break error,
         }
     };

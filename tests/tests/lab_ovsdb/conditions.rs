@@ -25,18 +25,20 @@ async fn changed_condition_adds_and_removes_rows() {
     let datapath = peer.insert_datapath().await;
     peer.insert_bindings(datapath, &["a", "b", "c"]).await;
     // The last condition does not affect any rows, but must still be acknowledged.
-    for (wanted, expected) in [
+    for (ports, expected) in [
         (&["a", "b"][..], "ab"),
         (&["b", "c"], "bc"),
         (&[], ""),
         (&["nobody"], ""),
     ] {
-        let wanted = port_condition(wanted.iter().copied());
-        let sequence = peer.client.set_condition("MAC_Binding", wanted).unwrap();
+        let condition = port_condition(ports.iter().copied());
+        let sequence = peer.client.set_condition("MAC_Binding", condition).unwrap();
         peer.wait_until(|peer| peer.acked_condition >= sequence)
             .await;
         assert_eq!(peer.joined_values("logical_port"), expected);
     }
+
+    // A table that is not monitored cannot have a condition.
     assert!(
         peer.client
             .set_condition("Chassis", port_condition([]))
@@ -69,18 +71,20 @@ async fn last_condition_wins_after_rapid_changes() {
     let mut peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let datapath = peer.insert_datapath().await;
     peer.insert_bindings(datapath, &["a", "b", "c"]).await;
-    let mut last = 0;
+    let mut last_sequence = 0;
     for round in 0..100 {
         let port = ["a", "b", "c"][round % 3];
-        last = peer
+        last_sequence = peer
             .client
             .set_condition("MAC_Binding", port_condition([port]))
             .unwrap();
+        // Let the client run occasionally, so that it sends some of the intermediate conditions.
         if round % 7 == 0 {
             tokio::task::yield_now().await;
         }
     }
-    peer.wait_until(|peer| peer.acked_condition >= last).await;
+    peer.wait_until(|peer| peer.acked_condition >= last_sequence)
+        .await;
     assert_eq!(peer.joined_values("logical_port"), "a");
 }
 

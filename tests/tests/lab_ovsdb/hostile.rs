@@ -19,7 +19,8 @@ const NIL: &str = "00000000-0000-0000-0000-000000000000";
 const ROW: &str = "550e8400-e29b-41d4-a716-446655440000";
 const TRANSACTION: &str = "11111111-1111-4111-8111-111111111111";
 
-/// A server whose responses are scripted entirely by the test.
+/// A server whose responses are scripted entirely by the test. It serves a database `D` with one
+/// table `T`, which has one integer column `a`.
 struct FakeServer {
     listener: TcpListener,
 }
@@ -61,7 +62,7 @@ impl FakeServer {
     }
 
     /// Accepts a client and responds to its monitor request with `reply`. Returns the connection
-    /// and the request's params. `params[3]` is the last transaction ID that the client has seen.
+    /// and the request's params.
     async fn accept_monitor(&self, reply: String) -> (Connection, serde_json::Value) {
         let mut connection = self.accept().await;
         // Act like an old server that has no `_Server` database.
@@ -153,7 +154,7 @@ impl Connection {
 }
 
 /// Returns a monitor reply with one row. The leading `false` marks a full snapshot, not a delta.
-fn snapshot() -> String {
+fn snapshot_reply() -> String {
     format!(r#"[false,"{TRANSACTION}",{{"T":{{"{ROW}":{{"initial":{{"a":1}}}}}}}}]"#)
 }
 
@@ -162,9 +163,9 @@ async fn bad_messages_disconnect_with_specific_errors() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let oversized = format!("{{\"x\":\"{}", "y".repeat(200_000));
-    // `TRANSACTION` serves here as a UUID that no row has.
+    let unknown_uuid = TRANSACTION;
     let unknown_row = format!(
-        r#"{{"id":null,"method":"update3","params":["monitor","{NIL}",{{"T":{{"{TRANSACTION}":{{"modify":{{"a":1}}}}}}}}]}}"#
+        r#"{{"id":null,"method":"update3","params":["monitor","{NIL}",{{"T":{{"{unknown_uuid}":{{"modify":{{"a":1}}}}}}}}]}}"#
     );
     let wrong_type = format!(
         r#"{{"id":null,"method":"update3","params":["monitor","{NIL}",{{"T":{{"{ROW}":{{"modify":{{"a":"x"}}}}}}}}]}}"#
@@ -190,6 +191,7 @@ async fn bad_messages_disconnect_with_specific_errors() {
         (canceled, |error| {
             matches!(error, SessionError::MonitorCanceled)
         }),
+        // The connection closes 16 bytes into a message.
         ("{\"id\":null,\"meth", |error| {
             matches!(error, SessionError::Closed { partial: 16 })
         }),
@@ -198,7 +200,7 @@ async fn bad_messages_disconnect_with_specific_errors() {
     let mut expects_resume = false;
     for (round, (message, is_expected_error)) in cases.into_iter().enumerate() {
         let ((mut connection, params), ()) = tokio::join!(
-            server.accept_monitor(snapshot()),
+            server.accept_monitor(snapshot_reply()),
             peer.wait_until(|peer| peer.sync_count > round)
         );
         let last_transaction = params[LAST_TRANSACTION_PARAM].as_str().unwrap();
@@ -227,7 +229,7 @@ async fn connection_reset_leaves_transaction_outcome_unknown() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let ((mut connection, _), ()) = tokio::join!(
-        server.accept_monitor(snapshot()),
+        server.accept_monitor(snapshot_reply()),
         peer.wait_until(|peer| peer.sync_count > 0)
     );
     let client = peer.client.clone();
@@ -253,7 +255,7 @@ async fn reconnect_applies_incremental_update_to_cache() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let ((connection, params), ()) = tokio::join!(
-        server.accept_monitor(snapshot()),
+        server.accept_monitor(snapshot_reply()),
         peer.wait_until(|peer| peer.sync_count == 1)
     );
     assert_eq!(params[LAST_TRANSACTION_PARAM], NIL);
@@ -274,19 +276,19 @@ async fn malformed_reply_is_not_treated_as_commit() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let ((mut connection, _), ()) = tokio::join!(
-        server.accept_monitor(snapshot()),
+        server.accept_monitor(snapshot_reply()),
         peer.wait_until(|peer| peer.sync_count > 0)
     );
-    // An unparseable result leaves the outcome unknown.
+    // An unparseable result leaves the outcome unknown. An empty one means that nothing ran.
     for (result, changed_nothing) in [("5", false), ("[{\"count\":\"x\"}]", false), ("[]", true)] {
         let client = peer.client.clone();
-        let answer = tokio::spawn(async move {
+        let transaction = tokio::spawn(async move {
             let delete = Operation::delete("T");
             client.transact(&[delete.into()]).await
         });
         let request = connection.expect_request("transact").await;
         connection.answer(&request, result).await;
-        let error = answer.await.unwrap().unwrap_err();
+        let error = transaction.await.unwrap().unwrap_err();
         assert_eq!(
             error.changed_nothing(),
             changed_nothing,
@@ -311,7 +313,7 @@ async fn client_fails_over_from_silent_server() {
     let mut peer = Peer::connect(options);
     // The client picks a remote at random, and must end up at the working one.
     let (_open_connection, ()) = tokio::join!(
-        server.accept_monitor(snapshot()),
+        server.accept_monitor(snapshot_reply()),
         peer.wait_until(|peer| peer.sync_count > 0)
     );
 }
@@ -335,6 +337,7 @@ async fn client_disconnects_when_snapshot_never_arrives() {
         loop {
             let echo = br#"{"id":"echo","method":"echo","params":[]}"#;
             if stream.write_all(echo).await.is_err() {
+                // The client has disconnected. Let the other `select!` branch finish.
                 std::future::pending::<()>().await;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -351,7 +354,7 @@ async fn client_disconnects_when_snapshot_never_arrives() {
     );
     peer.client.set_remotes(working_remotes);
     let (_open_connection, ()) = tokio::join!(
-        server.accept_monitor(snapshot()),
+        server.accept_monitor(snapshot_reply()),
         peer.wait_until(|peer| peer.sync_count > 0)
     );
 }
@@ -379,7 +382,7 @@ async fn unanswered_transaction_disconnects_despite_echoes() {
     options.probe_interval = Some(Duration::from_millis(500));
     let mut peer = Peer::connect(options);
     let ((mut connection, _), ()) = tokio::join!(
-        server.accept_monitor(snapshot()),
+        server.accept_monitor(snapshot_reply()),
         peer.wait_until(|peer| peer.sync_count > 0)
     );
     let client = peer.client.clone();
@@ -411,7 +414,7 @@ async fn unanswered_lock_or_condition_disconnects_despite_echoes() {
         options.snapshot_timeout = Duration::from_secs(2);
         let mut peer = Peer::connect(options);
         let ((mut connection, _), ()) = tokio::join!(
-            server.accept_monitor(snapshot()),
+            server.accept_monitor(snapshot_reply()),
             peer.wait_until(|peer| peer.sync_count > 0)
         );
         let _lock = if method == "lock" {

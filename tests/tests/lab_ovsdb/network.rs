@@ -1,7 +1,7 @@
 //! Tests that the client recovers when the network drops packets or resets connections. Requires
 //! root.
 
-use std::{sync::Arc, time::Duration};
+use std::{io::ErrorKind, time::Duration};
 
 use neighsteer::ovsdb::{Options, SessionError};
 use neighsteer_tests::{cable::Cable, database::DatabaseServer};
@@ -25,7 +25,11 @@ fn in_client_namespace(cable: &Cable, client: impl AsyncFnOnce() + Send) {
         .unwrap();
 }
 
-fn server(cable: &Cable) -> DatabaseServer {
+fn is_connection_reset(error: &SessionError) -> bool {
+    matches!(error, SessionError::Io(cause) if cause.kind() == ErrorKind::ConnectionReset)
+}
+
+fn start_server(cable: &Cable) -> DatabaseServer {
     DatabaseServer::builder(DatabaseServer::SOUTHBOUND)
         .inside(&cable.server, cable.address())
         .start()
@@ -45,7 +49,7 @@ fn options(server: &DatabaseServer) -> Options {
 #[test]
 fn probe_detects_silent_network_outage() {
     let cable = Cable::new().unwrap();
-    let server = server(&cable);
+    let server = start_server(&cable);
     in_client_namespace(&cable, async || {
         let mut peer = Peer::connect_and_sync(options(&server)).await;
         let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
@@ -68,7 +72,7 @@ fn probe_detects_silent_network_outage() {
 #[test]
 fn client_reconnects_after_reset_without_losing_rows() {
     let cable = Cable::new().unwrap();
-    let server = server(&cable);
+    let server = start_server(&cable);
     in_client_namespace(&cable, async || {
         let mut peer = Peer::connect_and_sync(options(&server)).await;
         let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
@@ -78,10 +82,7 @@ fn client_reconnects_after_reset_without_losing_rows() {
             peer.wait_until(|peer| peer.sync_count > round).await;
         }
         assert!(
-            peer.errors.iter().any(
-                |error: &Arc<SessionError>| matches!(&**error, SessionError::Io(error)
-                    if error.kind() == std::io::ErrorKind::ConnectionReset)
-            ),
+            peer.errors.iter().any(|error| is_connection_reset(error)),
             "{:?}",
             peer.errors
         );

@@ -210,7 +210,8 @@ async fn set_remotes_switches_to_new_server() {
     peer.insert_bindings(peer.insert_datapath().await, &["d"])
         .await;
     peer.wait_until(|peer| peer.rows.len() == 2).await;
-    assert_eq!((peer.sync_count, peer.errors.len()), (2, 1));
+    assert_eq!(peer.sync_count, 2);
+    assert_eq!(peer.errors.len(), 1);
 }
 
 #[tokio::test]

@@ -60,6 +60,7 @@ async fn first_error(options: Options) -> (TlsError, String) {
     let mut peer = Peer::connect(options);
     peer.wait_until(|peer| !peer.errors.is_empty()).await;
     assert_eq!(peer.sync_count, 0);
+    // Stop the client, so that the error is no longer shared and can be moved out of its `Arc`.
     peer.driver.abort();
     let _aborted = (&mut peer.driver).await;
     let error = peer.errors.remove(0);
@@ -180,18 +181,18 @@ async fn server_name_is_verified_against_names_of_same_kind() {
 #[tokio::test]
 async fn untrusted_peer_error_includes_reason() {
     let authority = Authority::new("authority").unwrap();
-    let other_name = Authority::new("stranger").unwrap();
-    let same_name = Authority::new("authority").unwrap();
+    let differently_named_ca = Authority::new("stranger").unwrap();
+    let identically_named_ca = Authority::new("authority").unwrap();
     let client_files = issue_valid(&authority, "client");
     let server_files = issue_valid(&authority, "server");
     let server = start_tls_server(&server_files);
 
-    for other in [&other_name, &same_name] {
+    for untrusted_ca in [&differently_named_ca, &identically_named_ca] {
         // The server's certificate is signed by a CA that the client does not trust.
         let (error, message) = first_error(options(
             &server,
             &TlsFiles {
-                ca_cert: other.certificate(),
+                ca_cert: untrusted_ca.certificate(),
                 ..client_files.clone()
             },
         ))
@@ -206,13 +207,14 @@ async fn untrusted_peer_error_includes_reason() {
             &server,
             &TlsFiles {
                 ca_cert: authority.certificate(),
-                ..issue_valid(other, "client")
+                ..issue_valid(untrusted_ca, "client")
             },
         ))
         .await;
         assert!(is_refused(&error), "{message}");
     }
 
+    // Both sides reject a certificate outside its validity period.
     for (validity, expected) in [
         (Validity::Expired, "has expired"),
         (Validity::NotYet, "not valid yet"),
@@ -278,8 +280,9 @@ async fn bad_file_errors_do_not_leak_file_contents() {
     let client_files = issue_valid(&authority, "client");
     let server_files = issue_valid(&authority, "server");
     let server = start_tls_server(&server_files);
-    type Change = fn(&mut TlsFiles, &TlsFiles);
-    let cases: [(Change, &str); 6] = [
+    // Breaks the client's files. The second argument holds the server's files.
+    type BreakFiles = fn(&mut TlsFiles, &TlsFiles);
+    let cases: [(BreakFiles, &str); 6] = [
         (
             |files, _| files.private_key = "/nowhere/key.pem".into(),
             "cannot read /nowhere/key.pem",
@@ -301,17 +304,17 @@ async fn bad_file_errors_do_not_leak_file_contents() {
             "no certificate",
         ),
         (
-            |files, other| files.private_key = other.private_key.clone(),
+            |files, server_files| files.private_key = server_files.private_key.clone(),
             "cannot be used together",
         ),
     ];
-    let secret = fs::read_to_string(&client_files.private_key).unwrap();
+    let key_pem = fs::read_to_string(&client_files.private_key).unwrap();
     // The first base64 line of the key, after the PEM header.
-    let secret = secret.lines().nth(1).unwrap();
+    let secret = key_pem.lines().nth(1).unwrap();
 
-    for (change, expected) in cases {
+    for (break_files, expected) in cases {
         let mut files = client_files.clone();
-        change(&mut files, &server_files);
+        break_files(&mut files, &server_files);
         let (error, message) = first_error(options(&server, &files)).await;
         assert!(message.contains(expected), "{message}");
         assert!(!format!("{error:?} {message}").contains(secret));
@@ -377,7 +380,7 @@ async fn ovs_pki_certificates_are_accepted() {
         assert!(output.status.success(), "{arguments:?}: {output:?}");
     };
     pki(&["init"]);
-    let files = |name: &str, authority: &str| {
+    let issue = |name: &str, authority: &str| {
         pki(&["req+sign", name, authority]);
         let path = |file: String| directory.path().join(file);
         TlsFiles {
@@ -386,8 +389,8 @@ async fn ovs_pki_certificates_are_accepted() {
             ca_cert: Path::new(directory.path()).join("pki/switchca/cacert.pem"),
         }
     };
-    let client_files = files("chassis", "switch");
-    let server_files = files("ovnsb", "switch");
+    let client_files = issue("chassis", "switch");
+    let server_files = issue("ovnsb", "switch");
     let server = start_tls_server(&server_files);
     let mut peer = Peer::connect_and_sync(options(&server, &client_files)).await;
     assert_eq!(peer.errors.len(), 0, "{:?}", peer.errors);

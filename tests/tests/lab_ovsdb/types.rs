@@ -10,7 +10,7 @@ use neighsteer_tests::database::DatabaseServer;
 
 use crate::peer::{DEADLINE, Peer};
 
-const ATOMS: [&str; 5] = ["integer", "real", "boolean", "string", "uuid"];
+const ATOMIC_TYPES: [&str; 5] = ["integer", "real", "boolean", "string", "uuid"];
 
 /// Column shapes as `(name, min, max)`: a scalar, an optional value, a set and a non-empty set.
 const SHAPES: [(&str, u64, Option<u64>); 4] = [
@@ -24,22 +24,23 @@ const SHAPES: [(&str, u64, Option<u64>); 4] = [
 /// for every key/value type combination. Also returns the column names.
 fn schema() -> (serde_json::Value, Vec<String>) {
     let mut columns = serde_json::Map::new();
-    let mut add = |name: String, key: &str, value: Option<&str>, min, max: Option<u64>| {
+    // `max` is `None` for an unlimited number of elements. Only maps have a `value` type.
+    let mut add_column = |name: String, key: &str, value: Option<&str>, min, max: Option<u64>| {
         let max = max.map_or(serde_json::json!("unlimited"), |max| max.into());
-        let mut kind = serde_json::json!({"key": key, "min": min, "max": max});
+        let mut column_type = serde_json::json!({"key": key, "min": min, "max": max});
         if let Some(value) = value {
-            kind["value"] = value.into();
+            column_type["value"] = value.into();
         }
-        columns.insert(name, serde_json::json!({"type": kind}));
+        columns.insert(name, serde_json::json!({"type": column_type}));
     };
 
-    for key in ATOMS {
+    for key in ATOMIC_TYPES {
         for (shape, min, max) in SHAPES {
-            add(format!("{key}_{shape}"), key, None, min, max);
+            add_column(format!("{key}_{shape}"), key, None, min, max);
         }
-        for value in ATOMS {
-            add(format!("{key}_{value}_pair"), key, Some(value), 0, Some(1));
-            add(format!("{key}_{value}_map"), key, Some(value), 0, None);
+        for value in ATOMIC_TYPES {
+            add_column(format!("{key}_{value}_pair"), key, Some(value), 0, Some(1));
+            add_column(format!("{key}_{value}_map"), key, Some(value), 0, None);
         }
     }
 
@@ -102,7 +103,7 @@ async fn cache_matches_database_after_random_changes() {
     let mut peer = Peer::connect_and_sync(options).await;
     let seed = neighsteer_tests::seed::seed();
     let mut random = fastrand::Rng::with_seed(seed);
-    let mut things: Vec<Uuid> = Vec::new();
+    let mut row_uuids: Vec<Uuid> = Vec::new();
     for round in 0..60 {
         // Restart the server once, so that the cache also has to survive a resync.
         if round == 40 {
@@ -124,25 +125,25 @@ async fn cache_matches_database_after_random_changes() {
             // 40 % inserts, 50 % updates and 10 % deletions.
             match random.usize(..10) {
                 0..4 => {
-                    let thing = Uuid::random();
-                    things.push(thing);
-                    let mut insert = Operation::insert("Thing").uuid(thing);
+                    let uuid = Uuid::random();
+                    row_uuids.push(uuid);
+                    let mut insert = Operation::insert("Thing").uuid(uuid);
                     for (column, value) in row {
                         insert = insert.set(column, value);
                     }
                     operations.push(insert.into());
                 }
-                4..9 if !things.is_empty() => {
-                    let thing = things[random.usize(..things.len())];
-                    let mut update = Operation::update("Thing").by_uuid(thing);
+                4..9 if !row_uuids.is_empty() => {
+                    let uuid = row_uuids[random.usize(..row_uuids.len())];
+                    let mut update = Operation::update("Thing").by_uuid(uuid);
                     for (column, value) in row {
                         update = update.set(column, value);
                     }
                     operations.push(update.into());
                 }
-                _ if !things.is_empty() => {
-                    let thing = things.swap_remove(random.usize(..things.len()));
-                    operations.push(Operation::delete("Thing").by_uuid(thing).into());
+                _ if !row_uuids.is_empty() => {
+                    let uuid = row_uuids.swap_remove(random.usize(..row_uuids.len()));
+                    operations.push(Operation::delete("Thing").by_uuid(uuid).into());
                 }
                 _ => {}
             }
@@ -156,8 +157,8 @@ async fn cache_matches_database_after_random_changes() {
             .rows("Thing")
             .map(|(uuid, row)| (uuid, row.clone()))
             .collect();
-        assert_eq!(expected.len(), things.len());
-        // The transaction's updates were queued before its reply.
+        assert_eq!(expected.len(), row_uuids.len());
+        // The transaction's updates were queued before its reply, so apply them without waiting.
         while let Ok(changes) =
             tokio::time::timeout(std::time::Duration::ZERO, peer.next_event()).await
         {

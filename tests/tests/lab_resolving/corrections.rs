@@ -66,15 +66,17 @@ pub fn failover_reaches_followers_when_source_has_no_row(version: OvnVersion) {
 }
 
 pub fn multicast_mac_reaches_followers(version: OvnVersion) {
-    const CLUSTER: Mac = Mac([3, 0xbf, 172, 18, 7, 7]);
+    const MULTICAST_MAC: Mac = Mac([3, 0xbf, 172, 18, 7, 7]);
     let rig = Rig::new(Lab::builder().version(version).udns(2));
     insert_bindings(&rig, &[Network::DEFAULT, Network(1)], IP.into());
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     // Only the ARP payload carries the multicast MAC. The Ethernet source is an ordinary host MAC.
-    let mut frame = Arp::announcement(CLUSTER, IP).frame(BROADCAST).to_bytes();
+    let mut frame = Arp::announcement(MULTICAST_MAC, IP)
+        .frame(BROADCAST)
+        .to_bytes();
     frame[6..12].copy_from_slice(&ORIGINAL_MAC.0);
     send(&rig, frame);
-    wait_for_mac(&rig, IP.into(), CLUSTER, TIMEOUT);
+    wait_for_mac(&rig, IP.into(), MULTICAST_MAC, TIMEOUT);
 }
 
 pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion) {
@@ -85,7 +87,11 @@ pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion
     eventually("the neighbour to be reported as moving", || {
         send(&rig, arp_announcement(macs.next().unwrap(), IP));
         let moving = rig.status()["mirror"]["br-ex"]["moving"].clone();
-        moving.get(0).map(drop).ok_or(moving)
+        if moving.get(0).is_some() {
+            Ok(())
+        } else {
+            Err(moving)
+        }
     });
     // Updates for a flapping address are paused for at least 10 s, so use a shorter deadline. Keep
     // resending the announcement in case OVN's meter drops it.

@@ -24,7 +24,7 @@ use crate::{
     rig::{Rig, STEER, is_request},
 };
 
-/// The agent's extra flags, or `None` to run the node without an agent.
+/// The agent's extra fextra_allowances, or `None` to run the node without an agent.
 type Mode = Option<&'static [&'static str]>;
 
 const NO_AGENT: Mode = None;
@@ -216,25 +216,30 @@ fn agent_does_not_delay_recovery_from_dead_or_moved_hosts() {
     // ovn-controller checks rows every 3/16 of the threshold, and the labs' timers are not in sync.
     let tolerance = age_threshold() / 2;
 
-    // For one threshold after the last reply, a millisecond-level race decides whether each check
-    // refreshes the row or probes it. A probe is only guaranteed two checks after that. A row that
-    // was never probed would live for about two thresholds.
-    let latest_probe = age_threshold() * 13 / 8;
+    // The baseline can be fast by luck: for one threshold after the last reply, a race decides
+    // whether ovn-controller refreshes a row or probes it. It is only certain to probe two checks
+    // later, so always allow time for that. A row that is never probed lives for about two
+    // thresholds, which exceeds this allowance.
+    let min_limit = age_threshold() * 13 / 8;
     // `--mirror all` refreshes its copies up to half a threshold after the source's row.
-    let dead_lag = age_threshold() / 2;
-    let moved_lag = Duration::ZERO;
+    let dead_host_lag = age_threshold() / 2;
+    let moved_host_lag = Duration::ZERO;
 
     for (version, [baseline, default_agent, mirror_all]) in times {
-        let limits = baseline.map(|time| (time + tolerance).max(latest_probe));
-        for (with_agent, lags) in [
+        let limits = baseline.map(|time| (time + tolerance).max(min_limit));
+        for (with_agent, extra_allowances) in [
             (default_agent, [Duration::ZERO; 4]),
-            (mirror_all, [dead_lag, dead_lag, moved_lag, moved_lag]),
+            (
+                mirror_all,
+                [dead_host_lag, dead_host_lag, moved_host_lag, moved_host_lag],
+            ),
         ] {
-            let within_limits = (0..4).all(|host| with_agent[host] <= limits[host] + lags[host]);
-            assert!(
-                within_limits,
-                "OVN {version}: {with_agent:.1?}, and {baseline:.1?} without the agent"
-            );
+            for (index, time) in with_agent.into_iter().enumerate() {
+                assert!(
+                    time <= limits[index] + extra_allowances[index],
+                    "OVN {version}: {with_agent:.1?}, and {baseline:.1?} without the agent"
+                );
+            }
         }
     }
 }

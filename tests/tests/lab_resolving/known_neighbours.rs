@@ -29,7 +29,7 @@ const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6
 const OTHER_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 9]);
 /// How long to wait for the resolver's cached reply to expire. There is no way to observe the
 /// expiry.
-const REPLY_REUSE: Duration = Duration::from_secs(6);
+const CACHED_REPLY_EXPIRY: Duration = Duration::from_secs(6);
 /// Delay between ARP frames, chosen to stay under OVN's rate limit.
 const METERED_PACE: Duration = Duration::from_millis(50);
 
@@ -183,10 +183,10 @@ pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
     assert!(matches!(answers, [Ok(Some(_)), Ok(Some(_))]), "{answers:?}");
 
     // One network can connect to 100 known neighbours at once.
-    for (family, pace) in Family::ALL
-        .into_iter()
-        .zip([METERED_PACE, METERED_PACE / 10])
-    {
+    for (family, pace) in [
+        (Family::Ipv4, METERED_PACE),
+        (Family::Ipv6, METERED_PACE / 10),
+    ] {
         let hosts: Vec<_> = (1..=100)
             .map(|host_number| add_host(&rig, family, host_number))
             .collect();
@@ -238,7 +238,7 @@ pub fn known_neighbours_stay_reachable_despite_proxy_replies(version: OvnVersion
         if flags.is_empty() {
             wait_until_shared(&rig, &hosts);
         } else {
-            thread::sleep(REPLY_REUSE);
+            thread::sleep(CACHED_REPLY_EXPIRY);
         }
         // A firewall acts as an ARP/NDP proxy: it also replies for the hosts, with its own MAC.
         let firewall = hosts.map(|host| (OTHER_MAC, host));
@@ -280,8 +280,8 @@ fn send_request(rig: &Rig, sender: IpAddr, delivery: Delivery) {
 }
 
 pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: OvnVersion) {
-    // With the flows from OVN-Kubernetes master, a request for the node's address only reaches the
-    // default network's router.
+    // With the flows from OVN-Kubernetes' master branch, a request for the node's address only
+    // reaches the default network's router.
     let rig = start_node(version, Release::Master, NodeSize { udns: 3, pods: 2 });
     let followers = [1, 2].map(Network);
     let check_stray_requests = |host_number, case| {

@@ -147,8 +147,10 @@ pub fn reply_is_relayed_on_gateway_vlan_and_from_localnet(version: OvnVersion) {
         let is_synced = status["mirror"]["br-ex"]["synced"] == true;
         ports.len() == 2 && status["settled"] == true && is_synced
     });
+
+    // Insert an 802.1Q tag after the two MACs.
     let add_vlan_tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
-    let replies = |host| {
+    let tagged_replies = |host| {
         let v4 = host_ipv4(host);
         let v6 = host_ipv6(host.into());
         let advertisement = neighbor_advertisement(MAC, v6, BRIDGE_MAC, NODE_IPV6);
@@ -161,14 +163,16 @@ pub fn reply_is_relayed_on_gateway_vlan_and_from_localnet(version: OvnVersion) {
         ]
     };
 
-    for (ip, reply) in replies(1) {
+    // Replies that arrive on the uplink.
+    for (ip, reply) in tagged_replies(1) {
         assert_all_learn(&rig, ip, || {
             lab.send_from_outside(&[reply], Duration::ZERO).unwrap()
         });
     }
 
+    // Replies that arrive on the secondary localnet port.
     let port = lab.ofport(&localnet.patch_port()).unwrap();
-    for (ip, reply) in replies(2) {
+    for (ip, reply) in tagged_replies(2) {
         let packet = format!("in_port={port} packet={} actions=table", hex(&reply));
         assert_all_learn(&rig, ip, || {
             lab.ofctl_on("br-ex", &["packet-out"], &[&packet]).unwrap();
@@ -194,16 +198,16 @@ pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
             .pods_on_networks([0, 1, 2, 3, 4, 5]),
     );
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
-    let new = IpAddr::from(host_ipv4(1));
-    let known = IpAddr::from(host_ipv4(2));
-    for host in HOSTS.into_iter().chain([new, known]) {
+    let new_host = IpAddr::from(host_ipv4(1));
+    let known_host = IpAddr::from(host_ipv4(2));
+    for host in HOSTS.into_iter().chain([new_host, known_host]) {
         rig.lab.add_external_host(host).unwrap();
     }
 
     for host in HOSTS {
         ping_together(&rig, host);
     }
-    rig.ping(Network::DEFAULT, known);
+    rig.ping(Network::DEFAULT, known_host);
 
     // Flood with replies from a neighbour that the source has already learnt, so that OVN's own
     // meter is not involved.
@@ -227,11 +231,12 @@ pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
                 .ofctl_on("br-ex", &["-OOpenFlow13", "meter-stats"], &[&meter])
                 .unwrap();
             // Band 0 of the meter counts the dropped packets.
-            let drops = stats.contains("0: packet_count:") && !stats.contains("0: packet_count:0 ");
-            if drops { Ok(()) } else { Err(stats) }
+            let has_drops =
+                stats.contains("0: packet_count:") && !stats.contains("0: packet_count:0 ");
+            if has_drops { Ok(()) } else { Err(stats) }
         });
-        ping_together(&rig, new);
-        ping_together(&rig, known);
+        ping_together(&rig, new_host);
+        ping_together(&rig, known_host);
         stop_flood.store(true, Ordering::Relaxed);
     });
     assert_no_on_demand_writes(&rig);
@@ -272,15 +277,11 @@ pub fn followers_resolve_after_crash_and_cleanup_removes_meters(version: OvnVers
         .unwrap();
     let cleanup = rig.run(&["cleanup"]);
     let printed = String::from_utf8_lossy(&cleanup.stdout);
-    assert!(
-        cleanup.status.success() && printed.contains("1 meter deleted"),
-        "{cleanup:?}"
-    );
+    assert!(cleanup.status.success(), "{cleanup:?}");
+    assert!(printed.contains("1 meter deleted"), "{cleanup:?}");
     let meters = ofctl("dump-meters", &[]);
-    assert!(
-        meters.matches("meter=").count() == 1 && meters.contains("rate=7"),
-        "{meters}"
-    );
+    assert_eq!(meters.matches("meter=").count(), 1, "{meters}");
+    assert!(meters.contains("rate=7"), "{meters}");
 }
 
 pub fn deleted_meters_are_restored(version: OvnVersion) {

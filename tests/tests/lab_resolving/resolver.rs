@@ -63,7 +63,7 @@ pub fn concurrent_connections_share_one_request_without_retries(version: OvnVers
     let capture = rig.lab.capture_outside().unwrap();
     let mut hosts =
         (1..=40).flat_map(|host| [IpAddr::from(host_ipv4(host)), host_ipv6(host.into()).into()]);
-    let announcements = || capture.count(|frame| is_request(frame, NODE_IPV4.into()));
+    let announcement_count = || capture.count(|frame| is_request(frame, NODE_IPV4.into()));
     for (network_count, connections_per_network) in [(20, 1), (12, 2), (7, 2), (6, 4)] {
         let networks: Vec<_> = (1..=network_count).map(Network).collect();
         for is_in_family in [IpAddr::is_ipv4, IpAddr::is_ipv6] {
@@ -71,7 +71,7 @@ pub fn concurrent_connections_share_one_request_without_retries(version: OvnVers
             loop {
                 let host = hosts.find(is_in_family).unwrap();
                 rig.lab.add_external_host(host).unwrap();
-                let announcements_before = announcements();
+                let announcements_before = announcement_count();
                 wait_for_meters();
                 rig.wait_for_lease();
                 let times = rig
@@ -80,7 +80,7 @@ pub fn concurrent_connections_share_one_request_without_retries(version: OvnVers
                     .unwrap();
                 // On OVN 25.03, each new router sends five gratuitous ARP requests, which can
                 // exhaust OVN's meter even without the agent. Retry if that happened.
-                if announcements() > announcements_before {
+                if announcement_count() > announcements_before {
                     continue;
                 }
                 let connected_first_try =
@@ -186,9 +186,9 @@ pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
     thread::scope(|scope| {
         let (_stop_on_drop, stopped) = mpsc::channel::<()>();
         scope.spawn(move || {
-            let mut absent = (host_ipv6(1).to_bits()..).map(Ipv6Addr::from_bits);
+            let mut unused_addresses = (host_ipv6(1).to_bits()..).map(Ipv6Addr::from_bits);
             while stopped.recv_timeout(Duration::from_millis(5)) == Err(RecvTimeoutError::Timeout) {
-                for address in absent.by_ref().take(50) {
+                for address in unused_addresses.by_ref().take(50) {
                     socket.send_to(b"scan", (address, DISCARD_PORT)).unwrap();
                 }
             }
@@ -241,13 +241,13 @@ fn assert_followers_survive_agent_failure(rig: &Rig, flags: &[&str]) {
             rig.ping(Network(1 + u16::from(number % 2)), host);
         }
     };
-    let start = || {
+    let start_agent = || {
         let agent = rig.agent(flags);
         rig.wait_for_lease();
         agent
     };
 
-    let mut agent = start();
+    let mut agent = start_agent();
     assert!(agent.terminate(TIMEOUT).unwrap().success());
     assert!(
         !rig.has_lease(),
@@ -255,7 +255,7 @@ fn assert_followers_survive_agent_failure(rig: &Rig, flags: &[&str]) {
     );
     assert_resolves();
 
-    let mut agent = start();
+    let mut agent = start_agent();
     let holder = LockHolder::start(rig, "steal");
     rig.wait_for_lease_removal();
     assert_resolves();
@@ -330,12 +330,12 @@ pub fn first_packet_is_not_blocked_by_main_thread(version: OvnVersion) {
     let agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.lab.pause_manager().unwrap();
     rig.wait_for_lease();
-    let bypassed = || {
+    let bypassed_count = || {
         rig.status()["resolver"]["br-ex"]["bypassed"]
             .as_u64()
             .unwrap()
     };
-    let before = bypassed();
+    let before = bypassed_count();
 
     let main_thread = Pid::from_raw(agent.pid().cast_signed());
     nix::sys::ptrace::seize(main_thread, nix::sys::ptrace::Options::empty()).unwrap();
@@ -351,7 +351,7 @@ pub fn first_packet_is_not_blocked_by_main_thread(version: OvnVersion) {
     let connected_first_try = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
     assert!(times.iter().all(connected_first_try), "{times:?}");
     assert_eq!(
-        bypassed(),
+        bypassed_count(),
         before,
         "the request should not bypass the resolver"
     );
@@ -360,8 +360,8 @@ pub fn first_packet_is_not_blocked_by_main_thread(version: OvnVersion) {
 /// The agent sees the new owner's announcement first, and then a delayed packet-in carrying the old
 /// owner's reply.
 pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
-    let old = Mac([2, 0xaa, 0, 0, 0, 1]);
-    let new = Mac([2, 0xaa, 0, 0, 0, 2]);
+    let old_mac = Mac([2, 0xaa, 0, 0, 0, 1]);
+    let new_mac = Mac([2, 0xaa, 0, 0, 0, 2]);
     let rig = Rig::new(Lab::builder().version(version).udns(1));
     let moved = host_ipv4(1);
     // Announced last. Once its row changes, the earlier frames have been processed.
@@ -372,7 +372,7 @@ pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
         (marker, Network(1)),
     ] {
         let ip = ip.to_string();
-        let mac = old.to_string();
+        let mac = old_mac.to_string();
         rig.lab
             .insert_mac_binding(network, &ip, &mac, now_ms())
             .unwrap();
@@ -381,9 +381,9 @@ pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
     rig.lab.sync().unwrap();
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.wait_for_lease();
-    let check_moved = |ip: Ipv4Addr| {
+    let check_has_new_mac = |ip: Ipv4Addr| {
         let rows = rig.lab.mac_bindings(ip.into()).unwrap();
-        let is_new = rows.iter().all(|row| row.mac == new.to_string());
+        let is_new = rows.iter().all(|row| row.mac == new_mac.to_string());
         if is_new {
             Ok(())
         } else {
@@ -392,19 +392,21 @@ pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
     };
     let send = |frames: &[Vec<u8>]| rig.lab.send_from_outside(frames, Duration::ZERO).unwrap();
     let signal = |signal| rig.lab.signal_daemon(Daemon::Vswitchd, signal).unwrap();
+
+    // Stopping ovs-vswitchd delays the packet-in, while the eBPF program still reports frames.
     signal(Signal::SIGSTOP);
     send(&[
-        arp_reply(old, moved, BRIDGE_MAC, NODE_IPV4),
-        arp_announcement(new, moved),
+        arp_reply(old_mac, moved, BRIDGE_MAC, NODE_IPV4),
+        arp_announcement(new_mac, moved),
     ]);
-    let written = wait_until(TIMEOUT, "the new MAC", || check_moved(moved));
+    let written = wait_until(TIMEOUT, "the new MAC", || check_has_new_mac(moved));
     signal(Signal::SIGCONT);
     written.unwrap();
     rig.lab.sync_datapath().unwrap();
-    send(&[arp_announcement(new, marker)]);
-    eventually("a later frame's MAC", || check_moved(marker));
+    send(&[arp_announcement(new_mac, marker)]);
+    eventually("a later frame's MAC", || check_has_new_mac(marker));
     rig.lab.sync().unwrap();
-    eventually("the new MAC again", || check_moved(moved));
+    eventually("the new MAC again", || check_has_new_mac(moved));
 }
 
 pub fn mass_failover_leaves_no_stale_macs(version: OvnVersion) {
@@ -444,9 +446,9 @@ fn move_a_thousand_addresses(
         row_count += networks.len();
         for network in networks {
             let ip = ip.to_string();
-            let old = "02:aa:00:00:00:01";
+            let old_mac = "02:aa:00:00:00:01";
             rig.lab
-                .insert_mac_binding(Network(*network), &ip, old, now_ms())
+                .insert_mac_binding(Network(*network), &ip, old_mac, now_ms())
                 .unwrap();
         }
     }

@@ -34,6 +34,12 @@ struct PolicyRows {
     meter_bands: Vec<Value>,
 }
 
+/// Returns the entries of a policy's `meters` map, which OVSDB encodes as
+/// `["map", [[protocol, meter], ...]]`.
+fn protocol_meter_pairs(policy: &Value) -> &[Value] {
+    policy["meters"][1].as_array().unwrap()
+}
+
 fn policy_rows(lab: &Lab) -> PolicyRows {
     let sorted_rows = |table: &str, column: &str| {
         let select =
@@ -72,13 +78,14 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
             status["limited_routers"] == json!([Network(1).gateway_router()])
         });
         lab.sync_datapath().unwrap();
-        for host in 1..=10 {
-            // Pace the pings by the ongoing scan's requests to stay within the shared meters.
+        for host_number in 1..=10 {
+            // Wait for the scan's next request before each ping, so that the pings stay within the
+            // shared meters. The status counts requests as "questions".
             let request_count =
                 |status: &Value| status["mirror"]["br-ex"]["counters"]["questions"].as_u64();
             let earlier_count = request_count(&rig.status());
             rig.wait_until_status("a request", |status| request_count(status) > earlier_count);
-            let host = Ipv4Addr::new(172, 18, 7, host).into();
+            let host = Ipv4Addr::new(172, 18, 7, host_number).into();
             lab.add_external_host(host).unwrap();
             let answer = lab.ping(Network(2), host, PING).unwrap();
             let meters = || lab.ofctl_on("br-int", &["-OOpenFlow15", "meter-stats"], &[]);
@@ -88,17 +95,18 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
 
     // The limit must be restored after OVN-Kubernetes rewrites its routers or an operator deletes
     // our rows.
-    let row = json!({"copp": before.copps[0]["_uuid"]});
+    let original_policy = json!({"copp": before.copps[0]["_uuid"]});
     let only_our_rows = json!([["external_ids", "!=", ["map", []]]]);
     let mut limited = policy_rows(lab);
     for disturbance in [
-        json!({"op": "update", "table": "Logical_Router", "where": [], "row": row}),
+        json!({"op": "update", "table": "Logical_Router", "where": [], "row": original_policy}),
         json!({"op": "delete", "table": "Copp", "where": only_our_rows}),
         json!({"op": "delete", "table": "Meter", "where": only_our_rows}),
     ] {
         transact_northbound(lab, disturbance);
         let recreated = wait_until(TIMEOUT, "the limit to be restored", || {
             let current = policy_rows(lab).copps;
+            // Expect the original policy and a new version of ours.
             let is_new = current.len() == 2 && current != limited.copps;
             if is_new {
                 Ok(policy_rows(lab))
@@ -108,11 +116,12 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
         });
         limited = recreated.unwrap();
         assert_ne!(limited.routers, before.routers);
-        // OVSDB encodes a map as `["map", [[key, value], ...]]`.
-        let keeps_arp_meter = |policy: &Value| policy["meters"][1][0] == json!(["arp", "arp"]);
+        let keeps_arp_meter =
+            |policy: &Value| protocol_meter_pairs(policy)[0] == json!(["arp", "arp"]);
         assert!(limited.copps.iter().all(keeps_arp_meter), "{limited:?}");
     }
 
+    // Both commands report the limit, but only the real cleanup removes it.
     drop(agent);
     for (command, expected) in [
         (&["cleanup", "--dry-run"][..], limited),
@@ -172,8 +181,7 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
     });
     let limited = policy_rows(lab).copps;
     let protocols = |policy: &Value| {
-        let meters = policy["meters"][1].as_array().unwrap();
-        meters
+        protocol_meter_pairs(policy)
             .iter()
             .map(|pair| pair[0].clone())
             .collect::<Vec<_>>()
@@ -203,7 +211,8 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
     let mut observer = rig.agent(&[]);
     let log = || lab.daemon_log(Daemon::Northbound).unwrap();
     rig.wait_until_status("a search for limits", |status| {
-        status["settled"] == true && log().contains(r#""Meter":[{"#)
+        let meter_monitor_request = r#""Meter":[{"#;
+        status["settled"] == true && log().contains(meter_monitor_request)
     });
     observer.terminate(TIMEOUT).unwrap();
     assert!(!log().contains(r#"method="transact""#), "{}", log());

@@ -21,6 +21,7 @@ pub use crate::{
     corrections::*, known_neighbours::*, redirects::*, relay::*, resolver::*, scans::*, versions::*,
 };
 
+/// Agent flags that copy a binding only to the followers that request the address.
 pub const MIRROR_ON_DEMAND: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
 
 pub const HOSTS: [IpAddr; 2] = [
@@ -36,18 +37,20 @@ pub fn followers_only_learn_hosts_they_contact(version: OvnVersion) {
             .pods_on_networks([2, 4]),
     );
     let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
-    let [first, second] = HOSTS;
+    let [first_host, second_host] = HOSTS;
     for host in HOSTS {
         rig.lab.add_external_host(host).unwrap();
     }
 
-    rig.ping(Network(4), first);
-    rig.wait_for_bindings(first, &[0, 4]);
+    rig.ping(Network(4), first_host);
+    rig.wait_for_bindings(first_host, &[0, 4]);
     // The source has a row for the first host by now.
-    rig.ping(Network(2), first);
-    rig.wait_for_bindings(first, &[0, 2, 4]);
-    rig.ping(Network(4), second);
-    rig.wait_for_bindings(second, &[0, 4]);
+    rig.ping(Network(2), first_host);
+    rig.wait_for_bindings(first_host, &[0, 2, 4]);
+    rig.ping(Network(4), second_host);
+    rig.wait_for_bindings(second_host, &[0, 4]);
+
+    // Each of the three pings caused one request, which the mirror answered with a row.
     let mirror = rig.wait_for_status("three answers", |status| {
         let mirror = &status["mirror"]["br-ex"];
         (mirror["counters"]["answer"]["count"] == 3).then(|| mirror.clone())
@@ -55,7 +58,7 @@ pub fn followers_only_learn_hosts_they_contact(version: OvnVersion) {
     assert_eq!(mirror["recipients"], "askers", "{mirror}");
     assert_eq!(mirror["counters"]["questions"], 3, "{mirror}");
 
-    rig.wait_for_bindings(second, &[0, 4]);
+    rig.wait_for_bindings(second_host, &[0, 4]);
     let state = rig.lab.state_directory().display().to_string();
     let bindings = rig.run(&["bindings", "--state-dir", &state]);
     assert_eq!(bindings.status.code(), Some(0), "{bindings:?}");
@@ -84,7 +87,8 @@ pub fn gateway_binding_and_mac_change_reach_all_routers(version: OvnVersion) {
     });
 }
 
-/// Deletes the learn flows, as a manager's `replace-flows` does.
+/// The learn flows match a follower's request and install a flow that relays the reply to it. This
+/// test deletes them, as ovnkube-node's `replace-flows` does.
 pub fn resolution_recovers_after_learn_flows_are_restored(version: OvnVersion) {
     let rig = Rig::new(
         Lab::builder()
@@ -98,6 +102,7 @@ pub fn resolution_recovers_after_learn_flows_are_restored(version: OvnVersion) {
 
     for host in HOSTS {
         rig.lab.add_external_host(host).unwrap();
+        // Freeze the agent so that it cannot restore the flows yet.
         signal(Signal::SIGSTOP);
         let ours = format!("cookie={}/-1", crate::rig::COOKIE);
         for request in ["arp_op=1,arp", "icmp6,icmp_type=135"] {
@@ -106,16 +111,15 @@ pub fn resolution_recovers_after_learn_flows_are_restored(version: OvnVersion) {
                 .ofctl_on("br-ex", &["del-flows"], &[&flows])
                 .unwrap();
         }
-        let first = rig.lab.ping(Network(2), host, Duration::from_secs(1));
-        assert_eq!(first.unwrap(), None, "no flow relays the reply");
+        let reply = rig.lab.ping(Network(2), host, Duration::from_secs(1));
+        assert_eq!(reply.unwrap(), None, "no flow relays the reply");
         signal(Signal::SIGCONT);
         // Every ping triggers a new request.
         eventually("an answer", || {
             rig.lab
                 .ping(Network(2), host, Duration::from_secs(1))
                 .unwrap()
-                .map(drop)
-                .ok_or("none")
+                .ok_or("no reply")
         });
     }
 }

@@ -69,7 +69,7 @@ fn no_regression_during_redirect() {
 
 #[test]
 fn concurrent_connections_are_not_delayed() {
-    assert_no_difference(&[
+    assert_no_regression(&[
         "udns 20; agent start; move a4 h1; ping a4 1-7 x2; move b4 h1; ping b4 1-20; \
          age b4 0-20; ping b4 0-5 x4; \
          move a6 h1; ping a6 1-12 x2",
@@ -80,7 +80,7 @@ fn concurrent_connections_are_not_delayed() {
 /// claims the gateway's address.
 #[test]
 fn no_regression_with_pool_proxy_or_stray_request() {
-    assert_no_difference(&[
+    assert_no_regression(&[
         "agent start; move a4 h1; ping a4 1; ping a4 2 x20; move a6 h1; ping a6 1; proxy a6 h3; \
          ping a6 2; ping a6 0-3; \
          ping gateway6 1; stray gateway6 h3 unicast-request; ping gateway6 1-3",
@@ -90,7 +90,7 @@ fn no_regression_with_pool_proxy_or_stray_request() {
 /// Covers many addresses that move at once, a failover amid unrelated frames, and a switch fabric.
 #[test]
 fn no_regression_with_block_move_noise_or_fabric() {
-    assert_no_difference(&[
+    assert_no_regression(&[
         "agent start; move block4 h1; learn block4 0,1; move block4 h2; \
          send block4 h2 announcement; ping block4 0,1",
         "agent start; move a4 h1; ping a4 0,1; noise 800; move a4 h2; send a4 h2 announcement; \
@@ -101,7 +101,7 @@ fn no_regression_with_block_move_noise_or_fabric() {
 
 #[test]
 fn no_regression_with_churn_or_crowded_localnet() {
-    assert_no_difference(&[
+    assert_no_regression(&[
         "agent start; churn 10; wait 20; move a6 h1; ping a6 1-3; move a6 h2; \
          send a6 h2 announcement; ping a6 0-3",
         "crowd; agent start; send gateway4 h1 request-for-node; send gateway6 h1 request-for-node; \
@@ -117,7 +117,7 @@ fn no_regression_after_steering_stops() {
              move a4 h2; send a4 h2 announcement; ping a4 0-3"
         )
     });
-    assert_no_difference(&histories.each_ref().map(String::as_str));
+    assert_no_regression(&histories.each_ref().map(String::as_str));
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn followers_see_failover_soon_after_agent_failure() {
 
 #[test]
 fn followers_learn_new_mac_from_multicast_ns() {
-    assert_no_difference(&[
+    assert_no_regression(&[
         "agent start; move a6 h1; ping a6 0-3; age a6 0; move a6 h2; \
          send a6 h2 request-for-node; ping a6 1",
         "agent start; move a6 h1; ping a6 0; move a6 h2; send a6 h2 request-for-node; ping a6 2",
@@ -150,7 +150,7 @@ fn followers_learn_new_mac_from_multicast_ns() {
 
 #[test]
 fn announcements_reach_followers_after_crash_with_crowded_localnet() {
-    assert_no_difference(&[
+    assert_no_regression(&[
         "crowd; agent start; move a6 h1; ping a6 0-3; agent kill; agent expire; move a6 h2; \
          send a6 h2 announcement; ping a6 0-3",
     ]);
@@ -158,13 +158,13 @@ fn announcements_reach_followers_after_crash_with_crowded_localnet() {
 
 #[test]
 fn follower_recovers_from_silent_move_within_seconds() {
-    assert_no_difference(&[
+    assert_no_regression(&[
         "agent start; move a4 h1; ping a4 0; age a4 2; move a4 h2; talk a4 2 5; \
          move peer6 h3; talk peer6 1 5",
     ]);
 }
 
-fn assert_no_difference(histories: &[&str]) {
+fn assert_no_regression(histories: &[&str]) {
     let cases: Vec<_> = histories.iter().copied().map(parse_case).collect();
     assert_cases_pass(Release::LATEST, &[Mode::Auto], &cases);
 }
@@ -176,7 +176,8 @@ fn parse_case(text: &str) -> Case {
     }
 }
 
-/// Replays `cases` and asserts that they all pass.
+/// Replays each case in each agent mode, and asserts that they all pass. `ovnkube` selects the
+/// OVN-Kubernetes release to imitate, where `Master` is its development branch.
 fn assert_cases_pass(ovnkube: Release, modes: &[Mode], cases: &[Case]) -> Summary {
     let campaign = Campaign {
         version: OvnVersion::newest(),
@@ -192,17 +193,19 @@ fn assert_cases_pass(ovnkube: Release, modes: &[Mode], cases: &[Case]) -> Summar
     summary
 }
 
+/// Checks the comparison itself: a run in which the routers miss a move must be reported as a loss
+/// of reachability.
 #[test]
 fn judge_detects_missed_announcement() {
-    let history = |form| {
-        let text = format!("move a4 h1; ping a4 1; move a4 h2; send a4 h2 {form}; ping a4 1");
+    let history_with = |frame_kind| {
+        let text = format!("move a4 h1; ping a4 1; move a4 h2; send a4 h2 {frame_kind}; ping a4 1");
         text.parse().unwrap()
     };
     let mut node = Node::start(OvnVersion::V25_03, Mode::NoAgent).unwrap();
-    let announced = history("announcement");
+    let announced = history_with("announcement");
     let baseline = node.play(&announced).unwrap();
     // An ARP probe carries no sender address, so the routers learn nothing from it.
-    let missed = node.play(&history("probe")).unwrap();
+    let missed = node.play(&history_with("probe")).unwrap();
     let verdict = judge(&announced, &baseline, &missed);
     let kinds: Vec<_> = verdict
         .differences

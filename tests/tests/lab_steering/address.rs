@@ -20,10 +20,10 @@ fn mac_mismatch_is_reported_and_steering_continues() {
         let setting = format!("other_config:hwaddr=\"{mac}\"");
         rig.lab.vsctl(["set", "bridge", "br-ex", &setting]).unwrap();
     };
-    let reports_mismatch = |command: &[&str], code: i32| {
+    let reports_mismatch = |command: &[&str], expected_exit_code: i32| {
         let output = rig.run(command);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{text}");
+        assert_eq!(output.status.code(), Some(expected_exit_code), "{text}");
         text.contains(OTHER_MAC) && text.contains("restart ovnkube-node")
     };
     let doctor = [&["doctor"], &STEER[..]].concat();
@@ -36,6 +36,8 @@ fn mac_mismatch_is_reported_and_steering_continues() {
         };
         trouble.contains(OTHER_MAC) && status["settled"] == true
     });
+
+    // A reply to the old MAC still reaches exactly one router.
     wait_for_steered_udns(&rig, &[1, 2]);
     let reply = gateway_reply();
     let trace = rig.lab.trace(&rig.lab.uplink(), &reply).unwrap();
@@ -55,10 +57,10 @@ fn mac_mismatch_is_reported_and_steering_continues() {
 
     // `doctor` also lists the agent's open incident, which takes a moment to close.
     eventually("doctor to stop reporting the mismatch", || {
-        if !reports_mismatch(&doctor, EXIT_OK) {
-            Ok(())
+        if reports_mismatch(&doctor, EXIT_OK) {
+            Err("the mismatch is still reported")
         } else {
-            Err(OTHER_MAC)
+            Ok(())
         }
     });
 }

@@ -16,9 +16,10 @@ use crate::{
     },
 };
 
-const HTTP: &str = "127.0.0.1:9477";
+const HTTP_ADDRESS: &str = "127.0.0.1:9477";
 const WAITING_MESSAGE: &str = "waiting for the flows of ovnkube-node";
 
+/// Replaces the flows on br-ex once, by starting a simulated ovnkube-node and stopping it again.
 fn replace_flows(rig: &Rig, flows: &str) {
     rig.lab
         .manager(flows.to_owned(), Duration::from_hours(1))
@@ -47,7 +48,7 @@ fn simulate_ovnkube_start(rig: &Rig) {
 }
 
 /// Waits until the agent reports that it is waiting for ovnkube-node.
-fn wait_until_blocked_on_manager(rig: &Rig) {
+fn wait_until_blocked_on_ovnkube(rig: &Rig) {
     rig.wait_for_bridge("the agent to wait for ovnkube-node", |bridge| {
         bridge["waits_for_manager"] == true && bridge["flows"] == 0
     });
@@ -66,11 +67,11 @@ fn agent_waits_for_ovnkube_after_reboot() {
     assert!(preview.contains(WAITING_MESSAGE), "{preview}");
     assert!(!preview.contains("br-ex: add flow"), "{preview}");
 
-    let flags = ["--check-interval", "600", "--http", HTTP];
+    let flags = ["--check-interval", "600", "--http", HTTP_ADDRESS];
     let _agent = rig.agent(&[&STEER[..], &flags].concat());
-    wait_until_blocked_on_manager(&rig);
+    wait_until_blocked_on_ovnkube(&rig);
     wait_for_unsteered_bridge(&rig);
-    let readiness = || http_get(rig.lab.node_netns(), HTTP, "/readyz").unwrap_or_default();
+    let readiness = || http_get(rig.lab.node_netns(), HTTP_ADDRESS, "/readyz").unwrap_or_default();
     let response = readiness();
     assert!(
         response.contains(" 503 ") && response.contains(WAITING_MESSAGE),
@@ -92,8 +93,8 @@ fn agent_waits_for_ovnkube_after_reboot() {
             Err(response)
         }
     });
-    let response = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
-    assert!(response.unwrap().is_some());
+    let reply = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
+    assert!(reply.unwrap().is_some());
     let status = rig.status();
     assert_eq!(bridge(&status, "br-ex").unwrap()["failures"], 0, "{status}");
 }
@@ -105,7 +106,7 @@ fn agent_waits_for_ovnkube_after_vswitchd_restart() {
     replace_flows(&rig, &flows);
     let _agent = start_event_driven_agent(&rig);
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
-    wait_until_blocked_on_manager(&rig);
+    wait_until_blocked_on_ovnkube(&rig);
     wait_for_unsteered_bridge(&rig);
     simulate_ovnkube_start(&rig);
     wait_for_steered_udns(&rig, &[1, 2]);
@@ -116,7 +117,7 @@ fn agent_withdraws_when_bridge_loses_all_other_flows() {
     let rig = unmanaged_rig_with_udns(2);
     let _agent = start_event_driven_agent(&rig);
     reset_flows(&rig);
-    wait_until_blocked_on_manager(&rig);
+    wait_until_blocked_on_ovnkube(&rig);
     wait_for_unsteered_bridge(&rig);
     simulate_ovnkube_start(&rig);
     wait_for_steered_udns(&rig, &[1, 2]);

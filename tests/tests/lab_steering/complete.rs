@@ -1,5 +1,5 @@
 //! Tests `--flows complete`, in which the agent installs every flow on an unmanaged bridge. It must
-//! withdraw them if a manager takes over.
+//! withdraw them if a manager (ovnkube-node) takes over.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use crate::{
 };
 
 /// Deletes all flows, and starts an agent that installs the complete set.
-fn start_with_complete_flows(rig: &Rig, gates: &[&str]) -> AgentProcess {
+fn start_with_complete_flows(rig: &Rig, feature_gates: &[&str]) -> AgentProcess {
     rig.lab.ofctl_on("br-ex", &["del-flows"], &[]).unwrap();
     let flags = ["--flows", "complete", "--check-interval", "600"];
-    let agent = rig.agent(&[gates, &flags].concat());
+    let agent = rig.agent(&[feature_gates, &flags].concat());
     wait_for_complete_flows(rig);
     agent
 }
@@ -49,14 +49,14 @@ fn complete_set_steers_with_gate_and_fans_out_without() {
         let learnt_tables = [" table=52,", " table=54,", " table=56,"];
         flow.starts_with(COOKIE_PREFIX) && learnt_tables.iter().any(|table| flow.contains(table))
     };
-    let all_flows: Vec<_> = all_flows
+    let static_flows: Vec<_> = all_flows
         .into_iter()
         .filter(|flow| !is_learnt(flow))
         .collect();
     assert_eq!(
-        all_flows.len(),
+        static_flows.len(),
         rig.our_flows().len(),
-        "unexpected foreign flows: {all_flows:?}"
+        "unexpected foreign flows: {static_flows:?}"
     );
     assert_eq!(receiver_count(&rig, &gateway_reply()), 1);
     let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);

@@ -63,11 +63,13 @@ fn repairs_continue_under_contention_and_steering_recovers() {
             }
         })
         .unwrap();
-        let lost = bridge_counter(&rig, "flows_lost");
+
+        // Flows can only be lost again if the agent keeps restoring them.
+        let lost_so_far = bridge_counter(&rig, "flows_lost");
         rig.wait_for_bridge("more losses", |bridge| {
             bridge["flows_lost"]
                 .as_u64()
-                .is_some_and(|count| count > lost)
+                .is_some_and(|count| count > lost_so_far)
         });
     });
     assert!(agent.log().contains("more than 20 times a second"));
@@ -76,14 +78,15 @@ fn repairs_continue_under_contention_and_steering_recovers() {
     wait_for_steered_udns(&rig, &[1]);
     rig.wait_for_bridge("contention to clear", |bridge| bridge["contended"] == false);
     rig.wait_for_lease();
-    // The rate limit must not delay later repairs.
+
+    // A single later deletion is repaired without another contention warning.
     let warnings = || agent.log().matches("times a second").count();
     let before = warnings();
     rig.lab
         .ofctl_on("br-ex", &["del-flows"], &[&format!("cookie={COOKIE}/-1")])
         .unwrap();
     wait_for_steered_udns(&rig, &[1]);
-    rig.wait_until_status("flows that do not last", |status| {
+    rig.wait_until_status("the agent to report that its flows get deleted", |status| {
         status["lasting_flows"]["br-ex"] == "no"
     });
     assert_eq!(warnings(), before);

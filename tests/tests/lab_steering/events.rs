@@ -93,9 +93,14 @@ fn secondary_localnet_is_steered_until_removed() {
         check_steering(&rig, ingress_ports, &[1])
     });
     let number = rig.lab.ofport(&secondary.patch_port()).unwrap();
-    let by_port = format!("in_port={number}");
+    let in_port_match = format!("in_port={number}");
     let ours = rig.our_flows();
-    assert!(ours.iter().any(|flow| flow.contains(&by_port)), "{ours:?}");
+    assert!(
+        ours.iter().any(|flow| flow.contains(&in_port_match)),
+        "{ours:?}"
+    );
+
+    // Remove the localnet: first its port on br-int, then its logical switch.
     rig.lab.vsctl(["del-port", "br-int", "sec0"]).unwrap();
     rig.lab
         .with_database(Daemon::Northbound, |northbound| {
@@ -122,11 +127,13 @@ fn idle_agent_with_ordinary_flows_makes_no_changes() {
                 .is_some_and(|bridge| bridge["checks"].as_u64().is_some_and(|count| count > 2))
     });
     wait_for_steered_udns(&rig, &[1, 2, 3]);
+
+    // Make ovs-vswitchd log every OpenFlow message.
     rig.lab
         .appctl(Daemon::Vswitchd, &["vlog/set", "vconn:file:dbg"])
         .unwrap();
     let log = || rig.lab.daemon_log(Daemon::Vswitchd).unwrap_or_default();
-    let before = log().len();
+    let log_offset = log().len();
     let checks = bridge_counter(&rig, "checks");
     rig.wait_for_bridge("three checks", |bridge| {
         bridge["checks"]
@@ -134,7 +141,7 @@ fn idle_agent_with_ordinary_flows_makes_no_changes() {
             .is_some_and(|count| count >= checks + 3)
     });
     let log = log();
-    let new_log = &log[before..];
+    let new_log = &log[log_offset..];
     assert!(
         new_log.contains("OFPST_FLOW"),
         "expected OpenFlow messages in the log: {new_log}"
@@ -160,30 +167,31 @@ fn router_mac_change_updates_flows_and_ebpf_policy() {
     let rig = unmanaged_rig_with_udns(1);
     let agent = start_event_driven_agent(&rig);
     let flow_count = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
-    let mac = "02:42:ac:12:00:33";
-    let reply = |to: &str| arp_reply(GATEWAY_MAC, GATEWAY_IPV4, to.parse().unwrap(), NODE_IPV4);
+    let new_mac = "02:42:ac:12:00:33";
+    let reply_to =
+        |mac: &str| arp_reply(GATEWAY_MAC, GATEWAY_IPV4, mac.parse().unwrap(), NODE_IPV4);
     rig.lab
-        .send_from_outside(&[reply(&BRIDGE_MAC.to_string())], Duration::ZERO)
+        .send_from_outside(&[reply_to(&BRIDGE_MAC.to_string())], Duration::ZERO)
         .unwrap();
-    let steered = || packets(&rig, "arp-reply", "steer-arp");
-    let before = eventually("the frame to be counted", || match steered() {
+    let steered_replies = || packets(&rig, "arp-reply", "steer-arp");
+    let before = eventually("the frame to be counted", || match steered_replies() {
         0 => Err(0),
         frame_count => Ok(frame_count),
     });
 
-    let address = format!("other_config:hwaddr=\"{mac}\"");
-    rig.lab.vsctl(["set", "bridge", "br-ex", &address]).unwrap();
+    let setting = format!("other_config:hwaddr=\"{new_mac}\"");
+    rig.lab.vsctl(["set", "bridge", "br-ex", &setting]).unwrap();
     // Changing the bridge's MAC is not enough (see `address.rs`). Change the routers' MACs too, as
     // ovnkube-node does at its next start.
     for network in rig.lab.networks() {
         let port = network.external_port();
-        let mac = format!("mac=\"{mac}\"");
-        rig.nbctl(&["set", "Logical_Router_Port", &port, &mac]);
+        let setting = format!("mac=\"{new_mac}\"");
+        rig.nbctl(&["set", "Logical_Router_Port", &port, &setting]);
     }
 
-    eventually("flows and entry for the new address", || {
+    eventually("flows and an FDB entry for the new MAC", || {
         let ours = rig.our_flows();
-        let new_mac_flows = ours.iter().filter(|flow| flow.contains(mac)).count();
+        let new_mac_flows = ours.iter().filter(|flow| flow.contains(new_mac)).count();
         let has_old_mac = ours
             .iter()
             .any(|flow| flow.contains(&BRIDGE_MAC.to_string()));
@@ -193,7 +201,7 @@ fn router_mac_change_updates_flows_and_ebpf_policy() {
             .map_err(|error| error.to_string())?;
         let has_fdb_entry = entries
             .lines()
-            .any(|line| line.contains(mac) && line.contains("static"));
+            .any(|line| line.contains(new_mac) && line.contains("static"));
         if new_mac_flows >= STEERING_FLOWS
             && !has_old_mac
             && has_fdb_entry
@@ -213,10 +221,10 @@ fn router_mac_change_updates_flows_and_ebpf_policy() {
         }
     });
     rig.lab
-        .send_from_outside(&[reply(mac)], Duration::ZERO)
+        .send_from_outside(&[reply_to(new_mac)], Duration::ZERO)
         .unwrap();
     eventually("a frame to the new address to be counted", || {
-        let frame_count = steered();
+        let frame_count = steered_replies();
         if frame_count > before {
             Ok(())
         } else {

@@ -79,17 +79,17 @@ fn leases_service_flows_and_redirects_survive_replace_flows() {
                 })
                 .collect()
         };
-        // Announces the `moved` addresses, waits for a flow containing each of `parts`, then
+        // Announces the `moved` addresses, waits for a flow with each expected fragment, then
         // checks that `replace-flows` deletes none of our flows.
-        let assert_flows_survive = |parts: &[&str], moved: &[_]| {
+        let assert_flows_survive = |expected_fragments: &[&str], moved: &[_]| {
             let lost = eventually("a trial in which no lease expires", || {
                 let started = Instant::now();
                 failovers.announce(moved)?;
                 let installed = our_flows();
-                for part in parts {
+                for fragment in expected_fragments {
                     anyhow::ensure!(
-                        installed.iter().any(|flow| flow.contains(part)),
-                        "no {part}"
+                        installed.iter().any(|flow| flow.contains(fragment)),
+                        "no flow contains {fragment}"
                     );
                 }
 
@@ -114,6 +114,8 @@ fn leases_service_flows_and_redirects_survive_replace_flows() {
             ],
             &[],
         );
+        // A redirect flow rewrites the old MAC until OVN catches up with a move. Stopping
+        // ovn-controller keeps it in place.
         failovers.stop_controller().unwrap();
         assert_flows_survive(&[REDIRECT_TABLE], &[(gateway, Mac([2, 0xaa, 0, 0, 0, 1]))]);
     }
@@ -136,11 +138,17 @@ fn switch_restart_and_lease_expiry_are_not_counted_as_flow_loss() {
         assert_eq!(bridge_counter(rig, "flows_lost"), 0);
         assert_eq!(rig.status()["lasting_flows"][BRIDGE], "yes");
     };
+
+    // First, the flows disappear because ovs-vswitchd restarts.
     rig.lab.appctl(Daemon::Vswitchd, &["exit"]).unwrap();
-    rig.wait_for_bridge("a lost monitor", |bridge| bridge["watched"] == false);
+    rig.wait_for_bridge("the flow monitor to disconnect", |bridge| {
+        bridge["watched"] == false
+    });
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     assert_none_lost(&rig);
+
+    // Second, they expire because the frozen agent cannot renew its lease.
     agent.signal(Signal::SIGSTOP).unwrap();
     eventually("our flows to expire", || match rig.our_flows().len() {
         0 => Ok(()),
@@ -158,7 +166,7 @@ fn startup_converts_between_ordinary_and_lasting_flows() {
     let rig = Rig::from_lab(Lab::builder().manager(false).start().unwrap());
 
     // Each lasting flow is installed as two flows that match on `vlan_tci`.
-    for (flags, verdict, vlan_flows) in [
+    for (flags, expected_status, vlan_flows) in [
         (&[ORDINARY_FLOWS][..], "off", 0),
         (&[], "yes", 2 * FLOWS),
         (&[ORDINARY_FLOWS], "off", 0),
@@ -168,7 +176,7 @@ fn startup_converts_between_ordinary_and_lasting_flows() {
         let mut flows = rig.lab.flows(BRIDGE).unwrap();
         flows.retain(|flow| is_planned(flow) && flow.contains("vlan_tci="));
         assert_eq!(flows.len(), vlan_flows, "{flows:#?}");
-        assert_eq!(rig.status()["lasting_flows"][BRIDGE], verdict);
+        assert_eq!(rig.status()["lasting_flows"][BRIDGE], expected_status);
         assert_eq!(bridge_counter(&rig, "flows_lost"), 0);
         agent.kill().unwrap();
     }

@@ -91,6 +91,8 @@ fn flows_return_after_vswitchd_stall_and_are_not_counted_as_lost() {
 fn expired_flows_are_not_restored_while_main_loop_is_stalled() {
     let rig = start_rig(Release::V1_3);
     let agent = start_event_driven_agent(&rig);
+    // SIGSTOP would freeze every thread. ptrace stops only the main one, so the steering thread
+    // keeps running.
     let main_thread = nix::unistd::Pid::from_raw(agent.pid().cast_signed());
     nix::sys::ptrace::seize(main_thread, nix::sys::ptrace::Options::empty()).unwrap();
     nix::sys::ptrace::interrupt(main_thread).unwrap();

@@ -25,8 +25,8 @@ fn start_rig(builder: Builder) -> Rig {
 }
 
 /// Asserts, for IPv4 and IPv6, that every UDN reaches a new neighbour on the first attempt and
-/// picks up a MAC change from a single announcement.
-pub fn assert_udns_work(rig: &Rig, after: &str) {
+/// picks up a MAC change from a single announcement. `last_event` is only used in failure messages.
+pub fn assert_udns_work(rig: &Rig, last_event: &str) {
     const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
     let lab = &rig.lab;
     lab.sync_datapath().unwrap();
@@ -35,7 +35,7 @@ pub fn assert_udns_work(rig: &Rig, after: &str) {
         let connections = lab
             .first_connections(&UDNS, family, connection_count)
             .unwrap();
-        assert_eq!(connections.retried, [], "after {after}");
+        assert_eq!(connections.retried, [], "after {last_event}");
     }
 
     lab.clear_mac_bindings().unwrap();
@@ -54,7 +54,7 @@ pub fn assert_udns_work(rig: &Rig, after: &str) {
         };
         lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
         eventually(
-            format_args!("the failover of {neighbour_ip} after {after}"),
+            format_args!("the failover of {neighbour_ip} after {last_event}"),
             || {
                 let rows = lab.mac_bindings(address).unwrap();
                 let moved = rows.iter().filter(|row| row.mac == NEW_MAC.to_string());
@@ -82,8 +82,12 @@ fn run_observer(rig: &Rig) {
 
 fn wait_for_flows_to_expire(rig: &Rig) {
     wait_until(2 * TIMEOUT, "our flows to expire", || {
-        let steers = has_cookie(rig, COOKIE) || has_cookie(rig, &OVERRIDE_COOKIE.to_string());
-        if steers { Err("some are left") } else { Ok(()) }
+        let has_flows = has_cookie(rig, COOKIE) || has_cookie(rig, &OVERRIDE_COOKIE.to_string());
+        if has_flows {
+            Err("some are left")
+        } else {
+            Ok(())
+        }
     })
     .unwrap();
 }
@@ -152,7 +156,8 @@ fn udns_keep_working_after_any_shutdown() {
 
 /// Runs `test` on every OVN-Kubernetes release, and on two of them with a gateway VLAN.
 pub fn on_each_release_and_vlan(test: fn(Builder)) {
-    let plain = Release::ALL.map(|release| (release.to_string(), Lab::builder().release(release)));
+    let untagged =
+        Release::ALL.map(|release| (release.to_string(), Lab::builder().release(release)));
     let tagged = [Release::V1_1, Release::V1_3].map(|release| {
         (
             format!("{release} on a VLAN"),
@@ -161,7 +166,7 @@ pub fn on_each_release_and_vlan(test: fn(Builder)) {
     });
     // Run the labs in parallel, since they spend most of their time waiting for timeouts.
     std::thread::scope(|scope| {
-        for (name, builder) in plain.into_iter().chain(tagged) {
+        for (name, builder) in untagged.into_iter().chain(tagged) {
             let thread = std::thread::Builder::new().name(name);
             thread.spawn_scoped(scope, move || test(builder)).unwrap();
         }
@@ -204,12 +209,16 @@ fn unrecorded_flags_are_cleared_unless_only_observing() {
     let rig = start_rig(Lab::builder().release(Release::V1_3));
     let set_flags = || UDNS.map(|network| rig.lab.set_no_flood(network, true).unwrap());
     let no_flood_count = || rig.lab.no_flood_ports().unwrap().len();
+
+    // An observer and a dry run leave the flags alone, but `cleanup` clears them.
     set_flags();
     run_observer(&rig);
     stdout(&mut rig.command(&["cleanup", "--dry-run"]));
     assert_eq!(no_flood_count(), 2);
     stdout(&mut rig.command(&["cleanup"]));
     assert_eq!(no_flood_count(), 0);
+
+    // Pausing a steering agent clears them too.
     set_flags();
     let _agent = start_event_driven_agent(&rig);
     stdout(&mut rig.query(&["pause"]));

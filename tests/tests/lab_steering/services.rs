@@ -1,5 +1,7 @@
 //! Tests steering of ARP requests and NS that target a service's external address. They must still
 //! reach the host, without fanning out to every gateway router.
+//!
+//! The source is the gateway router that still receives ARP/NDP. The others are followers.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -168,8 +170,9 @@ fn assert_host_answers(lab: &Lab, requests: &[Vec<u8>]) {
 /// minutes and starves concurrent tests.
 #[test]
 fn flow_and_resubmit_counts_do_not_grow_with_networks() {
-    let many = std::env::var("NEIGHSTEER_LAB_MANY").map_or(100, |number| number.parse().unwrap());
-    let [cost_with_few, cost_with_many] = [5, many].map(|udns| {
+    let many_udns =
+        std::env::var("NEIGHSTEER_LAB_MANY").map_or(100, |number| number.parse().unwrap());
+    let [cost_with_few, cost_with_many] = [5, many_udns].map(|udns| {
         let rig = Rig::new(Lab::builder().manager(false).udns(udns));
         // Put the service in a UDN so that its requests are delivered to the source.
         ofctl(
@@ -180,7 +183,7 @@ fn flow_and_resubmit_counts_do_not_grow_with_networks() {
         let before = trace(&rig.lab, &requests()[BROADCAST_ARP]);
         assert!(before.br_int_copies >= 5, "{}", before.br_int_copies);
         // Without the agent, only the large lab exceeds the resubmit limit.
-        assert_eq!(before.over_limit, udns == many);
+        assert_eq!(before.over_limit, udns == many_udns);
         let _agent = rig.agent(&[&STEER[..], &["--mirror=asked"]].concat());
         wait_for_service_flows(&rig, DUAL_STACK);
         let resubmits = requests().map(|request| {
@@ -369,10 +372,11 @@ fn service_failover_reaches_followers_with_or_without_source_row() {
     const NEW_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 2]);
     let rig = unmanaged_rig_with_udns(2);
     let lab = &rig.lab;
-    let other = Ipv4Addr::new(172, 18, 0, 51);
+    let second_service = Ipv4Addr::new(172, 18, 0, 51);
+    // Each service address is listed with the networks whose routers have a row for it.
     let cases = [
         (SERVICE_IPV4, &[Network::DEFAULT, Network(2)][..]),
-        (other, &[Network(2)]),
+        (second_service, &[Network(2)]),
     ];
 
     for (address, networks) in cases {

@@ -12,6 +12,8 @@ use crate::{
 fn agent_stands_down_while_another_program_steers() {
     let rig = unmanaged_rig_with_udns(2);
     let agent = start_event_driven_agent(&rig);
+
+    // Imitate ovnkube-node's own steering by copying one of our flows under its cookie.
     let ours = rig.our_flows();
     let steering_flow = ours
         .iter()
@@ -46,12 +48,17 @@ fn agent_stands_down_while_another_program_steers() {
     });
     let next_hop = "172.18.7.7".parse().unwrap();
     rig.source_learns_next_hop("172.18.7.7");
-    assert_eq!(rig.lab.mac_bindings(next_hop).unwrap().len(), 1);
+    assert_eq!(
+        rig.lab.mac_bindings(next_hop).unwrap().len(),
+        1,
+        "only the source router should have a row"
+    );
 
-    let (foreign_flow, _) = foreign_flow.split_once(" actions=").unwrap();
-    let foreign_flow = foreign_flow.replace("cookie=0xdeff105,", "cookie=0xdeff105/-1,");
+    // Deleting the foreign flow makes the agent steer and mirror again.
+    let (foreign_match, _) = foreign_flow.split_once(" actions=").unwrap();
+    let delete_filter = foreign_match.replace("cookie=0xdeff105,", "cookie=0xdeff105/-1,");
     rig.lab
-        .ofctl_on("br-ex", &["--strict", "del-flows"], &[&foreign_flow])
+        .ofctl_on("br-ex", &["--strict", "del-flows"], &[&delete_filter])
         .unwrap();
     wait_for_steered_udns(&rig, &[1, 2]);
     rig.wait_for_bindings(next_hop, &[0, 1, 2]);

@@ -28,29 +28,32 @@ use crate::{
 };
 
 const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
-const SERVICE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
+const SERVICE_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
 
 /// Returns one announcement of each kind, each for a different address.
 fn announcements() -> [(IpAddr, Vec<u8>); 6] {
     // Each address is named after the kind of frame that announces it.
-    let request = Ipv4Addr::new(172, 18, 7, 1);
-    let reply = Ipv4Addr::new(172, 18, 7, 2);
-    let unicast = Ipv4Addr::new(172, 18, 7, 3);
-    let to_all = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 1);
-    let to_node = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 2);
-    let broadcast_reply = Arp::reply(NEW_MAC, reply, BROADCAST, reply).frame(BROADCAST);
+    let request_ip = Ipv4Addr::new(172, 18, 7, 1);
+    let reply_ip = Ipv4Addr::new(172, 18, 7, 2);
+    let unicast_reply_ip = Ipv4Addr::new(172, 18, 7, 3);
+    let multicast_na_ip = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 1);
+    let unicast_na_ip = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 2);
+    let broadcast_reply = Arp::reply(NEW_MAC, reply_ip, BROADCAST, reply_ip).frame(BROADCAST);
     [
-        (request.into(), arp_announcement(NEW_MAC, request)),
-        (SERVICE.into(), arp_announcement(NEW_MAC, SERVICE)),
-        (reply.into(), broadcast_reply.to_bytes()),
+        (request_ip.into(), arp_announcement(NEW_MAC, request_ip)),
+        (SERVICE_IP.into(), arp_announcement(NEW_MAC, SERVICE_IP)),
+        (reply_ip.into(), broadcast_reply.to_bytes()),
         (
-            unicast.into(),
-            arp_reply(NEW_MAC, unicast, BRIDGE_MAC, NODE_IPV4),
+            unicast_reply_ip.into(),
+            arp_reply(NEW_MAC, unicast_reply_ip, BRIDGE_MAC, NODE_IPV4),
         ),
-        (to_all.into(), unsolicited_advertisement(NEW_MAC, to_all)),
         (
-            to_node.into(),
-            neighbor_advertisement(NEW_MAC, to_node, BRIDGE_MAC, NODE_IPV6),
+            multicast_na_ip.into(),
+            unsolicited_advertisement(NEW_MAC, multicast_na_ip),
+        ),
+        (
+            unicast_na_ip.into(),
+            neighbor_advertisement(NEW_MAC, unicast_na_ip, BRIDGE_MAC, NODE_IPV6),
         ),
     ]
 }
@@ -84,7 +87,10 @@ fn fail_over(lab: &Lab, when: &str) {
     let frames = announcements().map(|(_, frame)| frame);
     lab.send_from_outside(&frames, Duration::from_millis(200))
         .unwrap();
-    for (ip, _) in announcements().into_iter().filter(|(ip, _)| *ip != SERVICE) {
+    for (ip, _) in announcements()
+        .into_iter()
+        .filter(|(ip, _)| *ip != SERVICE_IP)
+    {
         eventually(format_args!("the failover of {ip} {when}"), || {
             let updated_ports = updated_ports(lab, ip);
             if updated_ports.len() == lab.networks().count() {
@@ -99,14 +105,14 @@ fn fail_over(lab: &Lab, when: &str) {
 fn fail_over_after_each_signal(builder: Builder) {
     let rig = Rig::from_lab(builder.udns(2).start().unwrap());
     let lab = &rig.lab;
-    lab.set_flows_with_service(&[SERVICE.into()]).unwrap();
+    lab.set_flows_with_service(&[SERVICE_IP.into()]).unwrap();
     // Take a baseline: even without the agent, ovnkube-node's service flow stops the announcement
     // from reaching some routers.
     reset_rows(lab);
     fail_over(lab, "without an agent");
-    let without_agent = updated_ports(lab, SERVICE.into());
+    let without_agent = updated_ports(lab, SERVICE_IP.into());
 
-    for (signal, seconds) in [
+    for (signal, recovery_seconds) in [
         (Signal::SIGTERM, 1),
         (Signal::SIGKILL, 5),
         (Signal::SIGSTOP, 5),
@@ -118,12 +124,12 @@ fn fail_over_after_each_signal(builder: Builder) {
             agent.wait(TIMEOUT).unwrap();
         }
         // The node must be able to handle a failover after this fixed delay.
-        thread::sleep(Duration::from_secs(seconds));
+        thread::sleep(Duration::from_secs(recovery_seconds));
         fail_over(lab, &format!("after {signal}"));
         eventually(
             format_args!("the service's failover after {signal}"),
             || {
-                let updated_ports = updated_ports(lab, SERVICE.into());
+                let updated_ports = updated_ports(lab, SERVICE_IP.into());
                 if updated_ports.is_superset(&without_agent) {
                     Ok(())
                 } else {
@@ -190,6 +196,7 @@ fn stop_during_startup_removes_leftover_flags_and_flows() {
     start_event_driven_agent(&rig).kill().unwrap();
     assert!(!lab.no_flood_ports().unwrap().is_empty());
 
+    // Freeze the database so that the next agent is still starting when it gets SIGTERM.
     lab.signal_daemon(Daemon::Southbound, Signal::SIGSTOP)
         .unwrap();
     let mut agent = rig.agent(&STEER);

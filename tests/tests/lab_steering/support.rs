@@ -37,15 +37,15 @@ pub fn bridge_counter(rig: &Rig, key: &str) -> u64 {
     rig.wait_for_status(key, |status| bridge(status, "br-ex")?[key].as_u64())
 }
 
-/// Checks that br-ex is fully steered: our flows cover `ingress_ports` ports, only the
-/// `followers` ports are no-flood, and the static FDB entry exists.
+/// Checks that br-ex is fully steered: our flows cover `ingress_ports` ports, only the ports of
+/// the UDNs in `followers` are no-flood, and the static FDB entry exists.
 pub fn check_steering(rig: &Rig, ingress_ports: usize, followers: &[u16]) -> Result<(), String> {
     let all = rig
         .lab
         .merged_flows("br-ex")
         .map_err(|error| error.to_string())?;
     let ours: Vec<_> = all.iter().filter(|flow| is_planned(flow)).collect();
-    let wanted: BTreeSet<String> = followers
+    let follower_ports: BTreeSet<String> = followers
         .iter()
         .map(|id| Network(*id).patch_port())
         .collect();
@@ -60,10 +60,13 @@ pub fn check_steering(rig: &Rig, ingress_ports: usize, followers: &[u16]) -> Res
         .map_err(|error| error.to_string())?;
 
     // Each additional ingress port adds four steering flows, two shadow flows and two exemptions.
-    if ours.len() == FLOWS + 8 * (ingress_ports - 1) && no_flood == wanted && has_fdb_entry {
+    if ours.len() == FLOWS + 8 * (ingress_ports - 1) && no_flood == follower_ports && has_fdb_entry
+    {
         return Ok(());
     }
-    Err(format!("{ours:?} {no_flood:?} {has_fdb_entry}"))
+    Err(format!(
+        "our flows: {ours:?}, no-flood: {no_flood:?}, FDB entry: {has_fdb_entry}"
+    ))
 }
 
 /// Waits until br-ex is fully steered for these UDNs, with the uplink as its only ingress port.
@@ -93,7 +96,9 @@ pub fn wait_for_unsteered_bridge(rig: &Rig) {
         if ours == 0 && no_flood.is_empty() && !has_fdb_entry {
             return Ok(());
         }
-        Err(format!("{ours} {no_flood:?} {has_fdb_entry}"))
+        Err(format!(
+            "our flows: {ours}, no-flood: {no_flood:?}, FDB entry: {has_fdb_entry}"
+        ))
     });
 }
 

@@ -116,6 +116,7 @@ fn hung_southbound_suspends_steering_but_not_shared_lookup() {
         .signal_daemon(Daemon::Southbound, Signal::SIGSTOP)
         .unwrap();
     assert_stops_steering(&rig, "is not completing its transactions");
+    // This router never resolved the host, so it depends on the shared lookup.
     rig.ping(Network(2), host);
     rig.lab
         .signal_daemon(Daemon::Southbound, Signal::SIGCONT)
@@ -132,6 +133,8 @@ fn northbound_outage_suspends_steering_only_for_new_router() {
         (status["databases"]["OVN_Northbound"]["connected"] == false).then(|| status.clone())
     });
     assert_eq!(status["suspended"], serde_json::json!({}));
+
+    // Without the northbound database, the agent cannot identify the new router.
     rig.lab.add_udn(3).unwrap();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     assert_stops_steering(&rig, "new gateway router");
@@ -153,11 +156,11 @@ fn missing_write_permission_suspends_steering_early() {
     ]);
     assert!(sbctl.status().unwrap().success());
 
-    let connections = [
+    let add_remote = [
         "ovsdb-server/add-remote",
         "db:OVN_Southbound,SB_Global,connections",
     ];
-    rig.lab.appctl(Daemon::Southbound, &connections).unwrap();
+    rig.lab.appctl(Daemon::Southbound, &add_remote).unwrap();
     rig.lab.clear_mac_bindings().unwrap();
     let mut command = rig
         .lab
@@ -173,6 +176,7 @@ fn missing_write_permission_suspends_steering_early() {
 #[test]
 fn database_restart_keeps_flows_even_with_skipped_router() {
     let mut rig = start_rig(Release::V1_3);
+    // The agent skips a patch port whose router is missing.
     rig.nbctl(&["lr-del", &Network(2).gateway_router()]);
     let agent = rig.steering_agent();
     // The agent records skipped ports once a second, so give it time to do so.

@@ -17,7 +17,7 @@ use crate::{
 };
 
 const VLAN: u16 = 117;
-/// The possible decisions for a unicast ARP reply.
+/// The eBPF program's possible decisions for a unicast ARP reply.
 const DECISIONS: [&str; 4] = ["steer-arp", "normal", "undecided", "flood"];
 
 /// Sets the VLAN on all gateway routers in one transaction, simulating a change to the node's
@@ -86,13 +86,13 @@ fn send_reply_and_read_decision(rig: &Rig, tag: Option<Tag>) -> &'static str {
     rig.lab
         .send_from_outside(&[reply(tag)], Duration::ZERO)
         .unwrap();
-    let counted = wait_until(TIMEOUT, "the frame to be counted", || {
+    let decision_index = wait_until(TIMEOUT, "the frame to be counted", || {
         let now = counters();
         (0..DECISIONS.len())
             .find(|index| now[*index] > before[*index])
             .ok_or_else(|| format!("{now:?}"))
     });
-    DECISIONS[counted.unwrap()]
+    DECISIONS[decision_index.unwrap()]
 }
 
 #[test]
@@ -101,13 +101,14 @@ fn gateway_vlan_change_swaps_flows_and_policy() {
     let agent = start_event_driven_agent(&rig);
     let flow_count = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     for vlan in [Some(VLAN), Some(VLAN + 1), None] {
-        let swaps_before = attach_count(&agent);
+        let attach_count_before = attach_count(&agent);
         set_gateway_vlan(&rig, vlan);
         wait_for_vlan(&rig, flow_count, vlan);
         eventually("the program to be replaced", || {
-            match attach_count(&agent) {
-                now if now > swaps_before => Ok(()),
-                _ => Err(agent.log()),
+            if attach_count(&agent) > attach_count_before {
+                Ok(())
+            } else {
+                Err(agent.log())
             }
         });
         assert_eq!(
@@ -136,11 +137,11 @@ fn every_frame_is_counted_during_policy_swap() {
     let rig = unmanaged_rig_with_udns(1);
     let agent = start_event_driven_agent(&rig);
     let flow_count = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
-    let counted = || {
+    let total_replies = || {
         let counters = DECISIONS.map(|decision| packets(&rig, "arp-reply", decision));
         counters.iter().sum::<u64>()
     };
-    let before = counted();
+    let before = total_replies();
     let swap_count = thread::scope(|scope| {
         let rig = &rig;
         let sender = scope.spawn(move || {
@@ -150,23 +151,29 @@ fn every_frame_is_counted_during_policy_swap() {
         let initial_attach_count = attach_count(&agent);
         let mut vlan = VLAN;
         while !sender.is_finished() {
-            let swaps_before = attach_count(&agent);
+            let attach_count_before = attach_count(&agent);
             set_gateway_vlan(rig, Some(vlan));
             vlan += 1;
-            eventually("the policy to be replaced", || match attach_count(&agent) {
-                now if now > swaps_before => Ok(()),
-                now => Err(now),
+            eventually("the policy to be replaced", || {
+                let count = attach_count(&agent);
+                if count > attach_count_before {
+                    Ok(())
+                } else {
+                    Err(count)
+                }
             });
         }
         sender.join().unwrap().unwrap();
         attach_count(&agent) - initial_attach_count
     });
-    println!("{FRAMES} frames, the policy swapped {swap_count} times meanwhile");
+    println!("the policy was swapped {swap_count} times during {FRAMES} frames");
     assert!(swap_count >= 2, "{swap_count}");
 
-    eventually("every frame to be counted", || match counted() - before {
-        FRAMES => Ok(()),
-        other => Err(other),
+    eventually("every frame to be counted", || {
+        match total_replies() - before {
+            FRAMES => Ok(()),
+            other => Err(other),
+        }
     });
     set_gateway_vlan(&rig, None);
     wait_for_vlan(&rig, flow_count, None);

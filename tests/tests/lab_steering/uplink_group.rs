@@ -23,8 +23,8 @@ fn wait_for_source_name(rig: &Rig) -> String {
             .iter()
             .find(|group| group["bridge"] == UPLINK_BRIDGE)?;
         let steering = bridge(status, UPLINK_BRIDGE)?;
-        let followers = group["followers"].as_array()?.len();
-        let is_steered = steering["flows"] != 0 && steering["no_flood_ports"] == followers;
+        let follower_count = group["followers"].as_array()?.len();
+        let is_steered = steering["flows"] != 0 && steering["no_flood_ports"] == follower_count;
         if status["settled"] != true || !is_steered {
             return None;
         }
@@ -33,7 +33,7 @@ fn wait_for_source_name(rig: &Rig) -> String {
 }
 
 fn check_steered_to(rig: &Rig, network: Network) -> Result<(), String> {
-    let number = rig
+    let ofport = rig
         .lab
         .ofport(&network.patch_port())
         .map_err(|error| error.to_string())?;
@@ -41,7 +41,7 @@ fn check_steered_to(rig: &Rig, network: Network) -> Result<(), String> {
         .lab
         .merged_flows(UPLINK_BRIDGE)
         .map_err(|error| error.to_string())?;
-    let output = format!("output:{number},");
+    let output = format!("output:{ofport},");
     let to_source = flows
         .iter()
         .filter(|flow| is_planned(flow))
@@ -62,6 +62,8 @@ fn source_is_stable_until_its_router_is_removed() {
     assert_eq!(wait_for_source_name(&rig), Network(2).gateway_router());
     check_steered_to(&rig, Network(2)).unwrap();
 
+    // Removing the source's network promotes the next router. A gap is any time during which one of
+    // our flows is missing.
     let gaps = GapMonitor::start(&rig.lab, UPLINK_BRIDGE).unwrap();
     rig.lab.remove_udn(2).unwrap();
     eventually("flows to the next source", || {
@@ -79,7 +81,7 @@ fn source_is_stable_until_its_router_is_removed() {
 
     // Neither adding a router whose name sorts first nor restarting the agent changes the source.
     rig.lab.move_more_to_uplink(&[1]).unwrap();
-    rig.wait_until_status("three routers on the uplink's bridge", |status| {
+    rig.wait_until_status("two followers on the uplink's bridge", |status| {
         bridge(status, UPLINK_BRIDGE).is_some_and(|bridge| bridge["no_flood_ports"] == 2)
     });
     assert_eq!(wait_for_source_name(&rig), Network(3).gateway_router());

@@ -82,7 +82,7 @@ fn masquerade_entries_and_meter_exist_unless_disabled() {
     }
 
     let read_setup = |lab: &Lab| {
-        let entries = lab
+        let neighbours = lab
             .node_netns()
             .command("ip")
             .args(["neigh", "show", "nud", "permanent"])
@@ -92,7 +92,7 @@ fn masquerade_entries_and_meter_exist_unless_disabled() {
         let meters = lab.ofctl_on("br-int", &["-OOpenFlow15", "dump-meters"], &[]);
         NodeSetup {
             masquerade_rows: lab.masquerade_bindings().unwrap().len(),
-            permanent_neighbours: String::from_utf8(entries).unwrap().lines().count(),
+            permanent_neighbours: String::from_utf8(neighbours).unwrap().lines().count(),
             has_meter: meters.unwrap().contains("rate=25"),
         }
     };
@@ -214,8 +214,12 @@ fn signal_while_starting(signal: Signal) -> (ExitStatus, String, PathBuf, u32) {
             .into_iter()
             .find(|(state, ..)| state.owner.is_some_and(|(pid, _)| pid == owner.id()))
             .ok_or("no directory")?;
-        let pid = fs::read_to_string(directory.join("ovs-vswitchd.pid")).map_err(|_| "no pid")?;
-        let pid: u32 = pid.trim().parse().map_err(|_| "no number")?;
+        let pid =
+            fs::read_to_string(directory.join("ovs-vswitchd.pid")).map_err(|_| "no PID file")?;
+        let pid: u32 = pid
+            .trim()
+            .parse()
+            .map_err(|_| "the PID file is incomplete")?;
         Ok::<_, &str>((state.id, directory, pid))
     });
     kill(Pid::from_raw(owner.id().try_into().unwrap()), signal).unwrap();
@@ -334,7 +338,7 @@ fn only_default_router_and_host_answer_for_node_address() {
     };
     // The legacy flows send the request to the default router twice: by explicit output and by
     // flooding.
-    for (flows, expected) in [(FlowSet::Legacy, 3), (FlowSet::Base, 2)] {
+    for (flows, expected_replies) in [(FlowSet::Legacy, 3), (FlowSet::Base, 2)] {
         lab.set_flows(flows).unwrap();
         let capture = lab.capture_outside().unwrap();
         let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
@@ -344,9 +348,14 @@ fn only_default_router_and_host_answer_for_node_address() {
             _ => Ok(()),
         })
         .unwrap();
-        let quiet = Duration::from_secs(1);
-        let replies = capture.count_when_quiet(quiet, is_reply).unwrap();
-        assert_eq!(replies, expected, "{flows:?}: {:02x?}", capture.frames());
+        let quiet_period = Duration::from_secs(1);
+        let replies = capture.count_when_quiet(quiet_period, is_reply).unwrap();
+        assert_eq!(
+            replies,
+            expected_replies,
+            "{flows:?}: {:02x?}",
+            capture.frames()
+        );
     }
 }
 

@@ -96,8 +96,8 @@ enum Role {
     Uplink,
     Host,
     /// The default network's gateway router.
-    Default,
-    Udn,
+    DefaultRouter,
+    UdnRouter,
     Localnet,
 }
 
@@ -126,13 +126,13 @@ impl Bridge {
         let recorded =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../userspace/ovn/src/fixtures/recorded");
         let read = |file| fs::read_to_string(recorded.join(directory).join(file)).unwrap();
-        let port = |line: &str| {
+        let parse_port = |line: &str| {
             // A line is `<number> <name> [no-flood]`. OpenFlow truncates the name to 15 bytes.
             let words: Vec<_> = line.split(' ').collect();
             let role = match words[1] {
                 "eth0" => Role::Uplink,
-                "patch-br-ex_nod" => Role::Default,
-                name if name.starts_with("patch-br-ex_") => Role::Udn,
+                "patch-br-ex_nod" => Role::DefaultRouter,
+                name if name.starts_with("patch-br-ex_") => Role::UdnRouter,
                 _ => Role::Localnet,
             };
             Port {
@@ -144,7 +144,7 @@ impl Bridge {
         Self {
             // Replace the recorded IPv6 prefix with the lab's.
             flows: read("br-ex.flows").replace("fd00:172:18:", "fd00:18:"),
-            ports: read("br-ex.ports").lines().map(port).collect(),
+            ports: read("br-ex.ports").lines().map(parse_port).collect(),
             access_vlan: vlan,
             fdb_vlan: vlan.unwrap_or(0),
         }
@@ -152,10 +152,10 @@ impl Bridge {
 
     fn from_lab(lab: &Lab) -> Self {
         let no_flood = lab.no_flood_ports().unwrap();
-        let port = |name: &str| {
+        let read_port = |name: &str| {
             let role = match lab.networks().find(|network| network.patch_port() == name) {
-                Some(Network::DEFAULT) => Role::Default,
-                Some(_) => Role::Udn,
+                Some(Network::DEFAULT) => Role::DefaultRouter,
+                Some(_) => Role::UdnRouter,
                 None if name == lab.uplink() => Role::Uplink,
                 None => Role::Localnet,
             };
@@ -168,12 +168,13 @@ impl Bridge {
         let names = lab.vsctl(["list-ports", BRIDGE]).unwrap();
         let tag = lab.vsctl(["get", "port", BRIDGE, "tag"]).unwrap();
         let fdb = lab.appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE]).unwrap();
+        // The columns are port, VLAN, MAC and age.
         let entry = fdb
             .lines()
             .find(|line| line.contains("LOCAL") && line.contains("static"));
         Self {
             flows: lab.flows(BRIDGE).unwrap().join("\n"),
-            ports: names.lines().map(port).collect(),
+            ports: names.lines().map(read_port).collect(),
             access_vlan: tag.trim().parse().ok(),
             fdb_vlan: entry
                 .unwrap()
@@ -232,7 +233,7 @@ impl Bridge {
         for (role, port) in senders {
             let source = match role {
                 Role::Uplink | Role::Localnet => GATEWAY_MAC,
-                Role::Host | Role::Default | Role::Udn => BRIDGE_MAC,
+                Role::Host | Role::DefaultRouter | Role::UdnRouter => BRIDGE_MAC,
             };
             for tag in ["", "dl_vlan=100,"] {
                 for frame in frames() {
@@ -250,12 +251,12 @@ impl Bridge {
 /// Returns flow matches for every ARP and NDP message type, sent as broadcast or multicast, to the
 /// node, and to another host.
 fn frames() -> Vec<String> {
-    let node = BRIDGE_MAC.to_string();
-    let other = "02:aa:00:00:00:63";
+    let node_mac = BRIDGE_MAC.to_string();
+    let other_mac = "02:aa:00:00:00:63";
     let node_ipv4 = NODE_IPV4.to_string();
     let node_ipv6 = NODE_IPV6.to_string();
     let mut frames = Vec::new();
-    for mac in ["ff:ff:ff:ff:ff:ff", &node, other] {
+    for mac in ["ff:ff:ff:ff:ff:ff", &node_mac, other_mac] {
         for (operation, target) in [
             (ARP_REQUEST, &*node_ipv4),
             (ARP_REQUEST, SERVICE_IPV4),
@@ -271,18 +272,20 @@ fn frames() -> Vec<String> {
     for (mac, ip) in [
         ("33:33:00:00:00:01", "ff02::1"),
         ("33:33:ff:00:00:03", "ff02::1:ff00:3"),
-        (&node, &node_ipv6),
-        (other, "fd00:18::99"),
+        (&node_mac, &node_ipv6),
+        (other_mac, "fd00:18::99"),
     ] {
-        let start = format!("dl_dst={mac},icmp6,ipv6_src=fe80::1,ipv6_dst={ip},nw_ttl=255");
+        let headers = format!("dl_dst={mac},icmp6,ipv6_src=fe80::1,ipv6_dst={ip},nw_ttl=255");
         // Router solicitation, router advertisement, neighbour advertisement and redirect.
-        frames.extend([133, 134, 136, 137].map(|kind| format!("{start},icmpv6_type={kind}")));
+        frames.extend([133, 134, 136, 137].map(|kind| format!("{headers},icmpv6_type={kind}")));
         let targets = [&node_ipv6, SERVICE_IPV6, "fd00:18::99"];
-        frames.extend(targets.map(|target| format!("{start},icmpv6_type=135,nd_target={target}")));
+        frames
+            .extend(targets.map(|target| format!("{headers},icmpv6_type=135,nd_target={target}")));
     }
     frames
 }
 
+/// Reads the output ports from a trace. `is_tagged` is the frame's state when it enters the bridge.
 fn parse_delivery(trace: &str, roles: &BTreeMap<String, Role>, mut is_tagged: bool) -> Delivery {
     let mut copies = BTreeMap::<&str, Vec<bool>>::new();
     // Conntrack adds a second pass.

@@ -1,5 +1,8 @@
 //! Tests that the node feed recovers from API server outages, malformed responses, timeouts and
 //! authentication failures.
+//!
+//! In the status, `synced` means that the feed has loaded an inventory at least once, and `current`
+//! means that its objects are up to date.
 
 use std::time::Duration;
 
@@ -83,6 +86,8 @@ async fn truncated_responses_are_retried() {
     let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a", "b"]).await;
     assert!(feed.status().nodes.lists >= 3);
+
+    // A truncated watch is retried too.
     wait_for_node_watch(&server).await;
     server.inject_fault(NODES, Verb::Watch, Fault::Truncate);
     server.drop_connections();
@@ -109,11 +114,8 @@ async fn fragmented_responses_are_reassembled() {
     server.put(NODES, non_ascii_node);
     wait_for_nodes(&mut feed, &["a", "b", "c", "d", "e"]).await;
     let status = feed.status();
-    assert_eq!(
-        (status.nodes.lists, status.nodes.failures),
-        (1, 0),
-        "{status:?}"
-    );
+    assert_eq!(status.nodes.lists, 1, "{status:?}");
+    assert_eq!(status.nodes.failures, 0, "{status:?}");
 }
 
 #[tokio::test]
@@ -143,7 +145,7 @@ async fn unfinished_list_times_out() {
     let server = server_with_nodes(&["a"]).await;
     server.inject_fault(NODES, Verb::List, Fault::Silence);
     let timeouts = Timeouts {
-        // The limit for a complete list, and also for a credential plugin.
+        // The time limit for a complete list.
         whole: Duration::from_secs(1),
         ..timeouts()
     };
@@ -171,6 +173,7 @@ async fn hanging_credential_plugin_times_out() {
     });
     std::fs::write(&path, config.to_string()).unwrap();
     let timeouts = Timeouts {
+        // The time limit for a complete list also applies to a credential plugin.
         whole: Duration::from_secs(1),
         ..timeouts()
     };
@@ -272,6 +275,7 @@ async fn empty_node_list_is_always_rejected() {
             .contains("no Node was found")
     );
 
+    // Empty lists are also rejected after startup. The 410 forces the feed to list again.
     wait_for_node_watch(&server).await;
     for _ in 0..5 {
         server.inject_fault(NODES, Verb::List, Fault::Empty);
@@ -328,10 +332,13 @@ async fn relative_token_file_is_trimmed_and_reloaded() {
     let directory = format!("{}/", path.parent().unwrap().display());
     let text = std::fs::read_to_string(&path).unwrap();
     assert!(text.contains(&directory), "{text}");
+    // Make the paths in the kubeconfig relative.
     std::fs::write(&path, text.replace(&directory, "")).unwrap();
     server.write_token("first\n").unwrap();
     let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
+
+    // A byte order mark and CRLF are trimmed as well.
     server.write_token("\u{feff}second\r\n").unwrap();
     server.rotate_token("second");
     server.drop_connections();

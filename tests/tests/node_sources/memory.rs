@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 const NODE_COUNT: usize = 500;
 /// If this variable is set, the test binary acts as the API server.
-const IS_SERVER: &str = "NEIGHSTEER_TEST_API_SERVER";
+const SERVER_MODE_VARIABLE: &str = "NEIGHSTEER_TEST_API_SERVER";
 const TEST: &str = "memory::five_hundred_nodes_cost_less_than_eight_megabytes";
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -95,7 +95,7 @@ async fn serve() {
 /// Starts the test binary as the API server. Returns the process and the path of its kubeconfig.
 fn spawn_server() -> (Child, PathBuf) {
     let mut child = own_process::command(TEST)
-        .env(IS_SERVER, "1")
+        .env(SERVER_MODE_VARIABLE, "1")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -131,7 +131,7 @@ async fn wait_for_revision(feed: &mut NodeFeed, revision: u8) {
 
 #[tokio::test]
 async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
-    if env::var_os(IS_SERVER).is_some() {
+    if env::var_os(SERVER_MODE_VARIABLE).is_some() {
         return serve().await;
     }
     // Measure in a child process, so that other tests do not affect the result.
@@ -152,8 +152,10 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
     wait_for_revision(&mut feed, 0).await;
 
     let after_list = own_memory("RssAnon").saturating_sub(before);
-    let peak = own_memory("VmHWM").saturating_sub(own_memory("VmRSS"));
-    println!("{after_list} bytes after listing, {peak} more at peak");
+    let extra_at_peak = own_memory("VmHWM").saturating_sub(own_memory("VmRSS"));
+    println!("{after_list} bytes after listing, {extra_at_peak} more at peak");
+
+    // A newline makes the server update every node.
     child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
     wait_for_revision(&mut feed, 1).await;
 
@@ -167,12 +169,10 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
     assert_eq!(feed.inventory().unwrap().nodes.len(), NODE_COUNT);
 
     let status = feed.status();
-    assert_eq!(
-        (status.nodes.lists, status.nodes.failures),
-        (1, 0),
-        "{status:?}"
-    );
+    assert_eq!(status.nodes.lists, 1, "{status:?}");
+    assert_eq!(status.nodes.failures, 0, "{status:?}");
 
+    // Closing stdin stops the server.
     drop(child.stdin.take());
     child.wait().unwrap();
     assert!(

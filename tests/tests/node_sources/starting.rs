@@ -14,8 +14,8 @@ use tempfile::TempDir;
 use tracing::subscriber::DefaultGuard;
 
 use crate::common::{
-    server_with_nodes, start_feed, start_feed_with, timeouts, wait_for_nodes, wait_for_status,
-    wait_for_watches,
+    server_with_nodes, start_feed, start_feed_with, timeouts, wait_for_node_watch, wait_for_nodes,
+    wait_for_status,
 };
 
 /// Captures the warnings logged by one test. This works because all of a test's tasks run on its
@@ -25,7 +25,7 @@ struct Warnings {
     _guard: DefaultGuard,
     /// A dummy second subscriber. With only one, tracing caches callsite interest from whichever
     /// thread first hits a `warn!`, and that thread may belong to another test.
-    _second: tracing::Dispatch,
+    _dummy_subscriber: tracing::Dispatch,
 }
 
 impl Warnings {
@@ -38,7 +38,7 @@ impl Warnings {
             .finish();
         Self {
             directory,
-            _second: tracing_subscriber::registry().into(),
+            _dummy_subscriber: tracing_subscriber::registry().into(),
             _guard: tracing::subscriber::set_default(subscriber),
         }
     }
@@ -71,7 +71,8 @@ async fn server_startup_logs_no_warning() {
     })
     .await;
     wait_for_nodes(&mut feed, &["a"]).await;
-    assert_eq!((server.faults_left(), warnings.logged()), (0, vec![]));
+    assert_eq!(server.faults_left(), 0);
+    assert_eq!(warnings.logged(), Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -82,6 +83,7 @@ async fn persistent_failure_logs_one_warning() {
         server.inject_fault(NODES, Verb::List, Fault::Status(status));
     }
     let timeouts = Timeouts {
+        // Warn about 503 and 429 at once, with no grace period.
         busy: Duration::ZERO,
         ..timeouts()
     };
@@ -91,7 +93,7 @@ async fn persistent_failure_logs_one_warning() {
     }
     let mut feed = start_feed_with(&server, timeouts);
     wait_for_nodes(&mut feed, &["a"]).await;
-    wait_for_watches(&server, 1).await;
+    wait_for_node_watch(&server).await;
     assert_eq!(server.faults_left(), 0);
     let logged = warnings.logged();
     assert_eq!(logged.len(), 1, "{logged:#?}");

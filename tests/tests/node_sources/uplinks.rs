@@ -15,8 +15,8 @@ async fn missing_crd_is_retried() {
     let mut feed = start_feed(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
     wait_for_status(&feed, "the CRD to be reported missing", |status| {
-        let absent = status.uplink_states.absent.as_deref();
-        status.uplink_states.current && absent.is_some_and(|why| why.contains("404"))
+        let absence_reason = status.uplink_states.absent.as_deref();
+        status.uplink_states.current && absence_reason.is_some_and(|reason| reason.contains("404"))
     })
     .await;
     assert_eq!(feed.status().last_error, None);
@@ -68,6 +68,7 @@ async fn uplinks_are_dropped_after_the_third_empty_list() {
     .await;
     wait_for_watches(&server, 2).await;
 
+    // Two empty lists are not enough to drop the uplink. The 410 forces the feed to list again.
     for _ in 0..2 {
         server.inject_fault(UPLINK_STATES, Verb::List, Fault::Empty);
     }
@@ -82,6 +83,7 @@ async fn uplinks_are_dropped_after_the_third_empty_list() {
     wait_for_watches(&server, 2).await;
     assert_eq!(feed.inventory().unwrap().uplinks.len(), 1);
 
+    // Now really remove it, and expire the watches. Every later list is empty.
     server.remove_without_event(UPLINK_STATES, "u");
     server.put(NODES, node("a", "10.0.0.9", MAC));
     server.compact();
@@ -114,7 +116,8 @@ async fn first_inventory_waits_for_uplink_list() {
         server.inject_fault(UPLINK_STATES, Verb::List, Fault::Status(500));
     }
     let mut feed = start_feed(&server);
-    let first = feed.changed().await.unwrap();
-    assert_eq!((first.nodes.len(), first.uplinks.len()), (1, 1));
+    let inventory = feed.changed().await.unwrap();
+    assert_eq!(inventory.nodes.len(), 1);
+    assert_eq!(inventory.uplinks.len(), 1);
     assert_eq!(server.faults_left(), 0);
 }

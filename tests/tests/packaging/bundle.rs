@@ -59,15 +59,16 @@ fn every_command_reads_format_1() {
         "address-disputed"
     );
 
+    // `why` reports a list of checks, called steps. Each names the part of the path it examined.
     for (line, verdict, last_part, last_outcome) in [
         ("why tenant-1 8.8.8.8", "unknown", "answer", "ok"),
         ("why tenant-1 172.18.0.9", "wrong", "incident", "wrong"),
     ] {
         let why = run_json(line);
-        let last = why["steps"].as_array().unwrap().last().unwrap();
+        let last_step = why["steps"].as_array().unwrap().last().unwrap();
         assert_eq!(why["verdict"], verdict, "{why}");
-        assert_eq!(last["part"], last_part, "{why}");
-        assert_eq!(last["outcome"], last_outcome, "{why}");
+        assert_eq!(last_step["part"], last_part, "{why}");
+        assert_eq!(last_step["outcome"], last_outcome, "{why}");
     }
 }
 
@@ -98,7 +99,7 @@ fn repackaged_bundle_produces_same_output() {
     let incidents = |path: &Path| command("incidents", path).output().unwrap();
     let expected = incidents(&fixture());
     assert_eq!(expected.status.code(), Some(1));
-    for form in [
+    for repackaged in [
         fixture().with_file_name("format-1.zip"),
         unpacked.unwrap().path(),
         path("twice.tar.gz.gz"),
@@ -106,7 +107,7 @@ fn repackaged_bundle_produces_same_output() {
         // A directory with several copies of the same bundle is treated as one bundle.
         path(""),
     ] {
-        assert_eq!(incidents(&form), expected, "{form:?}");
+        assert_eq!(incidents(&repackaged), expected, "{repackaged:?}");
     }
 }
 
@@ -133,6 +134,7 @@ fn listed_bundle_paths_are_shell_quoted() {
         .filter_map(|line| line.split_once("--from="))
         .collect();
     assert_eq!(paths.len(), 2, "{listing}");
+    // Each suggested path must work when pasted into a shell.
     for (_, path) in paths {
         shell(
             &format!("\"$0\" topology --from={path}"),
@@ -218,8 +220,8 @@ fn newer_or_damaged_bundle_is_rejected_with_reason() {
 fn audit_accepts_and_explains_host_reply_fan_out_from_0_1_0() {
     let last_flow = "cookie=0x0, priority=0, table=0, actions=NORMAL";
     let fan_out = "cookie=0xdeff105, priority=10, table=0, dl_dst=02:42:ac:12:00:03, actions=output:4,output:2,output:3,NORMAL";
-    let both = format!("{last_flow}\nn_packets=0, n_bytes=0, {fan_out}");
-    let output = run_on_modified_bundle("audit", "switch/br-ex.flows", last_flow, &both);
+    let with_fan_out = format!("{last_flow}\nn_packets=0, n_bytes=0, {fan_out}");
+    let output = run_on_modified_bundle("audit", "switch/br-ex.flows", last_flow, &with_fan_out);
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
         output.status.success() && text.contains("does not steer the host's ARP replies"),

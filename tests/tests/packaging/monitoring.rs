@@ -28,7 +28,7 @@ fn alert_rules_pass_promtool_tests() {
 
 #[test]
 fn rules_and_dashboard_query_only_metrics_that_exist() {
-    let known: Vec<String> = metrics::METRICS
+    let exported_names: Vec<String> = metrics::METRICS
         .iter()
         .map(|metric| {
             if metric.is_counter {
@@ -44,11 +44,14 @@ fn rules_and_dashboard_query_only_metrics_that_exist() {
         for word in
             words.filter(|word| word.starts_with("neighsteer_") || word.starts_with("process_"))
         {
-            assert!(known.iter().any(|name| name == word), "{word} in {query}");
+            assert!(
+                exported_names.iter().any(|name| name == word),
+                "{word} in {query}"
+            );
             checked += 1;
         }
     }
-    assert!(checked >= 15, "{checked}");
+    assert!(checked >= 15, "only {checked} metric names were found");
 }
 
 #[test]
@@ -59,6 +62,7 @@ fn alerts_link_to_troubleshooting_page() {
     assert!(alerts.len() >= 8);
     for alert in alerts {
         let name = alert.lines().next().unwrap();
+        // An alert without its own section links to the section for the incident's cause.
         let anchor = if page.contains(&format!("\n### {name}\n")) {
             name.to_lowercase()
         } else {
@@ -78,11 +82,18 @@ fn alerts_include_node_and_dashboard_filters_by_node() {
     }
     let dashboard = std::fs::read(folder().join("dashboard.json")).unwrap();
     let dashboard: serde_json::Value = serde_json::from_slice(&dashboard).unwrap();
-    let node = &dashboard["templating"]["list"][1];
-    let instance = &dashboard["templating"]["list"][2];
-    assert_eq!(node["query"], "label_values(neighsteer_build_info, node)");
+    // The dashboard has a drop-down variable for the node, and one for its instances.
+    let node_variable = &dashboard["templating"]["list"][1];
+    let instance_variable = &dashboard["templating"]["list"][2];
+    assert_eq!(
+        node_variable["query"],
+        "label_values(neighsteer_build_info, node)"
+    );
     // `.*` also matches series without a `node` label, in case Prometheus does not add one.
-    assert_eq!(node["allValue"], ".*");
-    let instances = instance["query"].as_str().unwrap();
-    assert!(instances.contains("{node=~\"$node\"}"), "{instances}");
+    assert_eq!(node_variable["allValue"], ".*");
+    let instance_query = instance_variable["query"].as_str().unwrap();
+    assert!(
+        instance_query.contains("{node=~\"$node\"}"),
+        "{instance_query}"
+    );
 }

@@ -1,5 +1,8 @@
 //! Tests report generation and scenario selection in the benchmark suite, and checks that the
 //! published figures match the committed results.
+//!
+//! A figure is one measurement of one variant, which is a setup under comparison. Its `x` is the
+//! position on the chart, usually the number of networks.
 
 use std::{fs, path::Path, process::Command};
 
@@ -60,7 +63,8 @@ fn manual_omits_some_tables_but_lists_failures() {
     let run = Run::parse(SMALL_RUN).unwrap();
     let manual = &run.documents().unwrap()["docs/reference/performance.md"];
     let table = "tc program, time per frame";
-    assert!(run.html().unwrap().contains(table) && !manual.contains(table));
+    assert!(run.html().unwrap().contains(table));
+    assert!(!manual.contains(table));
     assert!(manual.contains("**Not measured** (`rows`, 200 networks)"));
 }
 
@@ -69,8 +73,8 @@ fn every_chart_colour_has_dark_theme_override() {
     let documents = Run::parse(SMALL_RUN).unwrap().documents().unwrap();
     for (file, svg) in documents.iter().filter(|(file, _)| file.ends_with(".svg")) {
         for property in ["fill", "stroke"] {
-            for rest in svg.split(&format!(" {property}=\"#")).skip(1) {
-                let rule = format!("[{property}=\"#{}\"]", &rest[..6]);
+            for after_hash in svg.split(&format!(" {property}=\"#")).skip(1) {
+                let rule = format!("[{property}=\"#{}\"]", &after_hash[..6]);
                 assert!(svg.contains(&rule), "{file} has no {rule}");
             }
         }
@@ -115,6 +119,7 @@ fn failover_uses_reference_baseline_and_appears_in_readme_chart() {
 #[test]
 fn carried_over_scenario_shows_original_commit() {
     let mut run = Run::parse(SMALL_RUN).unwrap();
+    // Simulate two later runs that only measure `lookups` and keep the other scenarios.
     for commit in ["second", "third"] {
         let earlier = run.clone();
         run.machine.commit = commit.to_owned();
@@ -135,7 +140,9 @@ fn carried_over_scenario_shows_original_commit() {
     let origin_note = "an earlier run: commit abc1234";
     assert_eq!(page.matches(origin_note).count(), 1);
     assert_eq!(run.html().unwrap().matches(origin_note).count(), 2);
-    assert!(page.contains("31.5") && !page.contains("91.2"), "{page}");
+    // The old gateway figure is kept, but the CPU figure belongs to the scenario that ran again.
+    assert!(page.contains("31.5"), "{page}");
+    assert!(!page.contains("91.2"), "{page}");
 }
 
 #[test]
@@ -223,10 +230,10 @@ fn readme_figures_match_committed_run() {
     let run = Run::parse(&read(&format!("{FOLDER}/{DATA}"))).unwrap();
     let readme = read("README.md");
     let median = |chart: &str, variant: &str, x: &X| {
-        let is_shown = |figure: &&Figure| {
+        let is_wanted = |figure: &&Figure| {
             figure.scenario == chart && figure.variant == variant && figure.x == *x
         };
-        run.figures.iter().find(is_shown).unwrap().median
+        run.figures.iter().find(is_wanted).unwrap().median
     };
 
     let network_count = X::Size(500);
@@ -259,7 +266,7 @@ fn readme_figures_match_committed_run() {
 
     // The table of idle costs has a column for each number of networks.
     let sizes = ["50", "500", "50 with services"].map(X::from);
-    for (chart, variant, digits) in [
+    for (chart, variant, decimals) in [
         ("rest-agent-memory", variant::DEFAULT, 0_usize),
         ("rest-agent-cpu", variant::DEFAULT, 1),
         ("rest-agent-memory", variant::OBSERVER, 0),
@@ -267,7 +274,7 @@ fn readme_figures_match_committed_run() {
         ("rest-vswitchd", variant::DEFAULT, 1),
         ("rest-vswitchd", variant::LEGACY, 1),
     ] {
-        let cell = |x: &X| format!("{:.digits$}", median(chart, variant, x).unwrap());
+        let cell = |x: &X| format!("{:.decimals$}", median(chart, variant, x).unwrap());
         expect_row(chart, &sizes.each_ref().map(cell));
     }
     assert!(missing.is_empty(), "the README is missing {missing:#?}");

@@ -74,6 +74,7 @@ fn released_values_take_effect_or_warn() {
     }
 }
 
+/// An older release ignored these keys, so existing values files may hold anything under them.
 #[test]
 fn keys_added_since_release_accept_any_type() {
     let released: Value =
@@ -109,6 +110,7 @@ fn released_values_still_exist() {
 #[test]
 fn schema_keeps_released_keys_types_and_choices() {
     let read = |text: &str| serde_json::from_str::<Value>(text).unwrap();
+    // Helm only enforces `values.schema.json`. `known-values.json` also describes newer keys.
     let enforced = schema("values.schema.json");
     let known = schema("known-values.json");
     let is_type_or_enum = |path: &str| {

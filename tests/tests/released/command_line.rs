@@ -105,7 +105,7 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
             command
                 .arg("--config")
                 .arg(&file)
-                .args(required_by(name))
+                .args(prerequisite_flags(name))
                 .args(flag);
             let output = command
                 .envs(variable.map(|variable| (variable, value)))
@@ -116,13 +116,13 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
                 "{name}={value}: {}",
                 stderr(&output)
             );
-            let shown: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
-            let shown = shown.into_iter().find(|setting| setting["name"] == name);
+            let settings: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+            let shown = settings.into_iter().find(|setting| setting["name"] == name);
             assert!(
                 shown
                     .as_ref()
                     .is_none_or(|setting| setting["from"] != "default"),
-                "{name}"
+                "{name} was left at its default"
             );
             ShownSetting {
                 value: shown.map(|setting| setting["value"].clone()),
@@ -148,13 +148,13 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
         assert_eq!(show(Some(&flag), None, ""), expected, "{flag}");
         assert_eq!(show(None, Some(&variable), ""), expected, "{variable}");
         // TOML needs quotes around strings.
-        let value = if value.parse::<u64>().is_ok() || value == "true" {
+        let toml_value = if value.parse::<u64>().is_ok() || value == "true" {
             value.to_owned()
         } else {
             format!("'{value}'")
         };
         assert_eq!(
-            show(None, None, &format!("{name} = {value}")),
+            show(None, None, &format!("{name} = {toml_value}")),
             expected,
             "{name}"
         );
@@ -162,7 +162,7 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
 }
 
 /// Returns the other flags that must be set for the agent to accept setting `name`.
-fn required_by(name: &str) -> &'static [&'static str] {
+fn prerequisite_flags(name: &str) -> &'static [&'static str] {
     match name {
         "disable-udn-arp-ndp-flood" => &["--enable-network-segmentation"],
         "host-representor" => &["--mode=dpu"],
@@ -205,10 +205,10 @@ fn flags_from_help() -> Vec<String> {
             // its values.
             let entry = entry.split("\n  -").next().unwrap();
             // Also stop at the next section heading, which is unindented and ends with a colon.
-            let entry = entry.lines().take_while(|line| {
+            let entry_lines = entry.lines().take_while(|line| {
                 line.is_empty() || !line.ends_with(':') || line.starts_with(' ')
             });
-            let lines: Vec<_> = entry.map(str::trim).collect();
+            let lines: Vec<_> = entry_lines.map(str::trim).collect();
             // Documented values are listed one per line, as in `- tc: …`.
             let documented_values = lines
                 .iter()
@@ -225,6 +225,7 @@ fn flags_from_help() -> Vec<String> {
             let mut words = entry.split(' ');
             let name = words.next().unwrap();
             let word_after_name = words.next().unwrap_or_default();
+            // Drop an optional value, as in `name[=<VALUE>]`.
             let name = name.split('[').next().unwrap();
 
             let values = match word_after_name.strip_prefix('<') {

@@ -29,7 +29,7 @@ use crate::{
 
 const HTTP: &str = "127.0.0.1:9477";
 /// The address that two hosts claim, to raise an incident.
-const CONTESTED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
+const CONTESTED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
 const UNUSED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 
 type Facts = BTreeSet<String>;
@@ -76,7 +76,7 @@ impl<'a> Steps<'a> {
         if fixtures::recording_dir().is_some() {
             // Skip non-empty objects and arrays, since their children imply that they exist.
             let observed = observe();
-            let has_content = |fact: &String| {
+            let has_children = |fact: &String| {
                 let prefix = match fact.rsplit_once(' ') {
                     Some((path, "object")) => format!("{path}."),
                     Some((path, "array")) => format!("{path}[]"),
@@ -86,7 +86,7 @@ impl<'a> Steps<'a> {
             };
             let facts = observed
                 .iter()
-                .filter(|fact| !has_content(fact))
+                .filter(|fact| !has_children(fact))
                 .cloned()
                 .collect();
             self.facts.insert(step.to_owned(), facts);
@@ -98,6 +98,7 @@ impl<'a> Steps<'a> {
             // while.
             TIMEOUT * 3
         } else {
+            // The test has already failed, so do not wait long for the remaining steps.
             TIMEOUT / 2
         };
         let result = wait_until(timeout, step, || {
@@ -150,15 +151,15 @@ impl<'a> Steps<'a> {
             let Some((head, body)) = response.split_once("\r\n\r\n") else {
                 return Facts::new();
             };
-            let head = head
+            let header_facts = head
                 .lines()
                 .filter(|line| line.starts_with("HTTP/") || line.starts_with("content-type"));
-            let body = if path == "/metrics" {
+            let body_facts = if path == "/metrics" {
                 metric_facts(body)
             } else {
                 json_facts(body)
             };
-            head.map(str::to_owned).chain(body).collect()
+            header_facts.map(str::to_owned).chain(body_facts).collect()
         });
     }
 
@@ -233,7 +234,7 @@ fn commands_and_routes_keep_released_output() {
     let gateway = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
     lab.add_host_neighbours(BRIDGE, gateway, GATEWAY_MAC)
         .unwrap();
-    let nodes = manifests
+    let nodes_dir = manifests
         .directory()
         .strip_prefix(lab.directory())
         .unwrap()
@@ -241,13 +242,16 @@ fn commands_and_routes_keep_released_output() {
         .to_string();
 
     // Target an unrelated address so that the gateway routers do not learn from these requests.
-    let claims =
-        [0xa, 0xb].map(|host| frames::who_has(Mac([0x52, 0, 0, 0, 0, host]), CONTESTED, UNUSED_IP));
+    let claims = [0xa, 0xb]
+        .map(|host| frames::who_has(Mac([0x52, 0, 0, 0, 0, host]), CONTESTED_IP, UNUSED_IP));
     fs::write(lab.directory().join("frame.hex"), frames::hex(&claims[0])).unwrap();
     rig.source_learns_next_hop("172.18.7.7");
 
     let mut steps = Steps::new(&rig);
-    let dry_run = format!("agent --dry-run {} --nodes $LAB/{nodes}", STEER.join(" "));
+    let dry_run = format!(
+        "agent --dry-run {} --nodes $LAB/{nodes_dir}",
+        STEER.join(" ")
+    );
     let classify = format!("classify --bridge-mac {BRIDGE_MAC} $LAB/frame.hex");
     let trace = "trace --arp-reply --from 172.18.0.9/52:00:00:00:00:0a";
     for line in [
@@ -382,6 +386,7 @@ fn released_module_paths_still_work_as_log_filters() {
     let rig = Rig::with_udns(1);
     let filter = "--log=neighsteer::agent::attachments=trace,neighsteer::ovsdb=trace";
     let mut agent = rig.agent(&[filter]);
+    // The old paths in the filter must enable the modules under their current names, and no others.
     for target in ["neighsteer::agent::ebpf::attach", "neighsteer_ovsdb::"] {
         agent.wait_for_log(target, TIMEOUT).unwrap();
     }

@@ -29,7 +29,7 @@ fn released_state_file_round_trips() {
     if fixtures::recording_dir().is_some() {
         return;
     }
-    let every_path = |_: &str| true;
+    let compare_all_values = |_: &str| true;
     // There is one state file per release.
     for text in &fixtures::read("state.json") {
         let directory = tempfile::tempdir().unwrap();
@@ -38,16 +38,16 @@ fn released_state_file_round_trips() {
         let released: Value = serde_json::from_str(text).unwrap();
         let file = StateFile::open(directory.path()).unwrap();
         assert_eq!(file.damage(), None);
-        let read = serde_json::to_value(file.state()).unwrap();
+        let loaded = serde_json::to_value(file.state()).unwrap();
         assert_eq!(
-            fixtures::missing_or_changed_paths(&released, &read, every_path),
+            fixtures::missing_or_changed_paths(&released, &loaded, compare_all_values),
             Vec::<String>::new()
         );
 
         file.set_paused(true).unwrap();
         let written: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         assert_eq!(
-            fixtures::missing_or_changed_paths(&released, &written, every_path),
+            fixtures::missing_or_changed_paths(&released, &written, compare_all_values),
             [".paused = false"]
         );
         // We must not write new fields, because an older release would reject them after a
@@ -115,10 +115,10 @@ fn layout(pin: &Path) -> Option<String> {
     }
     let map = MapInfo::from_pin(pin).unwrap();
     let kind = map.map_type().unwrap();
-    let key = map.key_size();
-    let value = map.value_size();
+    let key_size = map.key_size();
+    let value_size = map.value_size();
     Some(format!(
-        "{} {kind:?} {key} {value} {}",
+        "{} {kind:?} {key_size} {value_size} {}",
         file_name(pin),
         map.max_entries()
     ))
@@ -160,26 +160,27 @@ fn released_maps_keep_their_layout_and_counters() {
 
         // Recreate the old release's pins: delete the maps it did not have and rename the directory
         // to its ABI version.
-        let (version_dirs, mut released): (Vec<_>, Vec<_>) = pins
+        let (version_dirs, mut unmatched_layouts): (Vec<_>, Vec<_>) = pins
             .lines()
             .map(|line| line.split_once(' ').unwrap())
             .unzip();
         for pin in entries(&attachment.interface_dir) {
             let Some(layout) = layout(&pin) else { continue };
-            // Remove the matching line, so that only changed or missing maps remain in `released`.
-            if released.contains(&layout.as_str()) {
-                released.retain(|line| *line != layout);
+            // Remove the matching line, so that only changed or missing maps remain.
+            if unmatched_layouts.contains(&layout.as_str()) {
+                unmatched_layouts.retain(|line| *line != layout);
             } else {
                 fs::remove_file(pin).unwrap();
             }
         }
         assert!(
-            released.is_empty(),
-            "map layouts have changed: {released:?}"
+            unmatched_layouts.is_empty(),
+            "map layouts have changed: {unmatched_layouts:?}"
         );
         let released_dir = attachment.version_dir.with_file_name(version_dirs[0]);
         fs::rename(&attachment.version_dir, released_dir).unwrap();
 
+        // Attaching again must migrate those pins and keep their counters.
         let Attachment {
             output,
             version_dir,

@@ -62,18 +62,19 @@ fn ip(namespace: &str, lines: &str) {
 }
 
 /// Waits until a pod can reach the bond and all routers agree on one of `macs`.
-fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
-    let mut routers: Vec<String> = lab
+fn wait_for_bond(lab: &Lab, bond_ip: Ipv4Addr, macs: &[&str]) {
+    let mut router_ports: Vec<String> = lab
         .networks()
         .map(|network| network.external_port())
         .collect();
-    routers.sort();
+    router_ports.sort();
     eventually("a binding on every router", || {
-        let round_trip = lab.ping(Network(1), bond.into(), PING).unwrap();
-        let rows = lab.mac_bindings(bond.into()).unwrap();
+        let round_trip = lab.ping(Network(1), bond_ip.into(), PING).unwrap();
+        let rows = lab.mac_bindings(bond_ip.into()).unwrap();
         let ports_with_row: Vec<_> = rows.iter().map(|row| row.logical_port.clone()).collect();
         let is_in_all_rows = |mac: &&str| rows.iter().all(|row| row.mac == *mac);
-        if ports_with_row == routers && macs.iter().any(is_in_all_rows) && round_trip.is_some() {
+        if ports_with_row == router_ports && macs.iter().any(is_in_all_rows) && round_trip.is_some()
+        {
             Ok(())
         } else {
             Err(format!("{round_trip:?} {rows:?}"))
@@ -109,7 +110,7 @@ fn bond_failover_updates_all_routers_without_incident() {
     );
 
     for case in CASES {
-        let bond = case.address;
+        let bond_ip = case.address;
         let mode = case.mode;
         ip(
             "bond",
@@ -120,24 +121,25 @@ fn bond_failover_updates_all_routers_without_incident() {
                  link set eth0 master bond0
                  link set eth1 master bond0
                  link set bond0 up
-                 addr add {bond}/16 dev bond0"
+                 addr add {bond_ip}/16 dev bond0"
             ),
         );
-        wait_for_bond(lab, bond, &[FIRST_MAC, SECOND_MAC]);
+        wait_for_bond(lab, bond_ip, &[FIRST_MAC, SECOND_MAC]);
         for (port, macs) in [
             ("one", case.macs_without_first_port),
             ("two", case.macs_without_second_port),
         ] {
             ip(outside, &format!("link set {port} down"));
-            wait_for_bond(lab, bond, macs);
+            wait_for_bond(lab, bond_ip, macs);
             ip(outside, &format!("link set {port} up"));
         }
+        // Flushing the bond's neighbour table makes it send an ARP request for the node.
         for _ in 0..REQUESTS {
             ip("bond", "neigh flush all");
-            wait_for_bond(lab, bond, &[FIRST_MAC, SECOND_MAC]);
+            wait_for_bond(lab, bond_ip, &[FIRST_MAC, SECOND_MAC]);
         }
         eventually("the bond's last request to be read", || {
-            let neighbours = query(&rig, &["neighbors", &bond.to_string()]);
+            let neighbours = query(&rig, &["neighbors", &bond_ip.to_string()]);
             // A claim records a MAC that was seen using the address.
             let requests: u64 = neighbours[0]["claims"]
                 .as_array()
@@ -155,6 +157,6 @@ fn bond_failover_updates_all_routers_without_incident() {
     }
     let incidents = query(&rig, &["incidents", "--all"]);
     // `over` lists closed incidents, and `left_out` counts omitted ones.
-    let none = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
-    assert_eq!(incidents, none);
+    let no_incidents = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
+    assert_eq!(incidents, no_incidents);
 }

@@ -38,7 +38,7 @@ fn start_rig() -> Option<Rig> {
 /// Starts an agent with `extra_flags` and waits until it is steering.
 fn start_steering_agent(rig: &Rig, extra_flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(&[&STEER, extra_flags].concat());
-    eventually("steering flows and a program", || {
+    eventually("steering flows and an attached eBPF program", || {
         let status = rig.status();
         let bridge = &status["steering"][0];
         let converged =
@@ -87,9 +87,11 @@ fn steered_ra_count(rig: &Rig) -> u64 {
 /// Waits until our flow for Router Advertisements has matched exactly `frames` frames.
 fn wait_until_steered(lab: &Lab, frames: u64) {
     eventually("every frame to match the flow", || {
-        match lab.flow_counters(&[COOKIE, "icmp_type=134"]).unwrap() {
-            (packets, flows) if packets == frames && flows == 1 => Ok(()),
-            seen => Err(format!("{seen:?}, not {frames}")),
+        let (packets, flows) = lab.flow_counters(&[COOKIE, "icmp_type=134"]).unwrap();
+        if packets == frames && flows == 1 {
+            Ok(())
+        } else {
+            Err(format!("{packets} of {frames} frames on {flows} flows"))
         }
     });
 }
@@ -118,9 +120,9 @@ fn steering_is_uninterrupted_by_crash_restart_and_detach() {
     assert_eq!(steered_ra_count(&rig), sent);
 
     // The next agent takes over the existing flows and program.
-    let (more, mut second_agent) =
+    let (sent_during_restart, mut second_agent) =
         during_stream(lab, &advertisement(), || start_steering_agent(&rig, &flags));
-    sent += more;
+    sent += sent_during_restart;
     wait_until_steered(lab, sent);
     assert_eq!(steered_ra_count(&rig), sent);
     let status = status(lab);
@@ -129,9 +131,9 @@ fn steering_is_uninterrupted_by_crash_restart_and_detach() {
     // Without the program, frames are still steered but no longer counted.
     second_agent.kill().unwrap();
     let detach = || rig.datapath(&["detach", &lab.uplink()]);
-    let (more, output) = during_stream(lab, &advertisement(), detach);
+    let (sent_during_detach, output) = during_stream(lab, &advertisement(), detach);
     assert!(output.status.success(), "{output:?}");
-    wait_until_steered(lab, sent + more);
+    wait_until_steered(lab, sent + sent_during_detach);
 }
 
 #[test]
@@ -164,7 +166,7 @@ fn filter_removed_by_vswitchd_is_reattached() {
     rig.lab.set_flows(FlowSet::Base).unwrap();
     let mut agent = start_steering_agent(&rig, &["--check-interval", "1"]);
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
-    // Only 6.1 uses a tc filter. Newer kernels attach through TCX, which needs no qdisc.
+    // Only Linux 6.1 uses a tc filter. Newer kernels attach through TCX, which needs no qdisc.
     if vm::kernel().as_deref() == Some("6.1") {
         agent
             .wait_for_log("the eBPF program is not attached any more", TIMEOUT)
@@ -176,10 +178,8 @@ fn filter_removed_by_vswitchd_is_reattached() {
         rig.lab
             .send_from_outside(&[advertisement()], Duration::ZERO)
             .unwrap();
-        match steered_ra_count(&rig) {
-            now if now > before => Ok(()),
-            now => Err(now),
-        }
+        let count = steered_ra_count(&rig);
+        if count > before { Ok(()) } else { Err(count) }
     });
 }
 
@@ -216,7 +216,7 @@ fn full_kernel_neighbour_table_raises_incident() {
 
     let state_flags =
         ["--state-dir", &lab.state_directory().display().to_string()].map(str::to_owned);
-    let wait_for = |command: &[&str], flags: &[String], expected: &str| {
+    let wait_for_output = |command: &[&str], flags: &[String], expected: &str| {
         wait_until(TIMEOUT, expected, || {
             let mut command = lab.neighsteer(command).unwrap();
             let output = command.args(flags).output().unwrap();
@@ -231,12 +231,13 @@ fn full_kernel_neighbour_table_raises_incident() {
     let table_warning = "IPv4 neighbour table has";
     let gateway = GATEWAY_IPV4.to_string();
     let why = ["why", "default", &gateway];
-    let found = wait_for(&["incidents"], &state_flags, table_warning)
-        .and_then(|()| wait_for(&why, &lab.agent_flags(), table_warning));
+    let reported = wait_for_output(&["incidents"], &state_flags, table_warning)
+        .and_then(|()| wait_for_output(&why, &lab.agent_flags(), table_warning));
 
     // Restore the default limit and stop the agent before reporting any failure.
     fs::write("/proc/sys/net/ipv4/neigh/default/gc_thresh3", "1024").unwrap();
-    let result = found.and_then(|()| wait_for(&["incidents"], &state_flags, "no incident is open"));
+    let result = reported
+        .and_then(|()| wait_for_output(&["incidents"], &state_flags, "no incident is open"));
     agent.kill().unwrap();
     agent.wait().unwrap();
     result.unwrap();

@@ -21,7 +21,7 @@ fn steering_survives_failure_of_either_bond_member() {
     lab.bond_uplink(bond_location, FlowSet::Base).unwrap();
 
     let _agent = start_steering_agent(&rig, &["--mirror=all"]);
-    eventually("a program on each member", || {
+    eventually("an eBPF program on each member", || {
         let datapath = status(lab)["datapath"].clone();
         if (0..MEMBERS.len()).all(|member| datapath[member]["mode"].is_string()) {
             Ok(())
@@ -30,7 +30,8 @@ fn steering_survives_failure_of_either_bond_member() {
         }
     });
 
-    for (member, host) in MEMBERS.into_iter().zip(1..) {
+    // Fail each member in turn, and resolve a new neighbour through the other one.
+    for (member, host_number) in MEMBERS.into_iter().zip(1..) {
         lab.set_carrier(member, false).unwrap();
         eventually("the agent to see that a member has failed", || {
             let path = status(lab)["groups"][0]["uplink_path"].to_string();
@@ -41,7 +42,7 @@ fn steering_survives_failure_of_either_bond_member() {
                 Err(path)
             }
         });
-        let neighbour = IpAddr::from([172, 18, 5, host]);
+        let neighbour = IpAddr::from([172, 18, 5, host_number]);
         lab.add_external_host(neighbour).unwrap();
         eventually("an echo reply, and a row on every router", || {
             let round_trip = lab
@@ -56,6 +57,7 @@ fn steering_survives_failure_of_either_bond_member() {
         });
         eventually("the neighbour's reply to be counted", || {
             let neighbours = query(&rig, &["neighbors", &neighbour.to_string()]);
+            // A claim records a MAC seen using the address. `answered` counts its replies.
             let claim = &neighbours[0]["claims"][0];
             if claim["port"] == UPLINK_PATCH
                 && claim["answered"].as_u64().is_some_and(|count| count > 0)
@@ -69,9 +71,11 @@ fn steering_survives_failure_of_either_bond_member() {
     }
 
     eventually("the replies to match our flow", || {
-        match lab.flow_counters(&[COOKIE, "priority=52,arp"]).unwrap() {
-            (packets, flows) if packets >= 2 && flows == 1 => Ok(()),
-            seen => Err(format!("{seen:?}")),
+        let (packets, flows) = lab.flow_counters(&[COOKIE, "priority=52,arp"]).unwrap();
+        if packets >= 2 && flows == 1 {
+            Ok(())
+        } else {
+            Err(format!("{packets} packets on {flows} flows"))
         }
     });
     eventually("no open incident", || {

@@ -44,6 +44,7 @@ pub const SOURCE: &str = "default";
 /// The destination of the marker frame, which is sent after the frames under test.
 const MARKER_MAC: Mac = Mac([0x02, 0, 0, 0, 0, 0xfe]);
 const EXPERIMENTAL_ETHERTYPE: [u8; 2] = [0x88, 0xb5];
+const MIN_FRAME_LEN: usize = 60;
 const MARKER_PRIORITY: u16 = 60;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -65,10 +66,11 @@ pub struct Traffic {
 pub struct KernelBridge {
     pub switch: KernelSwitch,
     pub config: BridgeConfig,
-    /// The OpenFlow client.
-    client: Switch,
+    openflow: Switch,
+    /// A connection to ovs-vswitchd's control socket.
     control: UnixCtlSession,
     ports: BTreeMap<String, OfPort>,
+    /// Sends frames to the uplink from [`OUTSIDE`].
     outside: PacketSocket,
     /// The number of frames sent to [`MARKER_MAC`] so far.
     markers_sent: u16,
@@ -111,7 +113,7 @@ impl KernelBridge {
             ip(&["link", "set", interface, "up"]);
         }
 
-        let client = Switch::new(daemons.run_directory()).with_timeout(vm::scaled(TIMEOUT));
+        let openflow = Switch::new(daemons.run_directory()).with_timeout(vm::scaled(TIMEOUT));
         let mut ports = BTreeMap::new();
         let columns = ["--bare", "--columns=name,ofport", "list", "interface"];
         let listing = daemons.vsctl(&columns).unwrap();
@@ -134,7 +136,7 @@ impl KernelBridge {
                 .unwrap(),
             switch,
             config,
-            client,
+            openflow,
             ports,
             markers_sent: 0,
         };
@@ -184,10 +186,10 @@ impl KernelBridge {
         let gates = Gates::new(network_segmentation, disable_udn_flood).unwrap();
         let plan = plan::plan(&self.group(), gates, Install::Complete);
         let changes = plan::diff(&plan.flows, &[]);
-        self.client.change_flows(BRIDGE, &changes).await.unwrap();
-        let ports = self.client.ports(BRIDGE).await.unwrap();
+        self.openflow.change_flows(BRIDGE, &changes).await.unwrap();
+        let ports = self.openflow.ports(BRIDGE).await.unwrap();
         let flags = plan::port_changes(&plan, &ports);
-        self.client
+        self.openflow
             .set_no_flood(BRIDGE, &flags.no_flood)
             .await
             .unwrap();
@@ -200,12 +202,13 @@ impl KernelBridge {
         }
     }
 
-    /// Adds a foreign flow, written in ovs-ofctl syntax.
+    /// Adds a flow that the agent does not own, written in ovs-ofctl syntax.
     pub fn add_flow(&self, flow: &str) {
         let daemons = self.switch.daemons();
         daemons.ofctl(&["add-flow"], BRIDGE, &[flow]).unwrap();
     }
 
+    /// Describes this bridge as input for the flow planner.
     fn group(&self) -> BridgeGroup {
         let router = |name: &str| GatewayRouter {
             name: format!("GR_{name}").into(),
@@ -271,16 +274,20 @@ impl KernelBridge {
     pub async fn inject_and_keep_flows(&mut self, frames: &[Vec<u8>]) {
         self.markers_sent += 1;
         let [high, low] = self.markers_sent.to_be_bytes();
-        let source = Mac([0x02, 0, 0, 1, high, low]);
-        let mut marker = [&MARKER_MAC.0[..], &source.0, &EXPERIMENTAL_ETHERTYPE].concat();
-        marker.resize(60, 0);
+        let marker_source = Mac([0x02, 0, 0, 1, high, low]);
+        let mut marker = [&MARKER_MAC.0[..], &marker_source.0, &EXPERIMENTAL_ETHERTYPE].concat();
+        marker.resize(MIN_FRAME_LEN, 0);
         for frame in frames.iter().chain([&marker]) {
             self.outside.send(frame).unwrap();
         }
         let deadline = Instant::now() + vm::scaled(TIMEOUT);
         // Once the marker's kernel flow appears, all earlier frames have been counted and
         // forwarded.
-        while !self.kernel_flows().await.contains(&format!("src={source}")) {
+        while !self
+            .kernel_flows()
+            .await
+            .contains(&format!("src={marker_source}"))
+        {
             assert!(Instant::now() < deadline, "no flow for the marker frame");
             sleep(Duration::from_millis(5)).await;
         }
@@ -301,7 +308,7 @@ impl KernelBridge {
 
     /// Returns packet counts for flows that match on `pkt_mark`, keyed by mark.
     pub async fn marked_frames(&self) -> BTreeMap<u32, u64> {
-        let flows = self.client.dump_flows(BRIDGE, None).await.unwrap();
+        let flows = self.openflow.dump_flows(BRIDGE, None).await.unwrap();
         flows
             .iter()
             .filter_map(|installed| Some((installed.flow.matches.pkt_mark?, installed.packets)))
@@ -310,7 +317,11 @@ impl KernelBridge {
 
     /// Counts the steered frames by decision.
     pub async fn steered_frames(&self) -> BTreeMap<Decision, u64> {
-        let flows = self.client.dump_flows(BRIDGE, Some(COOKIE)).await.unwrap();
+        let flows = self
+            .openflow
+            .dump_flows(BRIDGE, Some(COOKIE))
+            .await
+            .unwrap();
         let mut steered = BTreeMap::new();
         for installed in flows {
             if plan::is_steering(&installed.flow) && installed.packets > 0 {
@@ -329,7 +340,7 @@ impl KernelBridge {
 
     /// Counts the frames that each router has received.
     pub async fn received_frames(&self) -> BTreeMap<String, u64> {
-        let flows = self.client.dump_flows(INTEGRATION, None).await.unwrap();
+        let flows = self.openflow.dump_flows(INTEGRATION, None).await.unwrap();
         let router_name = |number: &str| {
             for (name, port) in &self.ports {
                 if let Some(router) = name.strip_prefix("peer-")
@@ -467,5 +478,6 @@ fn make_namespaces() {
 /// Returns whether the kernel supports TCX.
 pub fn has_tcx() -> bool {
     let kernel = vm::kernel().unwrap_or_default();
+    // TCX arrived in Linux 6.6, and 6.1 is the only older test kernel.
     kernel != "6.1"
 }

@@ -17,6 +17,8 @@ use neighsteer_tests::{
 
 use crate::bridge::*;
 
+const ETHERNET_HEADER_LEN: usize = 14;
+
 fn is_steered(decision: Decision) -> bool {
     matches!(
         decision,
@@ -40,7 +42,7 @@ fn corpus_by_config() -> Vec<(BridgeConfig, Vec<Entry>)> {
     let mut groups: BTreeMap<_, Vec<Entry>> = BTreeMap::new();
     for entry in corpus::load().unwrap() {
         // A packet socket rejects frames shorter than an Ethernet header.
-        if entry.case.on_the_wire().len() >= 14 {
+        if entry.case.on_the_wire().len() >= ETHERNET_HEADER_LEN {
             let policy = entry.case.policy;
             let key = (Mac(policy.bridge_mac), policy.gateway_vlan);
             groups.entry(key).or_default().push(entry);
@@ -57,6 +59,7 @@ fn corpus_by_config() -> Vec<(BridgeConfig, Vec<Entry>)> {
         .collect()
 }
 
+/// Returns the packet counts of the eBPF program.
 fn packet_counts(bridge: &KernelBridge) -> BTreeMap<(Kind, Decision), u64> {
     bridge
         .counters()
@@ -74,7 +77,7 @@ async fn cache_miss_is_steered_by_vswitchd_parser() {
         return;
     };
     let mut mismatches = Vec::new();
-    let mut steered = 0;
+    let mut steered_total = 0;
     for (config, entries) in groups {
         bridge.reset_flows(config).await;
         bridge.attach(Hook::Tc);
@@ -111,7 +114,7 @@ async fn cache_miss_is_steered_by_vswitchd_parser() {
             flows_before = flows_after;
             counters_before = counters_after;
 
-            steered += flows.len();
+            steered_total += flows.len();
             if flows != expected_flows || counters != expected_counters {
                 mismatches.push(format!(
                     "{}: {flows:?} {counters:?}, not {expected_flows:?} {expected_counters:?}",
@@ -121,7 +124,11 @@ async fn cache_miss_is_steered_by_vswitchd_parser() {
         }
     }
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
-    assert!(steered > 40, "{steered}");
+    // Guard against passing only because hardly any frame was steered.
+    assert!(
+        steered_total > 40,
+        "only {steered_total} frames were steered"
+    );
 }
 
 #[tokio::test]
@@ -149,6 +156,7 @@ async fn cache_hit_is_steered_by_kernel_parser() {
                 }
                 other => panic!("{}: no well-formed frame for {other}", entry.name),
             };
+            // Cache a kernel flow for a well-formed frame, which the odd frames should then match.
             bridge.fill_cache(well_formed, flow_pattern(decision)).await;
             let steered_before = bridge.steered_frames().await;
             let delivered_before = KernelBridge::delivered_frames(SINK);

@@ -24,13 +24,14 @@ fn reply() -> Vec<u8> {
     arp_reply(HOST_MAC, HOST_IP, BRIDGE_MAC, NODE_IP)
 }
 
+/// Returns how many steered ARP replies the eBPF program has counted.
 fn reply_count(bridge: &KernelBridge) -> u64 {
     let counters = bridge.counters();
     let key = (Kind::ArpReply, Decision::SteerArp);
     counters.get(&key).map_or(0, |traffic| traffic.packets)
 }
 
-fn qdisc() -> String {
+fn uplink_qdiscs() -> String {
     run("tc", &["qdisc", "show", "dev", UPLINK])
 }
 
@@ -40,10 +41,14 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
     let Some(mut bridge) = KernelBridge::start(CONFIG, &OFFLOAD).await else {
         return;
     };
-    assert!(qdisc().contains("qdisc ingress"), "{}", qdisc());
+    assert!(
+        uplink_qdiscs().contains("qdisc ingress"),
+        "{}",
+        uplink_qdiscs()
+    );
     let attached = bridge.attach(Hook::Tc);
-    let mode = if has_tcx() { Mode::Tcx } else { Mode::Clsact };
-    assert_eq!(attached.mode, mode);
+    let expected_mode = if has_tcx() { Mode::Tcx } else { Mode::Clsact };
+    assert_eq!(attached.mode, expected_mode);
 
     bridge.inject(&vec![reply(); 5]).await;
     assert_eq!(reply_count(&bridge), 5);
@@ -58,13 +63,18 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
     // ovs-vsctl waits until ovs-vswitchd has applied its configuration.
     let dummy_change = ["set", "Open_vSwitch", ".", "external_ids:seen=again"];
     bridge.switch.daemons().vsctl(&dummy_change).unwrap();
-    assert!(qdisc().contains("qdisc ingress"), "{}", qdisc());
-    let state = if has_tcx() {
+    assert!(
+        uplink_qdiscs().contains("qdisc ingress"),
+        "{}",
+        uplink_qdiscs()
+    );
+    // A TCX link does not depend on the qdisc, so it survives.
+    let expected_state = if has_tcx() {
         State::Attached
     } else {
         State::Stale
     };
-    assert_eq!(bridge.attachment_state(), Some(state));
+    assert_eq!(bridge.attachment_state(), Some(expected_state));
 
     // The reattached program keeps its counters.
     let reattached = bridge.attach(Hook::Tc);
@@ -72,7 +82,7 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
     bridge.send(&reply());
     wait_until(TIMEOUT, "the sixth frame", || match reply_count(&bridge) {
         6 => Ok(()),
-        reply_count => Err(reply_count),
+        count => Err(count),
     })
     .unwrap();
 }

@@ -1,5 +1,7 @@
 //! Tests that on a kernel bridge with many followers, the steering flows deliver ARP/NDP to the
 //! source and the host only.
+//!
+//! The source is the one gateway router that should receive these frames; the others are followers.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,7 @@ use neighsteer_tests::frames::{
 use crate::bridge::*;
 
 const FOLLOWERS: u16 = 70;
-const FRAMES: usize = 10;
+const FRAMES_PER_CASE: usize = 10;
 
 pub const CONFIG: BridgeConfig = BridgeConfig {
     followers: FOLLOWERS,
@@ -20,7 +22,7 @@ pub const CONFIG: BridgeConfig = BridgeConfig {
     gateway_vlan: None,
 };
 
-/// Returns the frames that a host sends to the shared MAC, each with its steering decision.
+/// Returns the frames that an external host sends to the shared MAC, each with its steering decision.
 pub fn unicast_frames() -> [(Decision, Vec<u8>); 5] {
     let ndp = |message: Ndp| {
         message
@@ -57,8 +59,9 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
         return;
     };
     bridge.attach(Hook::Tc);
+    // Injecting no frames just purges the kernel flows left over from the setup.
     bridge.inject(&[]).await;
-    let frame_count = FRAMES as u64;
+    let frame_count = FRAMES_PER_CASE as u64;
     let announcement = arp_announcement(HOST_MAC, HOST_IP);
     let frames = unicast_frames()
         .into_iter()
@@ -68,11 +71,13 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
         let steered_before = bridge.steered_frames().await;
         let received_before = bridge.received_frames().await;
         let ebpf_counts_before = ebpf_counts(&bridge);
-        let delivered = [BRIDGE, SINK].map(KernelBridge::delivered_frames);
-        bridge.inject_and_keep_flows(&vec![frame; FRAMES]).await;
+        let delivered_before = [BRIDGE, SINK].map(KernelBridge::delivered_frames);
+        bridge
+            .inject_and_keep_flows(&vec![frame; FRAMES_PER_CASE])
+            .await;
         if decision != Decision::Flood {
             assert_eq!(
-                outputs(&mut bridge, decision).await,
+                output_ports(&mut bridge, decision).await,
                 [BRIDGE, SINK],
                 "{decision}"
             );
@@ -87,13 +92,13 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
         assert_eq!(
             counter_deltas(&received_before, &bridge.received_frames().await),
             [(SOURCE.to_owned(), frame_count)].into(),
-            "routers, {decision}"
+            "{decision}: no router but the source should receive the frames"
         );
         let delivered_after = [BRIDGE, SINK].map(KernelBridge::delivered_frames);
         assert_eq!(
             delivered_after,
-            delivered.map(|before| before + frame_count),
-            "one copy each for the host and a router, {decision}"
+            delivered_before.map(|before| before + frame_count),
+            "{decision}: the host and the source should get one copy each"
         );
         // The eBPF program should have counted the same frames.
         assert_eq!(
@@ -104,7 +109,7 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
 }
 
 /// Returns the output ports of the kernel's flow for `decision`.
-async fn outputs(bridge: &mut KernelBridge, decision: Decision) -> Vec<String> {
+async fn output_ports(bridge: &mut KernelBridge, decision: Decision) -> Vec<String> {
     let pattern = flow_pattern(decision);
     let flows = bridge.kernel_flows().await;
     let matching_flows: Vec<_> = flows

@@ -13,9 +13,13 @@ use crate::bridge::*;
 /// `(TPID, VID)` pairs in `ip link` syntax.
 const TAGS: [(&str, &str); 3] = [("802.1Q", "5"), ("802.1Q", "7"), ("802.1ad", "5")];
 
-/// Creates VLAN interfaces on the uplink's peer. Their driver passes tags as metadata.
-fn tagging_interfaces() -> Vec<PacketSocket> {
-    let interfaces = TAGS.iter().enumerate().map(|(index, (protocol, id))| {
+/// One frame for each of [`TAGS`], and one untagged frame.
+const FRAMES_PER_ROUND: u64 = 4;
+
+/// Creates one VLAN interface per tag on the uplink's peer and opens a socket on each. The VLAN
+/// driver passes tags as metadata.
+fn open_vlan_sockets() -> Vec<PacketSocket> {
+    let sockets = TAGS.iter().enumerate().map(|(index, (protocol, id))| {
         let name = format!("tagged{index}");
         ip(&[
             "link", "add", "link", OUTSIDE, "name", &name, "type", "vlan", "protocol", protocol,
@@ -24,7 +28,7 @@ fn tagging_interfaces() -> Vec<PacketSocket> {
         ip(&["link", "set", &name, "up"]);
         PacketSocket::open(&name).unwrap()
     });
-    interfaces.collect()
+    sockets.collect()
 }
 
 fn reply() -> Vec<u8> {
@@ -42,11 +46,10 @@ async fn offloaded_vlan_tag_is_treated_like_inline_tag() {
     let Some(mut bridge) = KernelBridge::start(config(None), &[]).await else {
         return;
     };
-    let sockets = tagging_interfaces();
+    let sockets = open_vlan_sockets();
 
-    // Each round sends three tagged frames and one untagged frame. `expected` is how many should be
-    // steered.
-    for (gateway_vlan, expected) in [(None, 4), (Some(5), 2)] {
+    // Without a gateway VLAN every frame is steered. With VLAN 5, only the two tagged 5 are.
+    for (gateway_vlan, steered_count) in [(None, FRAMES_PER_ROUND), (Some(5), 2)] {
         bridge.reset_flows(config(gateway_vlan)).await;
         bridge.attach(Hook::Tc);
         let before = bridge.counters();
@@ -54,8 +57,10 @@ async fn offloaded_vlan_tag_is_treated_like_inline_tag() {
             socket.send(&reply()).unwrap();
         }
         bridge.inject(&[reply()]).await;
-        let steered = [(Decision::SteerArp, expected)].into();
+        let steered = [(Decision::SteerArp, steered_count)].into();
         assert_eq!(bridge.steered_frames().await, steered, "{gateway_vlan:?}");
+
+        // The eBPF program must have made the same decisions as the flows.
         let mut packets = BTreeMap::new();
         let mut bytes = 0;
         for ((kind, decision), traffic) in bridge.counters() {
@@ -64,9 +69,9 @@ async fn offloaded_vlan_tag_is_treated_like_inline_tag() {
             bytes += traffic.bytes - earlier.bytes;
         }
         packets.retain(|_, frames| *frames > 0);
-        let mut expected_packets = BTreeMap::from([(Decision::SteerArp, expected)]);
-        if expected < 4 {
-            expected_packets.insert(Decision::Normal, 4 - expected);
+        let mut expected_packets = BTreeMap::from([(Decision::SteerArp, steered_count)]);
+        if steered_count < FRAMES_PER_ROUND {
+            expected_packets.insert(Decision::Normal, FRAMES_PER_ROUND - steered_count);
         }
         assert_eq!(packets, expected_packets, "{gateway_vlan:?}");
         // An ARP frame is 42 bytes, or 46 with a VLAN tag.

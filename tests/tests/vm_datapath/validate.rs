@@ -1,5 +1,5 @@
 //! Tests that `--validate drop` stops invalid frames from reaching the source, while the other
-//! validation modes let them through.
+//! validation modes let them through. The source is the gateway router that frames are steered to.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ async fn invalid_solicitation_is_steered_unless_validation_drops_it() {
         return;
     };
     for hook in [Hook::Tc, Hook::Xdp] {
-        for (validate, hop_limit, arrives) in [
+        for (validate, hop_limit, reaches_source) in [
             (Validate::Count, INVALID_HOP_LIMIT, true),
             (Validate::Drop, INVALID_HOP_LIMIT, false),
             (Validate::Drop, VALID_HOP_LIMIT, true),
@@ -49,22 +49,22 @@ async fn invalid_solicitation_is_steered_unless_validation_drops_it() {
             })
             .unwrap();
             let case = format!("{hook} {validate} {hop_limit}");
-            let steered = bridge.steered_frames().await;
-            let received = bridge.received_frames().await;
+            let steered_before = bridge.steered_frames().await;
+            let received_before = bridge.received_frames().await;
             bridge.inject(&[solicitation(hop_limit)]).await;
             let mut expected_steered = BTreeMap::new();
             let mut expected_received = BTreeMap::new();
-            if arrives {
+            if reaches_source {
                 expected_steered.insert(Decision::SteerNs, 1);
                 expected_received.insert(SOURCE.to_owned(), 1);
             }
             assert_eq!(
-                counter_deltas(&steered, &bridge.steered_frames().await),
+                counter_deltas(&steered_before, &bridge.steered_frames().await),
                 expected_steered,
                 "{case}"
             );
-            let routers = counter_deltas(&received, &bridge.received_frames().await);
-            assert_eq!(routers, expected_received, "{case}");
+            let received = counter_deltas(&received_before, &bridge.received_frames().await);
+            assert_eq!(received, expected_received, "{case}");
         }
     }
 }

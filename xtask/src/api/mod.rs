@@ -4,6 +4,8 @@
 //! cargo-semver-checks compares the rustdoc JSON for both versions. We generate the JSON ourselves,
 //! because the tool would skip `publish = false` crates and compile all dependencies twice per
 //! crate.
+//!
+//! A crate's `released` module holds items that remain only for compatibility.
 
 mod exports;
 
@@ -28,7 +30,7 @@ const PRODUCT_DIRS: [&str; 2] = ["common", "userspace"];
 
 /// A rustdoc wrapper that unlocks the unstable JSON output. Setting `RUSTC_BOOTSTRAP` globally
 /// would rebuild all dependencies, because build scripts watch it.
-const RUSTDOC: &str = "#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc \"$@\"\n";
+const RUSTDOC_WRAPPER: &str = "#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc \"$@\"\n";
 
 /// The same flags that cargo-semver-checks passes to rustdoc.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \
@@ -44,12 +46,16 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     let semver_checks = tools::cargo_semver_checks(workspace)?;
     let baseline = baseline(workspace)?;
     let current = generate_json(workspace, &workspace.root, workspace.cargo(), "current")?;
-    let mut released: Vec<_> = files::list(&baseline).collect();
-    ensure!(!released.is_empty(), "{} is empty", baseline.display());
-    released.sort();
+    let mut baseline_files: Vec<_> = files::list(&baseline).collect();
+    ensure!(
+        !baseline_files.is_empty(),
+        "{} is empty",
+        baseline.display()
+    );
+    baseline_files.sort();
 
     let mut broken = Vec::new();
-    for old in released {
+    for old in baseline_files {
         let file = files::name(&old);
         let name = file.trim_end_matches(".json");
         if !is_compatible(&semver_checks, name, &old, &current.join(&file))? {
@@ -150,7 +156,7 @@ fn generate_json(
     name: &str,
 ) -> anyhow::Result<PathBuf> {
     let rustdoc = workspace.target.join("api/rustdoc");
-    files::write_executable(&rustdoc, RUSTDOC)?;
+    files::write_executable(&rustdoc, RUSTDOC_WRAPPER)?;
     let output = workspace.target.join("api").join(name);
     // Remove stale JSON, which would hide a deleted crate.
     files::remove_dir(&output)?;

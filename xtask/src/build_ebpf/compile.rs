@@ -91,13 +91,13 @@ pub(crate) fn cargo(
     let mut linker_flag = OsString::from("-Clinker=");
     linker_flag.push(&linker);
     flags.push(linker_flag);
-    for (name, dir) in sources_by_name(workspace, toolchain)? {
+    for (prefix, dir) in source_dirs_by_prefix(workspace, toolchain)? {
         let mut remap_flag = OsString::from("--remap-path-prefix=");
         remap_flag.push(&dir);
         remap_flag.push("=");
-        remap_flag.push(&name);
+        remap_flag.push(&prefix);
         flags.push(remap_flag);
-        ensure_symlink(&dir, &link_dir.join(name))?;
+        ensure_symlink(&dir, &link_dir.join(prefix))?;
     }
 
     cargo
@@ -114,7 +114,7 @@ pub(crate) fn cargo(
 
 /// Maps the path prefix embedded in the object for each crate to its source directory. Real paths
 /// would differ between machines.
-fn sources_by_name(
+fn source_dirs_by_prefix(
     workspace: &Workspace,
     toolchain: &Toolchain,
 ) -> anyhow::Result<BTreeMap<OsString, PathBuf>> {
@@ -152,10 +152,10 @@ fn strip_debug_info(toolchain: &Toolchain, built: &Path) -> anyhow::Result<Vec<u
     };
     // Rename non-inlined functions, since their mangled symbols include a hash of the checkout
     // path.
-    let mangled = symbols("--no-demangle")?;
-    let plain = symbols("--demangle")?;
-    for (mangled, plain) in mangled.lines().zip(plain.lines()) {
-        if let Some((_, name)) = plain.rsplit_once("::") {
+    let mangled_symbols = symbols("--no-demangle")?;
+    let demangled_symbols = symbols("--demangle")?;
+    for (mangled, demangled) in mangled_symbols.lines().zip(demangled_symbols.lines()) {
+        if let Some((_, name)) = demangled.rsplit_once("::") {
             objcopy.arg(format!("--redefine-sym={mangled}={name}"));
         }
     }

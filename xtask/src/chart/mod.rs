@@ -1,11 +1,11 @@
 //! `chart`: checks the Helm chart, and renders it into `deploy/manifests`.
 
 mod checks;
+mod conventions;
 pub(crate) mod helm;
 mod pitfalls;
 mod platforms;
 mod profiles;
-mod usual;
 mod version;
 
 use std::{path::Path, process::ExitCode};
@@ -35,7 +35,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         check(workspace)?;
     } else {
         version::write(&workspace.root)?;
-        render(workspace, &workspace.root.join("deploy/manifests"))?;
+        check_and_render(workspace, &workspace.root.join("deploy/manifests"))?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -49,7 +49,7 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     let rendered = workspace.target.join("chart/manifests");
     files::remove_dir(&rendered)?;
     files::create_dir(&rendered)?;
-    render(workspace, &rendered)?;
+    check_and_render(workspace, &rendered)?;
     for file in files::list(&rendered) {
         let name = files::name(&file);
         let committed = workspace.root.join("deploy/manifests").join(&name);
@@ -63,7 +63,7 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 /// Checks the chart and renders one manifest per profile into `out_dir`.
-fn render(workspace: &Workspace, out_dir: &Path) -> anyhow::Result<()> {
+fn check_and_render(workspace: &Workspace, out_dir: &Path) -> anyhow::Result<()> {
     let helm = Helm::new(workspace)?;
     let chart = workspace.root.join(PATH);
     helm.lint(&chart)?;
@@ -75,11 +75,11 @@ fn render(workspace: &Workspace, out_dir: &Path) -> anyhow::Result<()> {
     checks::works_as_subchart(&helm, &chart, &scratch)?;
     checks::rejects_invalid_values(&helm, &chart)?;
     checks::renders_values_outside_profiles(&helm, &chart)?;
-    let chart_under_test = usual::Chart {
+    let chart_under_test = conventions::Chart {
         helm: &helm,
         path: &chart,
     };
     pitfalls::check(&chart_under_test)?;
     platforms::check(&chart_under_test)?;
-    usual::check(&helm, &chart, &scratch)
+    conventions::check(&helm, &chart, &scratch)
 }

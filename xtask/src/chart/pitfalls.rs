@@ -5,8 +5,8 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 
 use super::{
+    conventions::{CONTAINER, Chart},
     helm::Values,
-    usual::{CONTAINER, Chart},
 };
 
 /// Runs every check in this module.
@@ -17,7 +17,8 @@ pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
     agent_stays_unconfined(chart)?;
     tag_resolves_to_intended_image(chart)?;
     names_stay_strings(chart)?;
-    missing_token_and_port_clash_warn(chart)
+    missing_token_warns(chart)?;
+    port_clash_warns(chart)
 }
 
 /// Checks that rendering produces exactly one warning and that it contains `text`.
@@ -74,13 +75,14 @@ fn probes_keep_their_paths(chart: &Chart) -> anyhow::Result<()> {
 fn ignored_values_are_reported(chart: &Chart) -> anyhow::Result<()> {
     let misspelt = json!({ "neighsteer-node": { "global": { "neighsteer": { "remov": true } } } });
     expect_warning(chart, &misspelt, "neighsteer-node.global.neighsteer.remov")?;
-    let legacy_values =
+    let node_section =
         json!({ "neighsteer-node": { "global": { "imagePullSecretName": "pull" } } });
     let secret = [("imagePullSecrets/0/name", json!("pull"))];
-    chart.expect_fields(&legacy_values, "/spec/template/spec", &secret)?;
-    expect_no_warning(chart, &legacy_values)?;
-    let removed = json!({ "settings": { "nodes": null }, "hostPaths": null });
-    expect_no_warning(chart, &json!({ "global": { "neighsteer": removed } }))?;
+    chart.expect_fields(&node_section, "/spec/template/spec", &secret)?;
+    expect_no_warning(chart, &node_section)?;
+
+    let null_values = json!({ "settings": { "nodes": null }, "hostPaths": null });
+    expect_no_warning(chart, &json!({ "global": { "neighsteer": null_values } }))?;
     expect_warning(
         chart,
         &json!({ "tags": { "neighsteer-node": false } }),
@@ -101,10 +103,12 @@ fn requests_stay_within_limits(chart: &Chart) -> anyhow::Result<()> {
         chart.expect_fields(&values, CONTAINER, &[("resources/limits/memory", limit)])?;
         expect_no_warning(chart, &values)?;
     }
-    let legacy_values = json!({ "neighsteer-node": request(json!("1Gi")) });
-    expect_warning(chart, &legacy_values, "above its limit of 512Mi")?;
-    let low = json!({ "resources": { "limits": { "cpu": "5m" } } });
-    expect_warning(chart, &low, "above its limit of 5m")
+
+    // A request in the `neighsteer-node` section does not raise the limit.
+    let node_section = json!({ "neighsteer-node": request(json!("1Gi")) });
+    expect_warning(chart, &node_section, "above its limit of 512Mi")?;
+    let low_limit = json!({ "resources": { "limits": { "cpu": "5m" } } });
+    expect_warning(chart, &low_limit, "above its limit of 5m")
 }
 
 fn agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
@@ -126,7 +130,7 @@ fn agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
 }
 
 fn tag_resolves_to_intended_image(chart: &Chart) -> anyhow::Result<()> {
-    let tag = |tag: Value| json!({ "image": { "tag": tag } });
+    let with_tag = |tag: Value| json!({ "image": { "tag": tag } });
     let digest = format!("sha256:{}", "0".repeat(64));
     for (input, image) in [
         (digest.clone(), format!("neighsteer@{digest}")),
@@ -134,23 +138,23 @@ fn tag_resolves_to_intended_image(chart: &Chart) -> anyhow::Result<()> {
         (format!("7@{digest}"), format!("neighsteer:7@{digest}")),
         ("1.0".to_owned(), "neighsteer:1.0".to_owned()),
     ] {
-        let values = tag(json!(input));
+        let values = with_tag(json!(input));
         chart.expect_fields(&values, CONTAINER, &[("image", json!(image))])?;
         expect_no_warning(chart, &values)?;
     }
     expect_warning(
         chart,
-        &json!({ "global": tag(json!(digest)) }),
+        &json!({ "global": with_tag(json!(digest)) }),
         "is a digest",
     )?;
     expect_warning(
         chart,
-        &tag(json!(1.0)),
+        &with_tag(json!(1.0)),
         "image.tag is read as the number 1,",
     )?;
     expect_warning(
         chart,
-        &json!({ "global": tag(json!(1.1)) }),
+        &json!({ "global": with_tag(json!(1.1)) }),
         "global.image.tag is read as",
     )
 }
@@ -172,13 +176,17 @@ fn names_stay_strings(chart: &Chart) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn missing_token_and_port_clash_warn(chart: &Chart) -> anyhow::Result<()> {
-    let shared = |values| json!({ "serviceAccount": { "automount": false }, "global": { "neighsteer": values } });
-    expect_warning(chart, &shared(json!({})), "no token")?;
+fn missing_token_warns(chart: &Chart) -> anyhow::Result<()> {
+    let without_token = |values| json!({ "serviceAccount": { "automount": false }, "global": { "neighsteer": values } });
+    expect_warning(chart, &without_token(json!({})), "no token")?;
     expect_no_warning(
         chart,
-        &shared(json!({ "settings": { "kubeconfig": "/kube/config" } })),
-    )?;
+        &without_token(json!({ "settings": { "kubeconfig": "/kube/config" } })),
+    )
+}
+
+fn port_clash_warns(chart: &Chart) -> anyhow::Result<()> {
+    // 9477 is the default `localPort`.
     let clashing_ports = json!({ "global": { "neighsteer": { "metricsPort": 9477 } } });
     expect_warning(chart, &clashing_ports, "equals localPort")
 }

@@ -1,13 +1,13 @@
-//! Checks the chart's behaviour on full nodes, on OpenShift and under NVIDIA's DPF.
+//! Checks the chart's behaviour on nodes at capacity, on OpenShift and under NVIDIA's DPF.
 //!
-//! DPF (DOCA Platform Framework) deploys services to DPUs. A full node has no room for the surge
-//! pod, which starts next to the old pod during an upgrade.
+//! DPF (DOCA Platform Framework) deploys services to DPUs. A node at capacity has no room for the
+//! surge pod, which starts next to the old pod during an upgrade.
 
 use serde_json::json;
 
 use super::{
+    conventions::Chart,
     pitfalls::{expect_no_warning, expect_warning},
-    usual::Chart,
 };
 
 const POD: &str = "/spec/template/spec";
@@ -16,16 +16,20 @@ const POD: &str = "/spec/template/spec";
 pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
     surge_pod_preemption_is_opt_in(chart)?;
     dpf_deploys_dpu_agents(chart)?;
-    let reserved = json!({
+    openshift_namespace_warns(chart)
+}
+
+fn openshift_namespace_warns(chart: &Chart) -> anyhow::Result<()> {
+    let values = json!({
         "global": { "neighsteer": { "namespace": "openshift-ovn-kubernetes" } },
         "monitoring": { "enablePrometheusRule": true },
     });
-    expect_warning(chart, &reserved, "a namespace of its own")
+    expect_warning(chart, &values, "a namespace of its own")
 }
 
 fn surge_pod_preemption_is_opt_in(chart: &Chart) -> anyhow::Result<()> {
     let critical = "system-node-critical";
-    for (values, class) in [
+    for (values, expected_class) in [
         (json!({}), "neighsteer"),
         // The values that `--reuse-values` carries over from 0.2.0.
         (
@@ -35,7 +39,11 @@ fn surge_pod_preemption_is_opt_in(chart: &Chart) -> anyhow::Result<()> {
         (json!({ "priorityClassName": critical }), critical),
         (json!({ "neighsteer-node": { "maxSurge": 0 } }), critical),
     ] {
-        chart.expect_fields(&values, POD, &[("priorityClassName", json!(class))])?;
+        chart.expect_fields(
+            &values,
+            POD,
+            &[("priorityClassName", json!(expected_class))],
+        )?;
     }
     expect_warning(chart, &json!({ "priorityClassName": critical }), "evicts")
 }
@@ -46,19 +54,19 @@ fn dpf_deploys_dpu_agents(chart: &Chart) -> anyhow::Result<()> {
         &json!({ "serviceDaemonSet": {} }),
         "dpuCluster.hostsSecret",
     )?;
-    let pool = json!({ "key": "pool", "operator": "Exists" });
+    let in_pool = json!({ "key": "pool", "operator": "Exists" });
     let values = json!({
         "dpuCluster": { "hostsSecret": "hosts" },
         "serviceDaemonSet": {
             "labels": { "service": "a" },
             "annotations": { "note": "b" },
-            "nodeSelector": { "nodeSelectorTerms": [{ "matchExpressions": [pool] }] },
+            "nodeSelector": { "nodeSelectorTerms": [{ "matchExpressions": [in_pool] }] },
             "updateStrategy": { "type": "RollingUpdate", "rollingUpdate": { "maxUnavailable": 2 } },
         },
     });
     expect_no_warning(chart, &values)?;
     let not_dpu_host = json!({ "key": "k8s.ovn.org/dpu-host", "operator": "DoesNotExist" });
-    let terms = "template/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
+    let terms_pointer = "template/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
     let fields = [
         ("template/metadata/labels/mode", json!("dpu")),
         ("template/metadata/labels/service", json!("a")),
@@ -68,7 +76,10 @@ fn dpf_deploys_dpu_agents(chart: &Chart) -> anyhow::Result<()> {
             "template/spec/containers/0/env/0/name",
             json!("KUBERNETES_SERVICE_HOST"),
         ),
-        (terms, json!([{ "matchExpressions": [not_dpu_host, pool] }])),
+        (
+            terms_pointer,
+            json!([{ "matchExpressions": [not_dpu_host, in_pool] }]),
+        ),
         (
             "updateStrategy/rollingUpdate",
             json!({ "maxUnavailable": 2 }),

@@ -36,24 +36,23 @@ pub(super) fn write_programs(
     for name in ["containerd", "containerd-shim-runc-v2", "ctr", "runc"] {
         programs.push(CONTAINERS.binary_path(workspace, name)?);
     }
-    let ours = [
+
+    let own_programs = [
         ("neighsteer", &options.agent),
         ("kubectl-neighsteer", &options.plugin),
     ];
-    let ours = ours.map(|(name, user_path)| {
-        (
-            name.to_owned(),
-            path_or_debug_build(workspace, user_path, name),
-        )
+    let own_links = own_programs.map(|(name, user_path)| {
+        let program = path_or_debug_build(workspace, user_path, name);
+        (name.to_owned(), program)
     });
 
     let bin = dir.join("bin");
     files::remove_dir(&bin)?;
     files::create_dir(&bin)?;
-    let fetched = programs
+    let fetched_links = programs
         .into_iter()
         .map(|program| (files::name(&program), program));
-    for (name, program) in fetched.chain(ours) {
+    for (name, program) in fetched_links.chain(own_links) {
         path::absolute(&program)
             .and_then(|absolute| symlink(absolute, bin.join(name)))
             .with_context(|| format!("cannot link {} into {}", program.display(), bin.display()))?;
@@ -84,12 +83,13 @@ pub(super) fn write_images(
     files::create_dir(&scratch.join("root"))?;
     let busybox = CONTAINERS.binary_path(workspace, "busybox")?;
     files::copy(&busybox, &scratch.join("root/busybox"))?;
-    let pause = ["/busybox", "sleep", "inf"];
+    // The sandbox container only keeps a pod's namespaces alive, so sleeping is enough.
+    let pause_entrypoint = ["/busybox", "sleep", "inf"];
     image::write_archive(
         &scratch,
         "pause:lab",
         "amd64",
-        &pause,
+        &pause_entrypoint,
         &images.join("pause.tar"),
     )?;
     files::remove_dir(&scratch)?;
@@ -97,6 +97,7 @@ pub(super) fn write_images(
     Ok(())
 }
 
+/// Returns the path from the command line, or else the debug build of the program `name`.
 fn path_or_debug_build(workspace: &Workspace, user_path: &Option<PathBuf>, name: &str) -> PathBuf {
     let built = || workspace.target.join("debug").join(name);
     user_path.clone().unwrap_or_else(built)

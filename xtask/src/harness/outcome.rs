@@ -41,7 +41,7 @@ pub(crate) struct OutputParser {
     /// Running totals.
     pub(crate) counts: Counts,
     /// The number of tests in the current binary that passed by skipping themselves.
-    skipped: usize,
+    self_skipped: usize,
     /// Whether the current test has already been counted as skipped.
     skip_recorded: bool,
     /// Whether the parser is in the section with the output of passing tests.
@@ -73,12 +73,12 @@ impl OutputParser {
         if line.starts_with("---- ") {
             self.skip_recorded = false;
         }
-        let skipped = line.starts_with(SKIP_PREFIX);
-        if skipped && !self.skip_recorded {
+        let is_skip_notice = line.starts_with(SKIP_PREFIX);
+        if is_skip_notice && !self.skip_recorded {
             self.skip_recorded = true;
-            self.skipped += 1;
+            self.self_skipped += 1;
         }
-        if skipped || line.starts_with(TABLE_PREFIX) {
+        if is_skip_notice || line.starts_with(TABLE_PREFIX) {
             Some(line)
         } else {
             None
@@ -88,18 +88,19 @@ impl OutputParser {
     /// Adds a summary such as `ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out;
     /// finished in 0.00s`.
     fn add_summary(&mut self, result: &str) {
-        let number = |label: &str| {
+        let count_of = |label: &str| {
             result
                 .split([';', '.'])
                 .filter_map(|part| part.trim().strip_suffix(label))
                 .find_map(|number| number.trim().parse::<usize>().ok())
                 .unwrap_or(0)
         };
-        let skipped = std::mem::take(&mut self.skipped);
+        // libtest counts a test that skipped itself as passed.
+        let self_skipped = std::mem::take(&mut self.self_skipped);
         self.counts += Counts {
-            passed: number("passed").saturating_sub(skipped),
-            failed: number("failed"),
-            skipped: skipped + number("ignored"),
+            passed: count_of("passed").saturating_sub(self_skipped),
+            failed: count_of("failed"),
+            skipped: self_skipped + count_of("ignored"),
         };
     }
 }
@@ -154,7 +155,7 @@ failures:
 test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.01s
 ";
 
-    fn read(output: &str) -> (Vec<&str>, Counts) {
+    fn parse(output: &str) -> (Vec<&str>, Counts) {
         let mut parser = OutputParser::default();
         let shown = output
             .lines()
@@ -165,7 +166,7 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
 
     #[test]
     fn skipped_tests_are_not_counted_as_passed() {
-        let (_, counts) = read(OUTPUT);
+        let (_, counts) = parse(OUTPUT);
         assert_eq!(
             counts,
             Counts {
@@ -178,7 +179,7 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
 
     #[test]
     fn shows_only_failure_output_and_skip_reasons() {
-        let (shown, _) = read(OUTPUT);
+        let (shown, _) = parse(OUTPUT);
         assert!(shown.contains(&"no flow"));
         assert!(shown.contains(&"SKIPPED: no qemu"));
         assert!(!shown.contains(&"failures:  none, says the program under test"));
@@ -186,7 +187,7 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
 
     #[test]
     fn counts_accumulate_across_binaries() {
-        let (_, counts) = read(&format!("{OUTPUT}{OUTPUT}"));
+        let (_, counts) = parse(&format!("{OUTPUT}{OUTPUT}"));
         assert_eq!(counts.skipped, 4);
         assert_eq!(counts.passed, 2);
     }

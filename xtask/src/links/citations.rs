@@ -10,21 +10,27 @@ const EXTENSIONS: [&str; 5] = [".md", ".json", ".png", ".svg", ".yaml"];
 /// Returns the pages referenced in `text`, relative to the repository root. Sections can be cited
 /// as `PAGE#anchor` or `PAGE, "Heading"`.
 pub(super) fn find(text: &str) -> impl Iterator<Item = String> {
-    text.match_indices("docs/").filter_map(|(start, _)| {
-        let (before, rest) = text.split_at_checked(start)?;
-        let prefix = before.rsplit(|c| !is_url_char(c)).next()?;
-        let is_ours = prefix == REPOSITORY || prefix.trim_matches(['.', '/']).is_empty();
-        let link = rest.split(|c| !is_url_char(c)).next()?;
-        let link = link.trim_end_matches(['.', ':']);
-        let file = link.split('#').next()?;
-        if !is_ours || !EXTENSIONS.iter().any(|ending| file.ends_with(ending)) {
-            return None;
-        }
-        match rest.strip_prefix(link).and_then(quoted_heading) {
-            Some(heading) => Some(format!("{link}#{}", anchor(heading))),
-            None => Some(link.to_owned()),
-        }
-    })
+    text.match_indices("docs/")
+        .filter_map(|(start, _)| citation_at(text, start))
+}
+
+/// Parses the citation that begins at byte `start`. Returns `None` unless it names one of our pages.
+fn citation_at(text: &str, start: usize) -> Option<String> {
+    let (before, from_link) = text.split_at_checked(start)?;
+    // Accept our URL or a relative path such as `../../`, but not another project's `docs/`.
+    let prefix = before.rsplit(|c| !is_url_char(c)).next()?;
+    let is_ours = prefix == REPOSITORY || prefix.trim_matches(['.', '/']).is_empty();
+    let link = from_link.split(|c| !is_url_char(c)).next()?;
+    // Drop the punctuation of the surrounding sentence.
+    let link = link.trim_end_matches(['.', ':']);
+    let file = link.split('#').next()?;
+    if !is_ours || !EXTENSIONS.iter().any(|ending| file.ends_with(ending)) {
+        return None;
+    }
+    match from_link.strip_prefix(link).and_then(quoted_heading) {
+        Some(heading) => Some(format!("{link}#{}", anchor(heading))),
+        None => Some(link.to_owned()),
+    }
 }
 
 fn is_url_char(c: char) -> bool {
@@ -57,6 +63,7 @@ mod tests {
                 "docs/d.md#e",
                 "docs/f.md#upgrade-and-removal",
                 "docs/g.md#a-b",
+                // A templated anchor cannot be checked, so it comes out empty.
                 "docs/h.md#",
             ]
         );

@@ -19,18 +19,18 @@ pub(crate) fn relative_links(text: &str) -> impl Iterator<Item = String> {
 /// Returns the heading anchors GitHub would generate, including numeric suffixes for duplicates.
 pub(super) fn anchors(text: &str) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
-    let mut words = String::new();
+    let mut heading_text = String::new();
     for event in Parser::new_ext(text, Options::ENABLE_TABLES) {
         match event {
-            Event::Start(Tag::Heading { .. }) => words.clear(),
-            Event::Text(part) | Event::Code(part) => words.push_str(&part),
+            Event::Start(Tag::Heading { .. }) => heading_text.clear(),
+            Event::Text(part) | Event::Code(part) => heading_text.push_str(&part),
             Event::End(TagEnd::Heading(_)) => {
-                let first = anchor(&words);
-                let mut candidate = first.clone();
+                let base_anchor = anchor(&heading_text);
+                let mut candidate = base_anchor.clone();
                 let mut repeats = 0;
                 while !anchors.insert(candidate) {
                     repeats += 1;
-                    candidate = format!("{first}-{repeats}");
+                    candidate = format!("{base_anchor}-{repeats}");
                 }
             }
             _ => {}

@@ -15,7 +15,8 @@ pub(super) const DOCS: &str = "usr/share/doc/neighsteer";
 /// Debian maintainer scripts.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
-/// Stages the package contents under `root`. `host_agent` must be able to run on the host.
+/// Stages the package contents under `root`. `agent` is the binary to ship. `host_agent` is a
+/// native build, which is run to generate the man pages.
 pub(super) fn write(
     workspace: &Workspace,
     agent: &Agent,
@@ -92,6 +93,7 @@ fn write_manual(host_agent: &Path, root: &Path) -> anyhow::Result<()> {
     ] {
         files::rename(&pages.join(shell), &root.join(destination))?;
     }
+    // Compress the man pages, and delete all other generated files.
     for page in files::list(&pages) {
         if page.extension().is_some_and(|extension| extension == "1") {
             exec::capture(Command::new("gzip").args(["-9", "-n"]).arg(&page))?;
@@ -104,14 +106,15 @@ fn write_manual(host_agent: &Path, root: &Path) -> anyhow::Result<()> {
 
 /// Returns the minimum glibc version, such as `2.34`, from the binary's symbol versions.
 pub(super) fn min_glibc_version(binary: &Path) -> anyhow::Result<String> {
-    const VERSION: &[u8] = b"GLIBC_2.";
+    const PREFIX: &[u8] = b"GLIBC_2.";
     let bytes = std::fs::read(binary).with_context(|| binary.display().to_string())?;
-    let versions = bytes.windows(VERSION.len() + 2).filter_map(|window| {
-        let digits = window.strip_prefix(VERSION)?;
+    // Each window has room for a minor version of two digits, or of one digit and a NUL.
+    let minor_versions = bytes.windows(PREFIX.len() + 2).filter_map(|window| {
+        let digits = window.strip_prefix(PREFIX)?;
         let digits = std::str::from_utf8(digits).ok()?;
         digits.trim_end_matches('\0').parse::<u8>().ok()
     });
-    let newest = versions
+    let newest = minor_versions
         .max()
         .context("no glibc symbol versions found in the agent")?;
     Ok(format!("2.{newest}"))

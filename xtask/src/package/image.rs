@@ -93,6 +93,7 @@ pub(crate) fn write_archive(
     files::create_dir(&blobs)?;
     let tar = dir.join("layer.tar");
     pack(&root, &tar)?;
+    // OCI calls the digest of the uncompressed layer its diff ID.
     let diff_id = files::sha256(&tar)?;
     exec::capture(Command::new("gzip").args(["-6", "-n", "-f"]).arg(&tar))?;
     let layer = write_blob(
@@ -110,8 +111,8 @@ pub(crate) fn write_archive(
     let config = write_blob(&blobs, CONFIG_MEDIA_TYPE, config.to_string().as_bytes())?;
 
     // Docker reads only this file, unless it keeps its images in containerd.
-    let docker = json!([{ "Config": blob_path(&config), "RepoTags": [name], "Layers": [blob_path(&layer)] }]);
-    files::write(&layout.join("manifest.json"), docker.to_string())?;
+    let docker_manifest = json!([{ "Config": blob_path(&config), "RepoTags": [name], "Layers": [blob_path(&layer)] }]);
+    files::write(&layout.join("manifest.json"), docker_manifest.to_string())?;
 
     let manifest = json!({
         "schemaVersion": 2, "mediaType": MANIFEST_MEDIA_TYPE, "config": config, "layers": [layer],
@@ -183,6 +184,7 @@ fn check_sbom(root: &Path) -> anyhow::Result<()> {
 /// Returns the shared libraries and dynamic loader that a binary requires.
 fn needed_libraries(binary: &Path) -> anyhow::Result<Vec<String>> {
     let headers = exec::capture(Command::new("readelf").args(["-d", "-l"]).arg(binary))?;
+    // The lines end in `Shared library: [NAME]` or `program interpreter: /PATH/NAME]`.
     let mut names: Vec<String> = headers
         .lines()
         .filter_map(|line| {
@@ -237,6 +239,7 @@ fn pack(dir: &Path, to: &Path) -> anyhow::Result<()> {
 
 /// Stores content under its digest, and returns its OCI descriptor.
 fn write_blob(blobs: &Path, media_type: &str, content: &[u8]) -> anyhow::Result<Value> {
+    // Use a temporary name until the digest is known.
     let file = blobs.join("next");
     files::write(&file, content)?;
     let digest = files::sha256(&file)?;
@@ -286,7 +289,7 @@ mod tests {
 
     #[test]
     fn containerfile_entrypoint_matches_archive() {
-        let end = format!("ENV PATH=/usr/bin\nENTRYPOINT [\"{ENTRYPOINT}\"]\n");
-        assert!(include_str!("../../../Containerfile").ends_with(&end));
+        let last_lines = format!("ENV PATH=/usr/bin\nENTRYPOINT [\"{ENTRYPOINT}\"]\n");
+        assert!(include_str!("../../../Containerfile").ends_with(&last_lines));
     }
 }

@@ -1,5 +1,5 @@
-//! Tests installation by installing the packages and running the image on a systemd-based Debian
-//! system alongside a lab.
+//! `package --install`: tests the packages and the image against a lab, on a Debian system with
+//! systemd.
 
 use std::{path::Path, process::Command};
 
@@ -19,46 +19,48 @@ pub(super) struct Artifacts<'a> {
     pub(super) image: &'a Path,
 }
 
-/// Runs the installation test. `content` is the unpacked Debian package, and `lab` is the lab
-/// binary.
+/// Runs the installation test. Without a `previous_deb` to upgrade from, one is made from the
+/// files in `unpacked_deb`.
 pub(super) fn run(
     workspace: &Workspace,
     release: Release,
-    content: &Path,
+    unpacked_deb: &Path,
     artifacts: &Artifacts<'_>,
     previous_deb: Option<&Path>,
-    lab: &Path,
+    lab_binary: &Path,
 ) -> anyhow::Result<()> {
-    let debian = fresh::systemd_rootfs(workspace, release)?;
+    let base_rootfs = fresh::systemd_rootfs(workspace, release)?;
     trees::LAB_TOOLS.ensure(workspace)?;
     trees::OVN_TRIXIE.ensure(workspace)?;
     let dir = workspace.target.join("package/installed");
     files::remove_dir(&dir)?;
     files::create_dir(&dir)?;
     let rootfs = dir.join("machine");
-    files::copy_dir(&debian, &rootfs)?;
+    files::copy_dir(&base_rootfs, &rootfs)?;
     let packages = rootfs.join("packages");
     files::create_dir(&packages)?;
     files::copy(artifacts.deb, &packages.join("new.deb"))?;
     files::copy(artifacts.rpm, &packages.join("new.rpm"))?;
     files::copy(artifacts.image, &packages.join("new.oci.tar"))?;
 
-    let older = packages.join("former.deb");
+    let older_deb = packages.join("former.deb");
     match previous_deb {
-        Some(previous_deb) => files::copy(previous_deb, &older)?,
-        None => repack(content, &dir.join("former"), &older)?,
+        Some(previous_deb) => files::copy(previous_deb, &older_deb)?,
+        None => repack_as_older(unpacked_deb, &dir.join("former"), &older_deb)?,
     }
-    let mut command = Command::new(lab);
+    // The lab's `installed` subcommand performs the checks.
+    let mut command = Command::new(lab_binary);
     exec::run(command.arg("installed").arg(&rootfs))
 }
 
 /// Packs the same files under an older version, to test upgrades and rollbacks with dpkg.
-fn repack(content: &Path, dir: &Path, to: &Path) -> anyhow::Result<()> {
-    files::copy_dir(content, dir)?;
+fn repack_as_older(unpacked_deb: &Path, dir: &Path, to: &Path) -> anyhow::Result<()> {
+    files::copy_dir(unpacked_deb, dir)?;
     let control = dir.join("DEBIAN/control");
     let version = format!("Version: {}", env!("CARGO_PKG_VERSION"));
-    let older = files::read(&control)?.replace(&version, &format!("{version}~former"));
-    files::write(&control, older)?;
+    // dpkg sorts a version with a `~` suffix before the plain version.
+    let older_control = files::read(&control)?.replace(&version, &format!("{version}~former"));
+    files::write(&control, older_control)?;
     let mut pack = Command::new("dpkg-deb");
     pack.args(["--root-owner-group", "-Zgzip", "-z1", "--build"]);
     exec::capture(pack.arg(dir).arg(to)).map(drop)

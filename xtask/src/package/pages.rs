@@ -7,6 +7,7 @@ use crate::{files, links::citations::REPOSITORY};
 /// Copies `docs/` and the changelog into `to`.
 pub(super) fn copy(repo_root: &Path, to: &Path) -> anyhow::Result<()> {
     copy_folder(&repo_root.join("docs"), to, "../")?;
+    // The changelog ends up next to the pages, so its links lose their `docs/` prefix.
     let changelog = files::read(&repo_root.join("CHANGELOG.md"))?;
     files::write(&to.join("CHANGELOG.md"), changelog.replace("](docs/", "]("))
 }
@@ -15,15 +16,18 @@ pub(super) fn copy(repo_root: &Path, to: &Path) -> anyhow::Result<()> {
 /// path from `from` to the repository root.
 fn copy_folder(from: &Path, to: &Path, root_prefix: &str) -> anyhow::Result<()> {
     for entry in files::list(from) {
-        let copy = to.join(files::name(&entry));
+        let destination = to.join(files::name(&entry));
         if entry.is_dir() {
-            copy_folder(&entry, &copy, &format!("../{root_prefix}"))?;
+            copy_folder(&entry, &destination, &format!("../{root_prefix}"))?;
         } else if entry.extension().is_some_and(|extension| extension == "md") {
-            let outside = format!("]({root_prefix}");
-            let url = format!("]({REPOSITORY}");
-            files::write(&copy, files::read(&entry)?.replace(&outside, &url))?;
+            let link_to_root = format!("]({root_prefix}");
+            let link_to_url = format!("]({REPOSITORY}");
+            files::write(
+                &destination,
+                files::read(&entry)?.replace(&link_to_root, &link_to_url),
+            )?;
         } else {
-            files::write(&copy, files::read_bytes(&entry)?)?;
+            files::write(&destination, files::read_bytes(&entry)?)?;
         }
     }
     Ok(())

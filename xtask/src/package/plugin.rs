@@ -25,15 +25,15 @@ struct Platform {
 
 impl Platform {
     fn from_target(target: &str) -> anyhow::Result<Self> {
-        let has = |word: &str| target.split('-').any(|part| part == word);
+        let target_has = |word: &str| target.split('-').any(|part| part == word);
         let os = ["linux", "darwin", "windows"]
             .into_iter()
-            .find(|os| has(os));
+            .find(|os| target_has(os));
         let arches = [("x86_64", "amd64"), ("aarch64", "arm64")];
         let arch = arches
             .into_iter()
-            .find(|(rust, _)| has(rust))
-            .map(|(_, krew)| krew);
+            .find(|(rust_name, _)| target_has(rust_name))
+            .map(|(_, krew_name)| krew_name);
         os.zip(arch)
             .map(|(os, arch)| Self { os, arch })
             .with_context(|| {
@@ -94,7 +94,7 @@ pub(crate) fn write(
     for target in targets {
         let (target, prebuilt) = match target.split_once('=') {
             Some((target, dir)) => (target, Some(PathBuf::from(dir))),
-            None => (&**target, None),
+            None => (target.as_str(), None),
         };
         // krew allows one archive per platform, so an explicit target (e.g. a static build)
         // replaces the host build.
@@ -125,18 +125,19 @@ pub(crate) fn write(
             None => build(workspace, profile, target)?,
         };
 
-        // The host's `strip` only handles native binaries.
         let staging_dir = dir.join("plugin");
         files::remove_dir(&staging_dir)?;
         for name in platform.programs() {
             let from = bin_dir.join(&name);
             let to = staging_dir.join(&name);
+            // The host's `strip` only handles native binaries.
             match target {
                 None => files::copy_stripped("strip", &from, &to)?,
                 Some(_) => files::write_executable(&to, files::read_bytes(&from)?)?,
             }
         }
         if target.is_none() {
+            // Check that the stripped plugin still starts.
             exec::capture(Command::new(staging_dir.join(PROGRAM)).arg("--version"))?;
         }
         files::copy(

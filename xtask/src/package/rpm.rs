@@ -23,18 +23,19 @@ pub(super) fn write(
     licences: &str,
     best_compression: bool,
 ) -> anyhow::Result<PathBuf> {
-    let programs = if setup::has_debian_apt() {
+    let tools_dir = if setup::has_debian_apt() {
         trees::EXTRA_TOOLS.ensure(workspace)?;
         workspace.target.join("trees/others/wrappers")
     } else {
-        // Use the programs in `PATH`.
+        // An empty directory leaves bare program names, which are looked up in `PATH`.
         PathBuf::new()
     };
-    let packages = workspace.target.join("package");
-    let dir = packages.join("rpm");
+    let output_dir = workspace.target.join("package");
+    let dir = output_dir.join("rpm");
     files::remove_dir(&dir)?;
 
     let deploy = workspace.root.join("deploy");
+    // Reuse Debian's pre-removal script, without its Debian-only helper.
     let prerm = files::read(&deploy.join("debian/prerm"))?;
     let prerm = prerm.replace("deb-systemd-invoke", "systemctl");
     let version = env!("CARGO_PKG_VERSION");
@@ -48,32 +49,33 @@ pub(super) fn write(
     files::write(&spec_file, spec)?;
 
     let architecture = agent.cpu;
-    let name = format!("neighsteer-{version}-1.{architecture}.rpm");
+    let file_name = format!("neighsteer-{version}-1.{architecture}.rpm");
+    // In RPM's notation: xz at level 9, or gzip at level 1.
     let compression = if best_compression {
         "w9.xzdio"
     } else {
         "w1.gzdio"
     };
-    let mut build = Command::new(programs.join("rpmbuild"));
+    let mut build = Command::new(tools_dir.join("rpmbuild"));
     build.args(["-bb", "--quiet", "--target", architecture]);
-    for (name, value) in [
+    for (rpm_macro, value) in [
         ("_topdir", &*dir.display().to_string()),
-        ("_rpmdir", &packages.display().to_string()),
-        ("_rpmfilename", &name),
+        ("_rpmdir", &output_dir.display().to_string()),
+        ("_rpmfilename", &file_name),
         ("_binary_payload", compression),
         ("_buildhost", "localhost"),
         ("_build_id_links", "none"),
         // The agent is already stripped, and the man pages are compressed.
         ("__os_install_post", "%{nil}"),
     ] {
-        build.arg("--define").arg(format!("{name} {value}"));
+        build.arg("--define").arg(format!("{rpm_macro} {value}"));
     }
     exec::capture(build.arg(&spec_file))?;
 
-    let package = packages.join(name);
-    // `rpm --root` uses chroot.
+    let package = output_dir.join(file_name);
+    // `rpm --root` uses chroot, which needs root.
     if setup::packages::is_root() {
-        check_installation(&programs.join("rpm"), &package, &dir.join("empty"))?;
+        check_installation(&tools_dir.join("rpm"), &package, &dir.join("empty"))?;
     }
     Ok(package)
 }
@@ -97,9 +99,9 @@ fn check_installation(rpm: &Path, package: &Path, root: &Path) -> anyhow::Result
         !program.exists(),
         "{package} left the agent behind on removal"
     );
-    let manual = root.join("usr/share/doc/neighsteer");
+    let docs_dir = root.join("usr/share/doc/neighsteer");
     ensure!(
-        !manual.exists(),
+        !docs_dir.exists(),
         "{package} left its docs behind on removal"
     );
     Ok(())

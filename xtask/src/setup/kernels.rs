@@ -99,8 +99,8 @@ pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Un
     // This tree provides depmod and QEMU.
     trees::VM_TOOLS.ensure(workspace)?;
     let cache = cache(workspace, kernel);
-    let what = format!("a {kernel} kernel for virtual machines");
-    cache.ensure(workspace, &what, |folder, step| {
+    let description = format!("a {kernel} kernel for virtual machines");
+    cache.ensure(workspace, &description, |folder, step| {
         fetch_and_unpack(workspace, kernel, folder, step)
     })?;
     let folder = cache.folder;
@@ -137,18 +137,21 @@ fn fetch_and_unpack(
     // The metapackage has the same name in both suites, but busybox isn't in backports and must
     // come from the base suite.
     let suite = Suite::open(workspace, kernel.suite())?;
-    let image = suite.resolve_metapackage(METAPACKAGE)?;
-    suite.unpack(&[&image], &unpacked, step)?;
-    let base = match kernel {
+    let image_package = suite.resolve_metapackage(METAPACKAGE)?;
+    suite.unpack(&[&image_package], &unpacked, step)?;
+    let base_suite = match kernel {
         Kernel::V6_1 => suite,
         Kernel::V6_12 => Suite::open(workspace, Kernel::V6_1.suite())?,
     };
-    base.unpack(&["busybox-static"], &unpacked, step)?;
+    base_suite.unpack(&["busybox-static"], &unpacked, step)?;
     files::rename(&unpacked.join("bin/busybox"), &destination.join("busybox"))?;
 
     let module_dirs: Vec<_> = files::list(&unpacked.join("lib/modules")).collect();
     let [modules] = module_dirs.as_slice() else {
-        bail!("{image} has the modules of {} kernels", module_dirs.len());
+        bail!(
+            "{image_package} has the modules of {} kernels",
+            module_dirs.len()
+        );
     };
     let release = files::name(modules);
     let boot = unpacked.join("boot").join(format!("vmlinuz-{release}"));
@@ -188,16 +191,16 @@ fn compressed_payload(image: &[u8]) -> Option<&[u8]> {
 /// Moves the required modules into `tree`, decompresses them and runs depmod.
 fn install_modules(from: &Path, tree: &Path, release: &str) -> anyhow::Result<()> {
     let to = tree.join("lib/modules").join(release);
-    for module in MODULE_DIRS {
-        let from = from.join("kernel").join(module);
-        let to = to.join("kernel").join(module);
+    for module_dir in MODULE_DIRS {
+        let source = from.join("kernel").join(module_dir);
+        let destination = to.join("kernel").join(module_dir);
         // Not every kernel builds these as modules.
-        if from.is_dir() {
-            files::rename(&from, &to)?;
+        if source.is_dir() {
+            files::rename(&source, &destination)?;
         }
     }
-    for dropped in EXCLUDED_DIRS {
-        files::remove_dir(&to.join("kernel").join(dropped))?;
+    for excluded_dir in EXCLUDED_DIRS {
+        files::remove_dir(&to.join("kernel").join(excluded_dir))?;
     }
     for list in [
         "modules.builtin",

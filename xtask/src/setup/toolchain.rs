@@ -51,10 +51,10 @@ pub(crate) fn toolchain(workspace: &Workspace) -> anyhow::Result<Toolchain> {
 fn find_installed() -> Option<(Compiler, PathBuf)> {
     compiler::find().into_iter().find_map(|compiler| {
         let config = format!("llvm-config-{}", compiler.llvm_major);
-        let llvm = exec::capture(Command::new(config).arg("--prefix")).ok()?;
-        let llvm = Path::new(llvm.trim());
-        let has_headers = llvm.join("include/llvm-c").is_dir();
-        has_headers.then(|| (compiler, llvm.to_owned()))
+        let output = exec::capture(Command::new(config).arg("--prefix")).ok()?;
+        let llvm_prefix = Path::new(output.trim());
+        let has_headers = llvm_prefix.join("include/llvm-c").is_dir();
+        has_headers.then(|| (compiler, llvm_prefix.to_owned()))
     })
 }
 
@@ -67,8 +67,9 @@ fn install() -> anyhow::Result<(Compiler, PathBuf)> {
     let major = compiler
         .context("bpf-linker does not support Debian's compiler")?
         .llvm_major;
-    let llvm = ["llvm", "libpolly"].map(|package| format!("{package}-{major}-dev"));
-    packages::install(&llvm.each_ref().map(String::as_str))?;
+    let llvm = format!("llvm-{major}-dev");
+    let polly = format!("libpolly-{major}-dev");
+    packages::install(&[&llvm, &polly])?;
     find_installed().context("Debian's LLVM is installed, but not found")
 }
 

@@ -43,12 +43,12 @@ exec unshare --mount sh -ec '
 /// Wrapped programs use the tree's loader and libraries but see the host file system. Nothing is
 /// mounted, so all programs agree on paths. The tree is relocatable.
 pub(super) fn write(tree: &Path, patterns: &[&str]) -> anyhow::Result<()> {
-    let libraries: Vec<String> = ["lib", "usr/lib"]
+    let library_dirs: Vec<String> = ["lib", "usr/lib"]
         .iter()
         .flat_map(|dir| file_names(&tree.join(dir)).map(move |name| format!("{dir}/{name}")))
         .filter(|path| path.ends_with("-linux-gnu"))
         .collect();
-    let loader = libraries.iter().find_map(|dir| {
+    let loader = library_dirs.iter().find_map(|dir| {
         file_names(&tree.join(dir))
             .find(|name| name.starts_with("ld-linux"))
             .map(|name| format!("{dir}/{name}"))
@@ -61,8 +61,9 @@ pub(super) fn write(tree: &Path, patterns: &[&str]) -> anyhow::Result<()> {
             let Some(pattern) = patterns.iter().find(|pattern| matches(pattern, &name)) else {
                 continue;
             };
-            let program = resolve(tree, &format!("{dir}/{name}"));
-            let Some(script) = script(tree, &name, &program, loader.as_deref(), &libraries) else {
+            let program = resolve_symlink(tree, &format!("{dir}/{name}"));
+            let Some(script) = script(tree, &name, &program, loader.as_deref(), &library_dirs)
+            else {
                 continue;
             };
             files::write_executable(&tree.join(WRAPPERS).join(&name), &script)?;
@@ -96,16 +97,16 @@ fn script(
     name: &str,
     program: &str,
     loader: Option<&str>,
-    libraries: &[String],
+    library_dirs: &[String],
 ) -> Option<String> {
     if name == CHROMIUM {
         return Some(CHROMIUM_SCRIPT.to_owned());
     }
     let mut header = [0; 4096];
-    let read = fs::File::open(tree.join(program))
+    let header_len = fs::File::open(tree.join(program))
         .and_then(|mut file| file.read(&mut header))
         .ok()?;
-    let header = header.get(..read)?;
+    let header = header.get(..header_len)?;
 
     let variables = exported_variables(name);
     let arguments = extra_arguments(name);
@@ -113,7 +114,10 @@ fn script(
         match loader {
             // Statically linked binaries don't reference a loader.
             Some(loader) if header.windows(8).any(|word| word == b"ld-linux") => {
-                let path: Vec<_> = libraries.iter().map(|dir| format!("$tree/{dir}")).collect();
+                let path: Vec<_> = library_dirs
+                    .iter()
+                    .map(|dir| format!("$tree/{dir}"))
+                    .collect();
                 format!(
                     "\"$tree/{loader}\" --argv0 \"$0\" --library-path \"{}\" \"$tree/{program}\"",
                     path.join(":")
@@ -122,13 +126,14 @@ fn script(
             _ => format!("\"$tree/{program}\""),
         }
     } else {
-        let line = header.split(|byte| *byte == b'\n').next()?;
-        let is_shell = line.starts_with(b"#!") && line.ends_with(b"/sh");
+        let first_line = header.split(|byte| *byte == b'\n').next()?;
+        let is_shell = first_line.starts_with(b"#!") && first_line.ends_with(b"/sh");
         if !is_shell {
             return None;
         }
         format!("/bin/sh \"$tree/{program}\"")
     };
+    // `$0` is `TREE/wrappers/NAME`, so dropping two components gives the tree.
     Some(format!(
         "#!/bin/sh\ntree=${{0%/*/*}}\n{variables}exec {command}{arguments} \"$@\"\n"
     ))
@@ -157,13 +162,13 @@ fn extra_arguments(program: &str) -> &'static str {
 }
 
 /// Resolves a symbolic link as if the tree were the root directory.
-fn resolve(tree: &Path, path: &str) -> String {
-    let Ok(to) = fs::read_link(tree.join(path)) else {
+fn resolve_symlink(tree: &Path, path: &str) -> String {
+    let Ok(link_target) = fs::read_link(tree.join(path)) else {
         return path.to_owned();
     };
     let mut resolved = PathBuf::from(path);
     resolved.pop();
-    for component in to.components() {
+    for component in link_target.components() {
         match component {
             Component::RootDir => resolved.clear(),
             // Normalise `..`, or the path comparison in `write` would fail and delete the program.
@@ -198,7 +203,7 @@ mod tests {
             ("usr/sbin/modprobe", "../bin/kmod"),
         ] {
             symlink(target, tree.path().join(link)).unwrap();
-            assert_eq!(resolve(tree.path(), link), "usr/bin/kmod", "{link}");
+            assert_eq!(resolve_symlink(tree.path(), link), "usr/bin/kmod", "{link}");
         }
     }
 }

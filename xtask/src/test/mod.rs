@@ -109,12 +109,12 @@ fn run_tiers(
     } else {
         None
     };
-    let (idle, others): (Vec<_>, Vec<_>) = plan::plan(&workspace.targets, tiers)
+    let (idle_runs, busy_runs): (Vec<_>, Vec<_>) = plan::plan(&workspace.targets, tiers)
         .into_iter()
         .partition(|run| run.is_mostly_idle);
 
     thread::scope(|scope| {
-        let machines = machines.map(|machines| scope.spawn(|| run_machines(machines)));
+        let vm_thread = machines.map(|machines| scope.spawn(|| run_machines(machines)));
         // Print errors immediately, since the scope won't return until the VMs exit.
         let plain_root =
             prepare_host(workspace, args).inspect_err(|error| eprintln!("{error:#}"))?;
@@ -125,27 +125,28 @@ fn run_tiers(
             plain_root,
         };
         let idle_runner = runner.clone();
-        let idle = scope.spawn(move || idle_runner.run_all(&idle));
+        let idle_thread = scope.spawn(move || idle_runner.run_all(&idle_runs));
 
-        let mut results = runner.run_all(&others)?;
-        results.extend(join(idle)?);
-        if let Some(machines) = machines {
-            results.push(join(machines)?);
+        let mut results = runner.run_all(&busy_runs)?;
+        results.extend(join(idle_thread)?);
+        if let Some(vm_thread) = vm_thread {
+            results.push(join(vm_thread)?);
         }
         Ok(results)
     })
 }
 
 fn prepare_machines(workspace: &Workspace, args: &Args, seed: u64) -> anyhow::Result<Machines> {
-    // The `kernel` tier already covers kernels that behave like the host's.
+    // `vm_*` binaries only run in VMs. The others also run on the host, so they only need a VM
+    // whose kernel attaches eBPF programs differently.
     let is_needed =
         |kernel: Kernel, test: &str| test.starts_with("vm_") || !kernel.attaches_like_host();
     let kernels = Kernel::value_variants();
-    let binary_filter = &[];
+    let no_binary_filter = &[];
     Machines::prepare(
         workspace,
         kernels,
-        binary_filter,
+        no_binary_filter,
         args.filter.as_deref(),
         seed,
         is_needed,

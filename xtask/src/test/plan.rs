@@ -69,20 +69,20 @@ pub(super) fn plan(targets: &[Target], tiers: &[Tier]) -> Vec<Invocation> {
 
 fn target_flags(targets: &[Target], tier: Tier) -> Vec<String> {
     match tier {
-        Tier::Unit => unit_tests(targets),
+        Tier::Unit => unit_test_flags(targets),
         Tier::Doc => vec!["--doc".to_owned()],
         Tier::Pure | Tier::Kernel | Tier::Lab => {
-            integration_tests(targets, |name| Tier::for_binary(name) == tier)
+            integration_test_flags(targets, |name| Tier::for_binary(name) == tier)
         }
-        Tier::Smoke => integration_tests(targets, |name| smoke::binaries().contains(name)),
-        Tier::Newest => integration_tests(targets, |name| NEWEST_OVN_BINARIES.contains(&name)),
+        Tier::Smoke => integration_test_flags(targets, |name| smoke::binaries().contains(name)),
+        Tier::Newest => integration_test_flags(targets, |name| NEWEST_OVN_BINARIES.contains(&name)),
         // The virtual machines run their test binaries without cargo.
         Tier::Vm => Vec::new(),
     }
 }
 
 /// Selects the unit tests. `--bins` would also rebuild the programs that have no tests.
-fn unit_tests(targets: &[Target]) -> Vec<String> {
+fn unit_test_flags(targets: &[Target]) -> Vec<String> {
     let programs = targets
         .iter()
         .filter(|target| target.has_kind("bin") && target.is_tested)
@@ -90,7 +90,7 @@ fn unit_tests(targets: &[Target]) -> Vec<String> {
     ["--lib".to_owned()].into_iter().chain(programs).collect()
 }
 
-fn integration_tests(targets: &[Target], is_selected: impl Fn(&str) -> bool) -> Vec<String> {
+fn integration_test_flags(targets: &[Target], is_selected: impl Fn(&str) -> bool) -> Vec<String> {
     targets
         .iter()
         .filter(|target| target.has_kind("test") && is_selected(&target.name))
@@ -108,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    fn test_file(name: &str) -> Target {
+    fn test_target(name: &str) -> Target {
         Target {
             name: name.to_owned(),
             kind: vec!["test".to_owned()],
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn unit_tier_skips_binaries_without_tests() {
-        let mut programs = ["xtask", "bench"].map(test_file);
+        let mut programs = ["xtask", "bench"].map(test_target);
         for program in &mut programs {
             program.kind = vec!["bin".to_owned()];
             program.is_tested = program.name == "xtask";
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn binary_prefix_selects_tier() {
-        let targets = ["cli", "kernel_verdicts", "lab_fan_out", "released"].map(test_file);
+        let targets = ["cli", "kernel_verdicts", "lab_fan_out", "released"].map(test_target);
         let selections: Vec<_> = plan(&targets, &[Tier::Pure, Tier::Lab])
             .into_iter()
             .map(|run| (run.tier, run.target_flags.join(" ")))
@@ -144,8 +144,8 @@ mod tests {
     }
 
     #[test]
-    fn each_lab_binary_runs_once_and_timed_tests_start_last() {
-        let targets = ["lab_agent", "lab_healing", "lab_incidents"].map(test_file);
+    fn each_lab_binary_runs_once_and_timing_sensitive_tests_start_last() {
+        let targets = ["lab_agent", "lab_healing", "lab_incidents"].map(test_target);
         let [idle, other, timing_sensitive] = plan(&targets, &[Tier::Lab]).try_into().unwrap();
         assert_eq!(idle.target_flags, ["--test=lab_incidents"]);
         assert_eq!(other.target_flags, ["--test=lab_agent"]);
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn newest_tier_includes_steering_but_not_ovsdb() {
-        let targets = ["lab_steering", "lab_ovsdb"].map(test_file);
+        let targets = ["lab_steering", "lab_ovsdb"].map(test_target);
         let [newest] = plan(&targets, &[Tier::Newest]).try_into().unwrap();
         assert_eq!(newest.target_flags, ["--test=lab_steering"]);
     }
@@ -163,11 +163,12 @@ mod tests {
     #[test]
     fn listed_binaries_and_modules_exist() {
         let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/tests");
-        let main = |binary: &str| fs::read_to_string(tests.join(binary).join("main.rs")).unwrap();
-        let on_newest = NEWEST_OVN_BINARIES.map(main).concat();
+        let read_main_rs =
+            |binary: &str| fs::read_to_string(tests.join(binary).join("main.rs")).unwrap();
+        let main_sources = NEWEST_OVN_BINARIES.map(read_main_rs).concat();
         for module in DEFAULT_OVN_ONLY_MODULES {
             let line = format!("\nmod {};", module.trim_end_matches(':'));
-            assert_eq!(on_newest.matches(&line).count(), 1, "{module}");
+            assert_eq!(main_sources.matches(&line).count(), 1, "{module}");
         }
         for binary in MOSTLY_IDLE.iter().chain(&TIMING_SENSITIVE) {
             assert!(tests.join(binary).is_dir());

@@ -12,9 +12,9 @@ use anyhow::{Context as _, ensure};
 use crate::{exec, files, setup::kernels::UnpackedKernel};
 
 /// The VM's init script.
-const INIT: &str = include_str!("init.sh");
-/// The script that [`INIT`] runs once the host file system is mounted.
-const GUEST: &str = include_str!("guest.sh");
+const INIT_SCRIPT: &str = include_str!("init.sh");
+/// The script that [`INIT_SCRIPT`] runs once the host file system is mounted.
+const GUEST_SCRIPT: &str = include_str!("guest.sh");
 /// Kernel modules needed to mount the root file system.
 const MODULES: [&str; 4] = ["virtio_pci", "9pnet_virtio", "9p", "overlay"];
 /// Mount points and other directories that init expects.
@@ -26,49 +26,49 @@ const FOLDERS: [&str; 9] = [
 /// directories to include as (guest name, host path) pairs.
 pub(super) fn write(
     archive: &Path,
-    folder: &Path,
+    staging_dir: &Path,
     kernel: &UnpackedKernel,
     settings: &str,
     copies: &[(&str, PathBuf)],
 ) -> anyhow::Result<()> {
-    files::remove_dir(folder)?;
+    files::remove_dir(staging_dir)?;
     for subfolder in FOLDERS {
-        files::create_dir(&folder.join(subfolder))?;
+        files::create_dir(&staging_dir.join(subfolder))?;
     }
     let busybox = kernel.folder.join("busybox");
-    files::copy(&busybox, &folder.join("bin/busybox"))?;
+    files::copy(&busybox, &staging_dir.join("bin/busybox"))?;
     for (name, source) in copies {
-        files::copy_dir(source, &folder.join("copies").join(name))?;
+        files::copy_dir(source, &staging_dir.join("copies").join(name))?;
     }
-    let mut order = String::new();
-    for module in modules(kernel)? {
+    let mut load_order = String::new();
+    for module in module_paths(kernel)? {
         let name = files::name(Path::new(&module));
-        files::copy(Path::new(&module), &folder.join("modules").join(&name))?;
-        order.push_str(&format!("{name}\n"));
+        files::copy(Path::new(&module), &staging_dir.join("modules").join(&name))?;
+        load_order.push_str(&format!("{name}\n"));
     }
-    files::write(&folder.join("order"), order)?;
-    files::write(&folder.join("settings"), settings)?;
-    files::write(&folder.join("guest.sh"), GUEST)?;
-    files::write_executable(&folder.join("init"), INIT)?;
-    pack(archive, folder, &busybox)?;
-    files::remove_dir(folder)
+    files::write(&staging_dir.join("order"), load_order)?;
+    files::write(&staging_dir.join("settings"), settings)?;
+    files::write(&staging_dir.join("guest.sh"), GUEST_SCRIPT)?;
+    files::write_executable(&staging_dir.join("init"), INIT_SCRIPT)?;
+    pack(archive, staging_dir, &busybox)?;
+    files::remove_dir(staging_dir)
 }
 
 /// Returns paths to the required modules and their dependencies, in load order.
-fn modules(kernel: &UnpackedKernel) -> anyhow::Result<Vec<String>> {
-    let mut files = Vec::new();
+fn module_paths(kernel: &UnpackedKernel) -> anyhow::Result<Vec<String>> {
+    let mut paths = Vec::new();
     for module in MODULES {
         let mut modprobe = Command::new("modprobe");
         modprobe.arg("-d").arg(&kernel.folder);
         let output =
             exec::capture(modprobe.args(["-S", &kernel.release, "--show-depends", module]))?;
         for file in insmod_files(&output) {
-            if !files.iter().any(|known| known == file) {
-                files.push(file.to_owned());
+            if !paths.iter().any(|known| known == file) {
+                paths.push(file.to_owned());
             }
         }
     }
-    Ok(files)
+    Ok(paths)
 }
 
 /// Extracts paths from modprobe's `insmod FILE OPTIONS` lines, skipping built-in modules.
@@ -78,19 +78,20 @@ fn insmod_files(output: &str) -> impl Iterator<Item = &str> {
         .filter_map(|line| line.strip_prefix("insmod ")?.split_whitespace().next())
 }
 
-fn pack(archive: &Path, folder: &Path, busybox: &Path) -> anyhow::Result<()> {
+/// Packs `staging_dir` with the equivalent of `find . | cpio -o`.
+fn pack(archive: &Path, staging_dir: &Path, busybox: &Path) -> anyhow::Result<()> {
     let output =
         File::create(archive).with_context(|| format!("cannot create {}", archive.display()))?;
     let mut find = Command::new("find")
         .arg(".")
-        .current_dir(folder)
+        .current_dir(staging_dir)
         .stdout(Stdio::piped())
         .spawn()
         .context("cannot run find")?;
     let names = find.stdout.take().context("find has no output")?;
     let cpio_status = Command::new(busybox)
         .args(["cpio", "-o", "-H", "newc"])
-        .current_dir(folder)
+        .current_dir(staging_dir)
         .stdin(names)
         .stdout(output)
         .stderr(Stdio::null())

@@ -28,7 +28,7 @@ const ACCELERATOR: &str = "tcg,thread=single";
 const CPU_MODEL: &str = "max,-erms,-fsrm,-la57";
 /// Advances the guest clock by 1 ns per instruction, and in real time while idle. Otherwise tests
 /// would mistake emulation overhead and host load for agent latency.
-const CLOCK: &str = "shift=0";
+const ICOUNT_OPTIONS: &str = "shift=0";
 /// Memory per VM, in MiB.
 pub(super) const MEMORY_MIB: usize = 2048;
 /// Time limit per VM. VMs have lower priority than labs, so on two cores they may have to wait for
@@ -38,8 +38,14 @@ const TIMEOUT_SECONDS: &str = "3000";
 const TAIL_LINES: usize = 40;
 /// The kernel's command line. An oops stops the VM at once. The timer check is off, because on a
 /// busy host the first ticks come too late and cause a panic. The other options avoid work that is
-/// slow to emulate: clocks other than the TSC, zeroing memory twice, `rep`, randomised addresses
-/// (which QEMU translates again), cipher self-tests, and serial output below warning level.
+/// slow to emulate:
+///
+/// - `tsc`: reading clocks other than the TSC
+/// - `init_on_alloc`: zeroing memory twice
+/// - `clearcpuid`: `rep` string instructions
+/// - `nokaslr`, `norandmaps`: translating code again at randomised addresses
+/// - `cryptomgr.notests`: cipher self-tests
+/// - `loglevel`: serial output below warning level
 const KERNEL_COMMAND_LINE: &str = "console=ttyS0 panic=-1 oops=panic mitigations=off nokaslr \
     no_timer_check tsc=reliable init_on_alloc=0 clearcpuid=rep_good norandmaps \
     cryptomgr.notests loglevel=5";
@@ -167,19 +173,19 @@ impl Machine {
             .map(|tree| (*tree, workspace.target.join("trees").join(tree)))
             .chain([("share", share)])
             .collect();
-        let folder = folder.join(&name);
-        let archive = folder.join("initramfs.cpio");
-        let log = folder.join("log");
+        let vm_dir = folder.join(&name);
+        let archive = vm_dir.join("initramfs.cpio");
+        let log = vm_dir.join("log");
         initramfs::write(
             &archive,
-            &folder.join("initramfs"),
+            &vm_dir.join("initramfs"),
             &unpacked,
             &settings.concat(),
             &copies,
         )?;
         Ok(Self {
             name,
-            qemu: qemu(&unpacked.folder.join("image"), &archive, &log, nice),
+            qemu: qemu_command(&unpacked.folder.join("image"), &archive, &log, nice),
             log,
         })
     }
@@ -216,7 +222,7 @@ impl Machine {
     }
 }
 
-fn qemu(image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
+fn qemu_command(image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
     // Terminate QEMU when this process exits for any reason.
     let mut command = Command::new("setpriv");
     command
@@ -226,7 +232,7 @@ fn qemu(image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
         .args(["-display", "none", "-m", &MEMORY_MIB.to_string()])
         // Always emulate, since /dev/kvm can be present but unusable.
         .args(["-accel", ACCELERATOR, "-cpu", CPU_MODEL, "-smp", PROCESSORS])
-        .args(["-icount", CLOCK])
+        .args(["-icount", ICOUNT_OPTIONS])
         .arg("-kernel")
         .arg(image)
         .arg("-initrd")
@@ -249,6 +255,7 @@ fn quoted(value: &str) -> String {
 #[derive(Default)]
 struct GuestOutput {
     parser: OutputParser,
+    /// Whether the guest has printed `[done]`, so it did not crash or time out.
     done: bool,
 }
 

@@ -29,6 +29,9 @@ use crate::{
     workspace::Workspace,
 };
 
+/// The memory that each QEMU process needs on top of its guest's.
+const QEMU_OVERHEAD_MIB: usize = 512;
+
 #[derive(clap::Subcommand)]
 pub(crate) enum Subcommand {
     /// Run the kernel tests on other kernels, in parallel if resources allow
@@ -82,7 +85,7 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
                 seed,
                 run_everything,
             )?;
-            ensure!(!machines.machines.is_empty(), "no matching tests");
+            ensure!(!machines.pending.is_empty(), "no matching tests");
             Ok(harness::report_totals(machines.run()?))
         }
         Subcommand::Twins { kernel, options } => {
@@ -111,7 +114,7 @@ fn fetch_ovn_and_lock_dir(workspace: &Workspace) -> anyhow::Result<(PathBuf, Fil
 
 /// VMs that are ready to boot.
 pub(crate) struct Machines {
-    machines: Vec<Machine>,
+    pending: Vec<Machine>,
     /// Keeps another xtask from overwriting the files that the machines read.
     _lock: File,
 }
@@ -141,21 +144,21 @@ impl Machines {
             }
         }
         Ok(Self {
-            machines,
+            pending: machines,
             _lock: lock,
         })
     }
 
     /// Runs all VMs, with as many in parallel as the host's cores and memory allow.
     pub(crate) fn run(self) -> anyhow::Result<Counts> {
-        let queue = Mutex::new(self.machines.into_iter());
-        let next = || {
+        let queue = Mutex::new(self.pending.into_iter());
+        let next_machine = || {
             let mut queue = queue.lock().unwrap_or_else(PoisonError::into_inner);
             queue.next()
         };
         let drain_queue = || {
             let mut sum = Counts::default();
-            while let Some(machine) = next() {
+            while let Some(machine) = next_machine() {
                 sum += machine.run()?;
             }
             anyhow::Ok(sum)
@@ -174,15 +177,17 @@ impl Machines {
     }
 }
 
-/// Returns how many VMs can run in parallel. Each occupies one core, and a slowed VM uses more CPU
-/// time in total. 512 MiB per VM are reserved for QEMU itself.
+/// Returns how many VMs can run in parallel. Each gets its own core, because a VM that has to
+/// share one uses more CPU time in total.
 fn max_parallel() -> usize {
     let processors = thread::available_parallelism().map_or(1, NonZero::get);
-    let memory = fs::read_to_string("/proc/meminfo")
+    let memory_mib = fs::read_to_string("/proc/meminfo")
         .ok()
         .and_then(|text| available_mib(&text))
         .unwrap_or(0);
-    processors.min(memory / (MEMORY_MIB + 512)).max(1)
+    processors
+        .min(memory_mib / (MEMORY_MIB + QEMU_OVERHEAD_MIB))
+        .max(1)
 }
 
 /// Parses the available memory from `/proc/meminfo`, in MiB.

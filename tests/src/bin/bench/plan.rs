@@ -10,7 +10,7 @@ const SERVICES: u16 = 1_000;
 /// Number of UDNs on the largest node.
 const MAX_UDNS: u16 = 500;
 /// Cluster sizes for the `nodes` scenario.
-const NODES: [ClusterSize; 2] = [
+const CLUSTER_SIZES: [ClusterSize; 2] = [
     ClusterSize {
         followers: 50,
         other_nodes: 50,
@@ -20,8 +20,8 @@ const NODES: [ClusterSize; 2] = [
         other_nodes: 200,
     },
 ];
-/// Smaller sizes for OVN 23.03, where northd takes minutes to process more rows than this.
-const NODES_23_03: [ClusterSize; 3] = [
+/// Smaller sizes for OVN 23.03, where northd takes minutes to process a larger cluster.
+const CLUSTER_SIZES_23_03: [ClusterSize; 3] = [
     ClusterSize {
         followers: 50,
         other_nodes: 20,
@@ -70,8 +70,8 @@ pub(crate) struct Plan {
     pub(crate) ovn: OvnVersion,
     pub(crate) ovnkube: Release,
     /// UDN counts to benchmark. Each runs in a separate lab.
-    pub(crate) networks: Vec<u16>,
-    /// UDN counts for `gateway`. Like `load_udns` and `rows_udns`, this is a subset of `networks`
+    pub(crate) udn_counts: Vec<u16>,
+    /// UDN counts for `gateway`. Like `load_udns` and `rows_udns`, this is a subset of `udn_counts`
     /// because each size takes minutes.
     gateway_udns: Vec<u16>,
     /// UDN counts for `churn` and for the under-load measurements in `pings`.
@@ -79,24 +79,24 @@ pub(crate) struct Plan {
     /// UDN counts for `rows`.
     rows_udns: Vec<u16>,
     /// The size of each lab in the `nodes` scenario.
-    pub(crate) nodes: Vec<ClusterSize>,
+    pub(crate) cluster_sizes: Vec<ClusterSize>,
     /// Cluster size for `zone`, used as both the network count and the node count.
-    pub(crate) zone: u16,
+    pub(crate) zone_size: u16,
     /// The size of each lab in the `rest` scenario.
-    pub(crate) rest: Vec<IdleLab>,
-    /// Measurement window for each agent in `rest`. Half the window is a multiple of the manager's
-    /// 15 s sync interval.
+    pub(crate) idle_labs: Vec<IdleLab>,
+    /// Measurement window for each agent in `rest`. The baseline runs for half as long. Both are
+    /// multiples of the 15 s between flow syncs, so that they include syncs at the same rate.
     pub(crate) rest_window: Duration,
     /// How many times each measurement is taken.
     pub(crate) rounds: u8,
     /// Total number of pings of each kind across all rounds.
-    pub(crate) pings: u16,
+    pub(crate) ping_count: u16,
     /// Neighbour counts for the `rows` scenario.
-    pub(crate) neighbours: &'static [u8],
+    pub(crate) neighbour_counts: &'static [u8],
     /// Factor by which `rows` accelerates ageing compared with a real node.
-    pub(crate) speedup: u32,
+    pub(crate) ageing_speedup: u32,
     /// Measurement window for `rows`.
-    pub(crate) window: Duration,
+    pub(crate) rows_window: Duration,
     /// The timeout for one scenario at one size.
     pub(crate) step_timeout: Duration,
     /// The timeout for the whole run.
@@ -104,38 +104,38 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Builds the plan. A non-empty `networks` overrides the sizes for every scenario except
+    /// Builds the plan. A non-empty `udn_counts` overrides the sizes for every scenario except
     /// `zone`.
-    pub(crate) fn new(quick: bool, networks: &[u16], ovn: OvnVersion, ovnkube: Release) -> Self {
-        let nodes = match ovn {
-            OvnVersion::V23_03 => &NODES_23_03[..],
-            _ => &NODES,
+    pub(crate) fn new(quick: bool, udn_counts: &[u16], ovn: OvnVersion, ovnkube: Release) -> Self {
+        let cluster_sizes = match ovn {
+            OvnVersion::V23_03 => &CLUSTER_SIZES_23_03[..],
+            _ => &CLUSTER_SIZES,
         };
         let full = Self {
             quick,
             ovn,
             ovnkube,
-            networks: vec![5, 60, MAX_UDNS],
+            udn_counts: vec![5, 60, MAX_UDNS],
             gateway_udns: vec![60, MAX_UDNS],
-            // At 500 UDNs, each load would make the reference mirror write 25,000 rows repeatedly,
-            // which takes longer than the rest of the suite.
+            // At 500 UDNs, the baseline (`crate::reference`) would repeatedly copy 50 neighbours to
+            // every router. Writing those 25,000 rows takes longer than all other scenarios.
             load_udns: vec![60],
             // At 500 UDNs and this speedup, OVN 26.03 would send about 800 probes per second.
             // `hosts` covers that size instead.
             rows_udns: vec![60],
-            nodes: nodes.to_vec(),
-            zone: 500,
-            rest: vec![
+            cluster_sizes: cluster_sizes.to_vec(),
+            zone_size: 500,
+            idle_labs: vec![
                 IdleLab::without_services(50),
                 IdleLab::without_services(MAX_UDNS),
                 IdleLab::with_services(50),
             ],
             rest_window: Duration::from_mins(1),
             rounds: 2,
-            pings: 6,
-            neighbours: &[10],
-            speedup: 10,
-            window: Duration::from_secs(30),
+            ping_count: 6,
+            neighbour_counts: &[10],
+            ageing_speedup: 10,
+            rows_window: Duration::from_secs(30),
             step_timeout: Duration::from_mins(20),
             run_timeout: Duration::from_hours(10),
         };
@@ -143,20 +143,20 @@ impl Plan {
         let full_run_timeout = full.run_timeout;
         let plan = if quick {
             Self {
-                networks: vec![5, 60, 150],
+                udn_counts: vec![5, 60, 150],
                 gateway_udns: vec![5, 150],
                 load_udns: vec![60],
                 rows_udns: vec![60, 150],
-                nodes: vec![ClusterSize {
+                cluster_sizes: vec![ClusterSize {
                     followers: 50,
                     other_nodes: 20,
                 }],
-                rest: vec![IdleLab::without_services(50), IdleLab::with_services(50)],
+                idle_labs: vec![IdleLab::without_services(50), IdleLab::with_services(50)],
                 rest_window: Duration::from_secs(30),
                 rounds: 1,
-                pings: 3,
-                speedup: 30,
-                window: Duration::from_secs(6),
+                ping_count: 3,
+                ageing_speedup: 30,
+                rows_window: Duration::from_secs(6),
                 step_timeout: Duration::from_mins(3),
                 // Leave enough of the 10-minute budget to shut down the lab.
                 run_timeout: Duration::from_secs(570),
@@ -165,39 +165,39 @@ impl Plan {
         } else {
             full
         };
-        if networks.is_empty() {
+        if udn_counts.is_empty() {
             return plan;
         }
 
         // `--networks` replaces the default sizes.
-        let mut networks = networks.to_vec();
-        networks.sort_unstable();
-        networks.dedup();
-        let mut rest: Vec<_> = networks
+        let mut udn_counts = udn_counts.to_vec();
+        udn_counts.sort_unstable();
+        udn_counts.dedup();
+        let mut idle_labs: Vec<_> = udn_counts
             .iter()
             .map(|udns| IdleLab::without_services(*udns))
             .collect();
-        if let Some(&fewest_udns) = networks.first() {
-            rest.push(IdleLab::with_services(fewest_udns));
+        if let Some(&fewest_udns) = udn_counts.first() {
+            idle_labs.push(IdleLab::with_services(fewest_udns));
         }
         Self {
-            rest,
-            gateway_udns: networks.clone(),
+            idle_labs,
+            gateway_udns: udn_counts.clone(),
             load_udns: if quick {
                 // Only the largest size.
-                networks.last().copied().into_iter().collect::<Vec<_>>()
+                udn_counts.last().copied().into_iter().collect::<Vec<_>>()
             } else {
-                networks.clone()
+                udn_counts.clone()
             },
-            rows_udns: networks.clone(),
-            nodes: networks
+            rows_udns: udn_counts.clone(),
+            cluster_sizes: udn_counts
                 .iter()
                 .map(|udns| ClusterSize {
                     followers: *udns,
                     other_nodes: (*udns).min(200),
                 })
                 .collect(),
-            networks,
+            udn_counts,
             step_timeout: Duration::from_mins(30),
             run_timeout: full_run_timeout,
             ..plan
@@ -207,23 +207,25 @@ impl Plan {
     /// Returns the UDN counts at which `scenario` runs on the shared lab.
     pub(crate) fn sizes(&self, scenario: &str) -> &[u16] {
         match scenario {
-            "frames" | "pings" | "files" => &self.networks,
+            "frames" | "pings" | "files" => &self.udn_counts,
             "churn" => &self.load_udns,
             "rows" => &self.rows_udns,
             "gateway" => &self.gateway_udns,
             // These run only at the largest size.
-            "healing" | "hosts" | "start" => self.networks.last().map_or(&[], std::slice::from_ref),
+            "healing" | "hosts" | "start" => {
+                self.udn_counts.last().map_or(&[], std::slice::from_ref)
+            }
             _ => &[],
         }
     }
 
     /// Whether `pings` also measures under load at this size.
-    pub(crate) fn has_load_at(&self, networks: u16) -> bool {
-        self.load_udns.contains(&networks)
+    pub(crate) fn has_load_at(&self, udns: u16) -> bool {
+        self.load_udns.contains(&udns)
     }
 }
 
 /// Returns the number of UDNs that send traffic in `rows` (10%, rounded up).
-pub(crate) fn active_udns(networks: u16) -> u16 {
-    networks.div_ceil(10)
+pub(crate) fn active_udns(udns: u16) -> u16 {
+    udns.div_ceil(10)
 }

@@ -90,8 +90,12 @@ impl Reference {
 
     /// Requests the mirror's status.
     pub(crate) fn status(&mut self) -> anyhow::Result<Status> {
-        let input = self.process.stdin.as_mut().context("no pipes")?;
-        let output = self.process.stdout.as_mut().context("no pipes")?;
+        let input = self.process.stdin.as_mut().context("stdin is not piped")?;
+        let output = self
+            .process
+            .stdout
+            .as_mut()
+            .context("stdout is not piped")?;
         input
             .write_all(b"\n")
             .context("the reference mirror has exited")?;
@@ -164,7 +168,7 @@ struct Mirror {
     source: String,
     age_threshold: Duration,
     /// Maps each follower's external port to its datapath.
-    ports: BTreeMap<Arc<str>, Uuid>,
+    follower_ports: BTreeMap<Arc<str>, Uuid>,
     neighbours: BTreeMap<Arc<str>, Neighbour>,
     change_worker: Worker,
     refresh_worker: Worker,
@@ -193,14 +197,14 @@ async fn run_mirror(args: Args) -> anyhow::Result<()> {
         client,
         source: args.source,
         age_threshold: Duration::from_secs(args.age.into()),
-        ports: BTreeMap::new(),
+        follower_ports: BTreeMap::new(),
         neighbours: BTreeMap::new(),
         change_worker: Worker::default(),
         refresh_worker: Worker::default(),
         written: 0,
     };
 
-    let mut scan = tokio::time::interval(mirror.scan_interval());
+    let mut scan_timer = tokio::time::interval(mirror.scan_interval());
     let (sender, mut status_requests) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
         for _line in std::io::stdin().lines().map_while(Result::ok) {
@@ -213,24 +217,25 @@ async fn run_mirror(args: Args) -> anyhow::Result<()> {
     let mut is_synced = false;
     loop {
         tokio::select! {
-            event = monitor.next() => match event.context("the database client has stopped")? {
-                Event::Synced(batch) => {
-                    mirror.apply(&batch.changes);
-                    is_synced = true;
+                    event = monitor.next() => match event.context("the database client has stopped")? {
+                        Event::Synced(batch) => {
+                            mirror.apply(&batch.changes);
+                            is_synced = true;
+                        }
+                        Event::Changes(batch) => mirror.apply(&batch.changes),
+                        Event::Disconnected { error } => return Err(error.into()),
+                    },
+                    (ip, response) = mirror.change_worker.finished() => mirror.finish_write(&ip, response),
+                    (ip, response) = mirror.refresh_worker.finished() => mirror.finish_write(&ip, response),
+                    _ = scan_timer.tick() => mirror.queue_expiring(),
+                    request = status_requests.recv(), if is_synced => {
+                        if request.is_none() {
+        // Standard input was closed.
+                            return Ok(());
+                        }
+                        println!("{}", serde_json::to_string(&mirror.status())?);
+                    }
                 }
-                Event::Changes(batch) => mirror.apply(&batch.changes),
-                Event::Disconnected { error } => return Err(error.into()),
-            },
-            (ip, response) = mirror.change_worker.finished() => mirror.finish_write(&ip, response),
-            (ip, response) = mirror.refresh_worker.finished() => mirror.finish_write(&ip, response),
-            _ = scan.tick() => mirror.queue_expiring(),
-            request = status_requests.recv(), if is_synced => {
-                if request.is_none() {
-                    return Ok(());
-                }
-                println!("{}", serde_json::to_string(&mirror.status())?);
-            }
-        }
         mirror.start_writes();
     }
 }
@@ -264,7 +269,7 @@ impl Mirror {
                     && port.starts_with("rtoe-")
                     && *port != *self.source
                 {
-                    self.ports.insert(port, datapath);
+                    self.follower_ports.insert(port, datapath);
                 }
             } else if *port == *self.source {
                 self.on_source_row_change(change);
@@ -327,7 +332,7 @@ impl Mirror {
                     continue;
                 };
                 neighbour.is_queued = false;
-                let operations = write_operations(&self.ports, &ip, neighbour);
+                let operations = write_operations(&self.follower_ports, &ip, neighbour);
                 let client = self.client.clone();
                 let response = tokio::spawn(async move { client.transact(&operations).await });
                 worker.in_flight = Some((ip, response));
@@ -348,7 +353,7 @@ impl Mirror {
             }
             return;
         }
-        self.written += u64::try_from(self.ports.len()).unwrap_or_default();
+        self.written += u64::try_from(self.follower_ports.len()).unwrap_or_default();
         let now = Instant::now();
         // Stagger the initial refreshes across the row lifetime, minus one scan interval (3/16).
         let jitter = self.age_threshold * 13 / 16 * fastrand::u32(..1_000) / 1_000;
@@ -364,13 +369,13 @@ impl Mirror {
 /// Builds the operations that write one neighbour to every follower. As in OVN-Kubernetes, rows are
 /// matched by port and address.
 fn write_operations(
-    ports: &BTreeMap<Arc<str>, Uuid>,
+    follower_ports: &BTreeMap<Arc<str>, Uuid>,
     ip: &Arc<str>,
     neighbour: &Neighbour,
 ) -> Vec<Operation> {
     let timestamp = now();
     let mut operations = Vec::new();
-    for (port, datapath) in ports {
+    for (port, datapath) in follower_ports {
         let same_port = Clause::equal("logical_port", Arc::clone(port));
         let same_ip = Clause::equal("ip", Arc::clone(ip));
         if neighbour.last_written.is_some() && !neighbour.needs_rewrite {

@@ -25,8 +25,8 @@ use crate::{
 
 type LabScenario = fn(&Lab, &Plan, &mut Vec<Figure>) -> anyhow::Result<()>;
 
-/// Scenarios that run on the shared lab. `rows` and `hosts` run first because the daemons never
-/// release memory.
+/// Scenarios that run on the shared lab. `rows` and `hosts` run first because they measure the
+/// daemons' memory, which never shrinks after another scenario has grown it.
 const LAB_SCENARIOS: [(&str, LabScenario); 9] = [
     ("rows", rows::measure),
     ("hosts", hosts::measure),
@@ -123,6 +123,7 @@ pub(crate) fn run(
 
 /// Returns whether SIGINT or SIGTERM was received. Either signal makes every subsequent wait fail.
 fn is_interrupted() -> bool {
+    // This condition is met at once, so only a signal can fail the wait.
     let outcome = lab::wait_until(Duration::ZERO, "nothing", || Ok::<_, &str>(()));
     matches!(outcome, Err(LabError::Interrupted))
 }
@@ -137,7 +138,7 @@ fn steps(plan: &Plan) -> Vec<Step<'_>> {
         measure: programs,
     }];
 
-    for &udns in &plan.networks {
+    for &udns in &plan.udn_counts {
         for (scenario, measure) in LAB_SCENARIOS {
             if plan.sizes(scenario).contains(&udns) {
                 let measure: Measure<'_> =
@@ -161,7 +162,7 @@ fn steps(plan: &Plan) -> Vec<Step<'_>> {
     });
     steps.push(Step {
         scenario: "rest",
-        label: format!("labs: {}", plan.rest.len()),
+        label: format!("labs: {}", plan.idle_labs.len()),
         measure,
     });
 
@@ -181,7 +182,7 @@ fn steps(plan: &Plan) -> Vec<Step<'_>> {
     for &ClusterSize {
         followers,
         other_nodes,
-    } in &plan.nodes
+    } in &plan.cluster_sizes
     {
         let measure: Measure<'_> = Box::new(move |runner| {
             // Stop the previous lab, whose daemons would compete with the next one.
@@ -210,7 +211,7 @@ fn steps(plan: &Plan) -> Vec<Step<'_>> {
     });
     steps.push(Step {
         scenario: "zone",
-        label: format!("networks and nodes: {}", plan.zone),
+        label: format!("networks and nodes: {}", plan.zone_size),
         measure,
     });
     steps

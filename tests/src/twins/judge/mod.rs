@@ -23,7 +23,7 @@ const NOTICEABLE_DELAY: Duration = Duration::from_millis(400);
 /// Maximum delay that may be blamed on a busy machine. Stall time is summed over all threads, so it
 /// has to be capped to avoid hiding a retry.
 const MAX_STALL: Duration = Duration::from_millis(400);
-/// Number of pings in a `talk` step that may be lost or late. This many are sent within
+/// Number of pings in a [`Step::Talk`] that may be lost or late. This many are sent within
 /// [`NOTICEABLE_DELAY`].
 const TALK_TOLERANCE: usize = 2;
 
@@ -200,6 +200,7 @@ impl Verdict {
         }
     }
 
+    /// Records a difference if the agent caused more extra requests than the known limits allow.
     fn check_requests(
         &mut self,
         history: &History,
@@ -257,17 +258,20 @@ fn describe_regression(
     let without = pings.without;
     let with = pings.with;
     let network = pings.network;
-    let noticeable = NOTICEABLE_DELAY + with.stall.min(MAX_STALL);
+    let allowed_delay = NOTICEABLE_DELAY + with.stall.min(MAX_STALL);
     if matches!(step, Step::Talk(..)) {
-        let missed = |observation: &Observation, late: Duration| {
+        let count_lost_or_late = |observation: &Observation, max_delay: Duration| {
             observation
                 .echoes_of(network)
                 .filter(|echo| echo.sent >= outage)
-                .filter(|echo| echo.answered.is_none_or(|time| time > echo.sent + late))
+                .filter(|echo| {
+                    echo.answered
+                        .is_none_or(|time| time > echo.sent + max_delay)
+                })
                 .count()
         };
-        let baseline = missed(without, NOTICEABLE_DELAY);
-        let actual = missed(with, noticeable);
+        let baseline = count_lost_or_late(without, NOTICEABLE_DELAY);
+        let actual = count_lost_or_late(with, allowed_delay);
         if actual <= baseline + TALK_TOLERANCE {
             return None;
         }
@@ -277,30 +281,34 @@ fn describe_regression(
     }
 
     // Only attempts sent after the excused outage have to succeed.
-    let first_try = (0..TRIES)
+    let first_required_try = (0..TRIES)
         .map(|nth| RETRY * nth)
         .find(|sent| *sent >= outage)?;
-    // The meter drops connections at random, so compare them by rank: fastest with fastest, and so
-    // on.
+    // OVN's rate limiter drops packets at random, so compare connections by rank: fastest with
+    // fastest, and so on.
     let replies = with.first_replies(network);
     let mut baseline_replies = without.first_replies(network).into_iter().enumerate();
     baseline_replies.find_map(|(nth, baseline)| {
         let outcome = match replies.get(nth) {
             // After the outage, even a reply as fast as the baseline would come too late.
-            None if !first_try.is_zero() && first_try + baseline >= RETRY * TRIES => return None,
+            None if !first_required_try.is_zero()
+                && first_required_try + baseline >= RETRY * TRIES =>
+            {
+                return None;
+            }
             None => "no reply".to_owned(),
-            Some(time) if *time > first_try + baseline + noticeable => {
+            Some(time) if *time > first_required_try + baseline + allowed_delay => {
                 format!("a reply after {} ms", time.as_millis())
             }
             Some(_) => return None,
         };
-        let which = match nth {
+        let connection_clause = match nth {
             0 => String::new(),
             _ => format!(" on connection {}", nth + 1),
         };
         let baseline = baseline.as_millis();
         Some(format!(
-            "got {outcome}{which}, versus a reply after {baseline} ms without the agent"
+            "got {outcome}{connection_clause}, versus a reply after {baseline} ms without the agent"
         ))
     })
 }

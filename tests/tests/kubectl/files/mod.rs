@@ -27,6 +27,7 @@ use tempfile::TempDir;
 use crate::plugin::{PluginOutput, binary};
 
 const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/sample");
+// The path prefix of each node's database files, which are named after its ovnkube pod.
 const WORKER_1: &str = "ovnk_database_store/ovnkube-node-7xk2p";
 const WORKER_2: &str = "ovnk_database_store/ovnkube-node-b9q4d";
 const WORKER_3: &str = "ovnk_database_store/ovnkube-node-m5t8w";
@@ -48,6 +49,7 @@ impl Workdir {
         Self { dir }
     }
 
+    /// Reads a sample database. `pod` is a `WORKER_*` prefix, and `database` is "nb" or "sb".
     fn read_database(&self, pod: &str, database: &str) -> String {
         fs::read_to_string(self.dir.path().join(format!("{pod}_{database}db"))).unwrap()
     }
@@ -70,12 +72,12 @@ impl Workdir {
         }
     }
 
-    fn command(&self, program: impl AsRef<Path>, line: &str) -> Command {
+    fn command(&self, program: impl AsRef<Path>, arguments: &str) -> Command {
         let mut command = Command::new(program.as_ref());
         command
             .env_clear()
             .current_dir(&self.dir)
-            .args(line.split(' '));
+            .args(arguments.split(' '));
         command
     }
 
@@ -127,7 +129,7 @@ fn sample_shows_healthy_stale_and_over_limit_nodes() {
     );
     let report = workdir.check_from(&format!("{SAMPLE} -o json")).json();
 
-    for (name, needs_steering, errors) in [
+    for (name, needs_steering, error_count) in [
         ("worker-1", "no", 0),
         ("worker-2", "yes", 1),
         ("worker-3", "yes", 0),
@@ -135,7 +137,7 @@ fn sample_shows_healthy_stale_and_over_limit_nodes() {
         let node = &report["nodes"][name];
         assert_eq!(node["bridges"][0]["need"]["answer"], needs_steering);
         assert_eq!(node["bridges"][0]["need"]["meter_rate"], 25);
-        assert_eq!(node["errors"].as_array().unwrap().len(), errors);
+        assert_eq!(node["errors"].as_array().unwrap().len(), error_count);
     }
 
     let stale_mac = &report["nodes"]["worker-2"]["disagreements"][0]["macs"][1];
@@ -151,12 +153,12 @@ fn sample_shows_healthy_stale_and_over_limit_nodes() {
 #[test]
 fn meter_rate_is_read_from_database() {
     let workdir = Workdir::new();
-    let faster = replace_in_records(
+    let with_higher_rate = replace_in_records(
         &workdir.read_database(WORKER_2, "nb"),
         r#""rate":25"#,
         r#""rate":200"#,
     );
-    workdir.write(&format!("{WORKER_2}_nbdb"), faster);
+    workdir.write(&format!("{WORKER_2}_nbdb"), with_higher_rate);
     let report = workdir.check_from(". -o json").json();
     let need = &report["nodes"]["worker-2"]["bridges"][0]["need"];
     assert_eq!(need["meter_rate"], json!(200));
@@ -213,6 +215,7 @@ fn unreadable_file_is_reported_without_blocking_other_nodes() {
     workdir
         .check_from(&format!("{WORKER_1}_sbdb"))
         .expect(EXIT_ERROR, &["clustered", "no node can be judged"]);
+    // Empty inputs that are passed explicitly are reported too.
     fs::create_dir(workdir.dir.path().join("folder")).unwrap();
     workdir.write("file", "");
     workdir
@@ -298,12 +301,15 @@ fn sosreport_logs_and_flows_are_used() {
     workdir
         .check_from("sos.tar.xz")
         .expect(EXIT_FAULT, &expected);
-    let program = neighsteer_tests::lab::binary().unwrap();
+
+    // The agent's `audit` rejects a sosreport and refers the user to the plugin.
+    let agent_binary = neighsteer_tests::lab::binary().unwrap();
     let audit = workdir
-        .command(program, "audit --from sos.tar.xz")
+        .command(agent_binary, "audit --from sos.tar.xz")
         .output()
         .unwrap();
     PluginOutput::from(audit).expect(EXIT_ERROR, &["`kubectl neighsteer check --from` analyses"]);
+    // A truncated archive is reported, and the sample nodes are still checked.
     workdir.write("sos.tar.xz", &xz[..xz.len() / 2]);
     workdir.check_from(".").expect(
         EXIT_FAULT,
@@ -384,9 +390,9 @@ fn check_runs_in_linear_time_and_constant_memory() {
         (cpu, peak_bytes)
     };
 
-    let (few_cpu, few_bytes) = measure(4);
-    let (many_cpu, many_bytes) = measure(40);
+    let (small_run_cpu, small_run_bytes) = measure(4);
+    let (large_run_cpu, large_run_bytes) = measure(40);
     // Ten times the nodes may take up to 25 times the CPU, to allow for noise.
-    assert!(many_cpu < (few_cpu + Duration::from_millis(20)) * 25);
-    assert!(many_bytes < few_bytes + 8 * 1024 * 1024);
+    assert!(large_run_cpu < (small_run_cpu + Duration::from_millis(20)) * 25);
+    assert!(large_run_bytes < small_run_bytes + 8 * 1024 * 1024);
 }

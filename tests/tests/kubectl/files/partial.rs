@@ -4,6 +4,9 @@
 //! In the sample, worker-1 is healthy, worker-2 has routers with a stale gateway MAC, and worker-3
 //! is over Open vSwitch's resubmit limit. An expected table row such as `worker-1 br-ex 5 nothing`
 //! starts with the node, the bridge, the number of networks and the recommended action.
+//!
+//! Most tests assemble their input in the directory `n`. `copy_databases` names the northbound and
+//! southbound files `a_nbdb` and `a_sbdb`.
 
 use neighsteer_tests::exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK};
 
@@ -47,9 +50,11 @@ fn damaged_or_missing_database_fails_selected_node() {
 #[test]
 fn duplicate_node_name_is_reported() {
     let workdir = Workdir::new();
+    // Two copies of the same node are harmless.
     workdir.copy_databases(WORKER_1, "n/one", &[]);
     workdir.copy_databases(WORKER_1, "n/two", &[]);
     workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
+    // A different node with the same name is a conflict.
     workdir.copy_databases(WORKER_3, "n/two", &[("worker-3", "worker-1")]);
     workdir.check_from("n").expect(
         EXIT_FAULT,
@@ -62,6 +67,7 @@ fn harmless_damage_is_ignored_but_missing_node_is_reported() {
     let workdir = Workdir::new();
     let north = workdir.read_database(WORKER_1, "nb");
     workdir.copy_databases(WORKER_1, "n/network_logs", &[]);
+    // Harmless: a truncated last record, partial or unrelated files, and a Windows node.
     workdir.write(
         "n/network_logs/a_nbdb",
         format!("{north}OVSDB JSON 900 0\n{{\"Logerror: unexpected EOF\n"),
@@ -77,6 +83,7 @@ fn harmless_damage_is_ignored_but_missing_node_is_reported() {
         "    kubernetes.io/os: windows\n",
     );
     workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
+    // Any other Node without databases must be reported.
     workdir.write(&format!("{nodes}/worker-9.yaml"), "kind: Node");
     workdir
         .check_from("n")
@@ -94,6 +101,7 @@ fn obfuscated_and_headless_files_are_recognised() {
     workdir
         .check_from("n")
         .expect(EXIT_ERROR, &["it is obfuscated", "on the original"]);
+    // A "headless" file has lost its beginning.
     workdir.write("n/a_nbdb", &north[25_000..]);
     workdir
         .check_from("n")
@@ -131,17 +139,11 @@ fn utf16_database_and_log_are_used_for_verdict() {
 #[test]
 fn database_truncated_before_routers_is_reported() {
     let workdir = Workdir::new();
-    let schema = ovsdb_record(
-        workdir
-            .read_database(WORKER_1, "sb")
-            .lines()
-            .nth(1)
-            .unwrap(),
-    );
-    workdir.write(
-        "south",
-        schema + &ovsdb_record("{}") + "OVSDB JSON 900 0\n{",
-    );
+    let south = workdir.read_database(WORKER_1, "sb");
+    // The schema is the first record, and follows its header line.
+    let schema = ovsdb_record(south.lines().nth(1).unwrap());
+    let truncated_record = "OVSDB JSON 900 0\n{";
+    workdir.write("south", schema + &ovsdb_record("{}") + truncated_record);
     workdir
         .check_from("south")
         .expect(EXIT_ERROR, &["south: it is cut off"]);
@@ -168,7 +170,8 @@ fn same_named_node_is_not_mistaken_for_older_copy() {
         workdir
             .check_from("n")
             .check(EXIT_FAULT, &["copy is newer"])
-            .is_err()
+            .is_err(),
+        "the other node was treated as an older copy"
     );
 }
 
@@ -206,6 +209,7 @@ fn unreadable_databases_and_archives_are_errors() {
     let workdir = Workdir::new();
     let north = workdir.read_database(WORKER_3, "nb");
     let tar = build_tar(&workdir);
+    // Each file is empty or truncated, but its name or content suggests that it held a database.
     let files: [(&str, &[u8]); 7] = [
         ("ovnnb_db-worker-3.db", b""),
         ("north", &north.as_bytes()[..8_192]),
@@ -261,6 +265,7 @@ fn unfollowed_symlink_is_an_error_outside_sosreports() {
     workdir
         .check_from("n --from other")
         .expect(EXIT_OK, &["of 2 nodes"]);
+    // A dangling link is an error too.
     link("gone", "n/c_nbdb").unwrap();
     workdir
         .check_from("n --from other")
@@ -281,6 +286,7 @@ fn log_in_other_directory_applies_to_candidate_nodes() {
     workdir
         .check_from("n --node worker-1")
         .expect(EXIT_FAULT, &[UNKNOWN_ROW]);
+    // With a second node present, the log can no longer be attributed to worker-1.
     workdir.copy_databases(WORKER_3, "n/3", &[]);
     workdir
         .check_from("n --node worker-1")

@@ -24,12 +24,13 @@ struct Case {
     /// uplink's name.
     interfaces: &'static [&'static str],
     /// The number of steering flows.
-    flows: usize,
+    flow_count: usize,
     /// The database sockets that the agent should connect to.
     databases: &'static [&'static str],
-    mirrors: bool,
+    /// Whether the agent should copy the source's MAC bindings to the other routers.
+    mirrors_bindings: bool,
     /// Whether the agent should write static MAC bindings for other nodes.
-    static_rows: bool,
+    writes_static_bindings: bool,
 }
 
 const UPLINK: &str = "uplink";
@@ -41,10 +42,10 @@ fn full_mode_only_observes_with_gate_off() {
         mode: "full",
         steering_gate: false,
         interfaces: &[UPLINK],
-        flows: 0,
+        flow_count: 0,
         databases: ALL_DATABASES,
-        mirrors: false,
-        static_rows: false,
+        mirrors_bindings: false,
+        writes_static_bindings: false,
     });
 }
 
@@ -54,10 +55,10 @@ fn full_mode_enables_all_features_with_gate_on() {
         mode: "full",
         steering_gate: true,
         interfaces: &[UPLINK],
-        flows: crate::rig::FLOWS,
+        flow_count: crate::rig::FLOWS,
         databases: ALL_DATABASES,
-        mirrors: true,
-        static_rows: true,
+        mirrors_bindings: true,
+        writes_static_bindings: true,
     });
 }
 
@@ -67,10 +68,10 @@ fn dpu_mode_observes_uplink_and_host_with_gate_off() {
         mode: "dpu",
         steering_gate: false,
         interfaces: &[UPLINK, REPRESENTOR],
-        flows: 0,
+        flow_count: 0,
         databases: ALL_DATABASES,
-        mirrors: false,
-        static_rows: false,
+        mirrors_bindings: false,
+        writes_static_bindings: false,
     });
 }
 
@@ -80,10 +81,10 @@ fn dpu_steers_and_mirrors_ipv4_with_gate_on() {
         mode: "dpu",
         steering_gate: true,
         interfaces: &[UPLINK, REPRESENTOR],
-        flows: super::support::DPU_FLOWS,
+        flow_count: super::support::DPU_FLOWS,
         databases: ALL_DATABASES,
-        mirrors: true,
-        static_rows: true,
+        mirrors_bindings: true,
+        writes_static_bindings: true,
     });
 }
 
@@ -93,10 +94,10 @@ fn dpu_host_mode_observes_without_opening_connections() {
         mode: "dpu-host",
         steering_gate: false,
         interfaces: &[UPLINK],
-        flows: 0,
+        flow_count: 0,
         databases: &[],
-        mirrors: false,
-        static_rows: false,
+        mirrors_bindings: false,
+        writes_static_bindings: false,
     });
 }
 
@@ -129,6 +130,7 @@ fn audit_and_doctor_detect_dpu_mode_from_running_agent() {
 fn dpu_mode_reads_host_node_name_from_open_vswitch() {
     let rig = dpu_with_udns(1, REPRESENTOR);
     let file = rig.lab.directory().join("host.json");
+    // The Node has the chassis ID of another DPU, so it can only be matched by name.
     let host = node_manifest("host-7", "replaced-dpu", BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
     std::fs::write(&file, host.to_string()).unwrap();
     let _agent = start_dpu_agent(&rig, &["--nodes", file.to_str().unwrap()]);
@@ -162,9 +164,9 @@ fn assert_mode_behaviour(case: Case) {
         .map(|name| if *name == UPLINK { &*uplink } else { *name })
         .collect();
     wait_for_attachments(&rig, &interfaces);
-    eventually(format_args!("{} flows", case.flows), || {
+    eventually(format_args!("{} flows", case.flow_count), || {
         let flows = rig.our_flows();
-        if flows.len() == case.flows {
+        if flows.len() == case.flow_count {
             Ok(())
         } else {
             Err(format!("{flows:?}"))
@@ -174,41 +176,43 @@ fn assert_mode_behaviour(case: Case) {
 
     rig.source_learns_next_hop(NEIGHBOUR);
     let neighbour: IpAddr = NEIGHBOUR.parse().unwrap();
-    if case.mirrors {
+    if case.mirrors_bindings {
+        // Network 0 is the default network, which has the source. 1 and 2 are the UDNs.
         rig.wait_for_bindings(neighbour, &[0, 1, 2]);
     }
-    if case.static_rows {
+    if case.writes_static_bindings {
         eventually("the peer's static bindings", || {
             let rows = rig.lab.static_bindings().unwrap();
-            let ours: BTreeSet<IpAddr> = rows
+            let written: BTreeSet<IpAddr> = rows
                 .iter()
                 .filter(|row| !row.is_masquerade())
                 .filter_map(|row| row.ip.parse().ok())
                 .collect();
+            // A DPU only handles IPv4.
             let expected: BTreeSet<IpAddr> = peer
                 .addresses()
                 .into_iter()
                 .filter(|ip| case.mode == "full" || ip.is_ipv4())
                 .collect();
-            if ours == expected {
+            if written == expected {
                 Ok(())
             } else {
-                Err(format!("{ours:?} instead of {expected:?}"))
+                Err(format!("{written:?} instead of {expected:?}"))
             }
         });
     }
 
     // Check the disabled features last, when every part of the agent has had time to run.
-    if !case.mirrors {
+    if !case.mirrors_bindings {
         rig.wait_for_bindings(neighbour, &[0]);
         let status = rig.status();
         assert!(status["mirror_lock"].is_null(), "{status}");
     }
-    if !case.static_rows {
+    if !case.writes_static_bindings {
         let masquerade = rig.lab.masquerade_bindings().unwrap();
         assert_eq!(rig.lab.static_bindings().unwrap(), masquerade);
     }
-    assert_eq!(rig.our_flows().len(), case.flows);
+    assert_eq!(rig.our_flows().len(), case.flow_count);
     assert_eq!(attached_interfaces(&rig).len(), case.interfaces.len());
     wait_for_connections(&rig, &agent, case.databases);
 }

@@ -28,10 +28,10 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
     let rig = start_node();
     let default_port = rig.lab.openflow_ports().unwrap()[&Network::DEFAULT.patch_port()];
     // This flow keeps ARP replies from the UDN router.
-    let to_default =
+    let replies_to_default_only =
         format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default_port},NORMAL");
     let mut observer = rig.agent(&[]);
-    add_flow(&rig, &to_default);
+    add_flow(&rig, &replies_to_default_only);
     expect_why(
         &rig,
         "tenant-1 172.18.0.1",
@@ -64,6 +64,7 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
     );
     expect_reachable(&rig, Network(1), &format!("172.18.0.{host}"));
     expect_output(EXIT_OK, &["the agent last saw it at"], || {
+        // Probe first, so that the agent has seen a reply for the passive run to report.
         run_why(&rig, "default 172.18.0.1");
         run_why(&rig, "tenant-1 172.18.0.1 --passive")
     });
@@ -76,6 +77,7 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
         },
     );
 
+    // Another program has written a static binding with the wrong MAC.
     let port = Network(1).external_port();
     rig.lab
         .insert_static_binding(&port, "172.18.0.8", &MAC_A.to_string())
@@ -90,6 +92,7 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
         &["(Static_MAC_Binding)", "neighsteer did not write it"],
     );
 
+    // The same faulty flow gets different advice while the agent is paused.
     rig.lab
         .add_external_host("172.18.0.7".parse().unwrap())
         .unwrap();
@@ -99,7 +102,7 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
             .success()
     );
 
-    add_flow(&rig, &to_default);
+    add_flow(&rig, &replies_to_default_only);
     expect_why(
         &rig,
         "tenant-1 172.18.0.7",
@@ -138,7 +141,8 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
     agent.kill().unwrap();
     drop(holder);
 
-    let learn = |network, ip: &str| {
+    // `bindings` tolerates a follower's row that arrives late, but not one that never arrives.
+    let insert_row = |network, ip: &str| {
         rig.lab
             .insert_mac_binding(network, ip, &MAC_A.to_string(), now_ms())
             .unwrap();
@@ -147,7 +151,7 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
     expect_output(EXIT_OK, &[], || {
         host += 1;
         let ip = format!("172.18.0.{host}");
-        learn(Network::DEFAULT, &ip);
+        insert_row(Network::DEFAULT, &ip);
         let bindings = rig
             .command(&["bindings"])
             .stdout(Stdio::piped())
@@ -155,10 +159,10 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
             .unwrap();
         // This sleep simulates a slow mirror.
         thread::sleep(Duration::from_secs(2));
-        learn(Network(1), &ip);
+        insert_row(Network(1), &ip);
         bindings.wait_with_output().unwrap()
     });
-    learn(Network::DEFAULT, "172.18.0.19");
+    insert_row(Network::DEFAULT, "172.18.0.19");
     expect_output(EXIT_FAULT, &["missing: 172.18.0.19"], || {
         rig.run(&["bindings"])
     });
@@ -167,19 +171,19 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
 #[test]
 fn audit_reports_steering_flows_without_lease_holder() {
     let rig = Rig::new(Lab::builder().manager(false).udns(1));
-    let lease = || {
+    let is_lease_held = || {
         let output = rig.run(&["audit", "--output", "json"]);
         let audits: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         audits[0]["resolver_lease"].as_bool()
     };
-    assert_eq!(lease(), None);
+    assert_eq!(is_lease_held(), None);
     // These flags make the steering flows permanent. The resolver still has its lease.
     let mut agent = rig.steering_agent_with(&crate::rig::STEER_WITHOUT_LEASE);
     rig.wait_for_lease();
-    assert_eq!(lease(), Some(true));
+    assert_eq!(is_lease_held(), Some(true));
     agent.kill().unwrap();
     rig.wait_for_lease_removal();
-    assert_eq!(lease(), Some(false));
+    assert_eq!(is_lease_held(), Some(false));
     let expected = ["no agent holds the resolver's lease"];
     expect_output(EXIT_OK, &expected, || rig.run(&["audit"]));
 }

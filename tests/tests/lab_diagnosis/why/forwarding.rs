@@ -13,7 +13,7 @@ use super::{add_flow, expect_output, expect_reachable, run_checked, run_why, sta
 #[test]
 fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
     let mut rig = start_node();
-    let localnet = rig.lab.add_secondary_localnet("phys").unwrap().patch_port();
+    let localnet_port = rig.lab.add_secondary_localnet("phys").unwrap().patch_port();
     let default_port = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
     let mark = Network::DEFAULT.conntrack_mark();
 
@@ -31,6 +31,7 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
         &rig,
         &format!("{advertisements},actions=output:{default_port},NORMAL"),
     );
+    // The lab numbers secondary localnets downwards from the highest network ID.
     let first_localnet = Network(u16::MAX);
     let pod = rig.lab.pod_netns(first_localnet);
     run_checked(pod.command("ip"), "link set eth0 up");
@@ -43,9 +44,10 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
 
     for address in machine.addresses().map(|address| address.to_string()) {
         let stale_message = format!(
-            "WRONG    forwarding  the FDB of br-ex had {mac} on the localnet port {localnet}"
+            "WRONG    forwarding  the FDB of br-ex had {mac} on the localnet port {localnet_port}"
         );
-        let repair_message = format!("moved the FDB entry of {mac} from {localnet} to {uplink}");
+        let repair_message =
+            format!("moved the FDB entry of {mac} from {localnet_port} to {uplink}");
         expect_output(EXIT_FAULT, &[&stale_message, &repair_message], || {
             expect_reachable(&rig, Network::DEFAULT, &address);
             rig.lab
@@ -67,9 +69,10 @@ fn flow_without_normal_is_reported_even_if_router_bypasses_fdb() {
     let udn_port = rig.lab.ofport(&Network(1).patch_port()).unwrap();
     let peer = rig.lab.add_peer_node(1).unwrap();
     for (address, protocol) in peer.addresses().into_iter().zip(["arp", "icmp6"]) {
-        let flow = format!("priority=200,{protocol},dl_dst={BRIDGE_MAC} actions=output:");
-        add_flow(&rig, &format!("cookie=0x7,{flow}{udn_port},LOCAL"));
-        let flow_message = format!("lacks NORMAL (cookie=0x7, table=0, {flow}patch-");
+        // Only the NORMAL action learns MACs, so this flow keeps the peer out of the FDB.
+        let flow_prefix = format!("priority=200,{protocol},dl_dst={BRIDGE_MAC} actions=output:");
+        add_flow(&rig, &format!("cookie=0x7,{flow_prefix}{udn_port},LOCAL"));
+        let flow_message = format!("lacks NORMAL (cookie=0x7, table=0, {flow_prefix}patch-");
         expect_output(
             EXIT_OK,
             &["br-ex floods the packets for", &flow_message],

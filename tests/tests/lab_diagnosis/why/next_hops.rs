@@ -66,19 +66,21 @@ impl BfdPeer {
 
 /// Adds two hosts that both own the `REMOTE_IPS` addresses, and makes them external gateways for the
 /// pod on the default network.
-fn add_external_gateways(rig: &Rig, options: &str) -> [PeerNode; 2] {
+fn add_external_gateways(rig: &Rig, route_options: &str) -> [PeerNode; 2] {
     let router = Network::DEFAULT.gateway_router();
     let port = Network::DEFAULT.external_port();
     [1, 2].map(|number| {
         let peer = rig.lab.add_peer_node(number).unwrap();
         let ip = || peer.namespace().command("ip");
         run_checked(ip(), "link set lo up");
-        let pods = [IpAddr::from(POD_IPV4), POD_IPV6.into()];
-        for ((hop, pod), remote) in peer.addresses().into_iter().zip(pods).zip(REMOTE_IPS) {
+        let pod_ips = [IpAddr::from(POD_IPV4), POD_IPV6.into()];
+        for ((hop, pod), remote) in peer.addresses().into_iter().zip(pod_ips).zip(REMOTE_IPS) {
             run_checked(ip(), &format!("addr add {remote} dev lo"));
             nbctl(
                 rig,
-                &format!("{options} --policy=src-ip lr-route-add {router} {pod} {hop} {port}"),
+                &format!(
+                    "{route_options} --policy=src-ip lr-route-add {router} {pod} {hop} {port}"
+                ),
             );
         }
         peer
@@ -94,6 +96,7 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
     let rig = start_node();
     let default_port = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
     let uplink = rig.lab.ofport(&rig.lab.uplink()).unwrap();
+    // Deliver incoming BFD packets to the default network's router.
     for udp in ["udp", "udp6"] {
         add_flow(
             &rig,
@@ -105,12 +108,13 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
 
     let _agent = rig.agent(&[]);
     let peers = add_external_gateways(&rig, "--ecmp --bfd");
-    let first_daemon = BfdPeer::start(&peers[0]);
-    let second_daemon = BfdPeer::start(&peers[1]);
-    let first = peers[0].addresses();
-    let second = peers[1].addresses();
+    let first_bfd = BfdPeer::start(&peers[0]);
+    let second_bfd = BfdPeer::start(&peers[1]);
+    let first_ips = peers[0].addresses();
+    let second_ips = peers[1].addresses();
     // Yields the remote IP and the addresses of both gateways, for IPv4 and then IPv6.
-    let families = || (0..2).map(|family| (REMOTE_IPS[family], first[family], second[family]));
+    let families =
+        || (0..2).map(|family| (REMOTE_IPS[family], first_ips[family], second_ips[family]));
     for (remote, first, second) in families() {
         expect_why(
             &rig,
@@ -121,7 +125,7 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
     }
 
     // The first gateway dies.
-    drop(first_daemon);
+    drop(first_bfd);
     run_checked(
         peers[0].namespace().command("ip"),
         "addr flush scope global",
@@ -145,7 +149,7 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
     );
 
     // Stop BFD on the second gateway, which still answers ARP and NDP.
-    drop(second_daemon);
+    drop(second_bfd);
     for (remote, first, second) in families() {
         let bfd_down = format!("BFD to {first}, {second} is down");
         let route_removed = "OVN has withdrawn the route from";
@@ -166,10 +170,10 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
 fn stale_ecmp_route_and_ignored_policy_are_reported() {
     let rig = start_node();
     let [dead_gateway, live_gateway] = add_external_gateways(&rig, "--ecmp");
-    let dead = dead_gateway.addresses();
-    let live = live_gateway.addresses();
+    let dead_ips = dead_gateway.addresses();
+    let live_ips = live_gateway.addresses();
     dead_gateway.remove().unwrap();
-    for ((dead, live), remote) in dead.into_iter().zip(live).zip(REMOTE_IPS) {
+    for ((dead, live), remote) in dead_ips.into_iter().zip(live_ips).zip(REMOTE_IPS) {
         let ecmp_message =
             format!("ECMP sends some connections to {dead}, and the others to {live}; without BFD");
         expect_why(
@@ -180,6 +184,7 @@ fn stale_ecmp_route_and_ignored_policy_are_reported() {
         );
     }
 
+    // northd ignores a reroute policy whose next hop is outside the router's subnets.
     let router = Network(1).gateway_router();
     for (remote, field, hop) in [
         ("192.0.2.9", "ip4", "203.0.113.1"),

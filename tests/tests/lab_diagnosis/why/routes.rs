@@ -84,6 +84,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         ],
     );
 
+    // No route at all.
     nbctl(&rig, &format!("lr-policy-del {router}"));
     nbctl(&rig, &format!("lr-route-del {router} ::/0"));
     expect_why(
@@ -93,6 +94,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         &["has no route to 2001:db8::1"],
     );
 
+    // A pod address.
     expect_why(
         &rig,
         "tenant-1 10.100.0.7",
@@ -103,6 +105,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         ],
     );
 
+    // A Service address.
     nbctl(
         &rig,
         "lb-add web 10.96.0.9:80 10.100.0.2:80 -- set load_balancer web \
@@ -114,6 +117,8 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         EXIT_UNKNOWN,
         &["the Service shop/web"],
     );
+
+    // The primary address of this node, and then a secondary one.
     expect_why(
         &rig,
         "default 172.18.0.3",

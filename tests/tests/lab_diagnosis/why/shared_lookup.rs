@@ -34,20 +34,20 @@ fn start_node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
     (rig, agent)
 }
 
-/// Checks the output on the live node, then repeats `why` and `bindings` against a bundle. `lookup`
-/// is expected from `status` and `doctor`, `binding` from `why`, and `rows` from `bindings`.
-fn expect_reports(rig: &Rig, lookup: &str, binding: &str, rows: &str) {
-    expect_output(EXIT_OK, &[lookup], || {
+/// Checks the output on the live node, then repeats `why` and `bindings` against a bundle.
+/// `status` and `doctor` must both print `lookup_text`.
+fn expect_reports(rig: &Rig, lookup_text: &str, why_text: &str, bindings_text: &str) {
+    expect_output(EXIT_OK, &[lookup_text], || {
         rig.query(&["status", "--details"]).output().unwrap()
     });
-    let check = format!("ok      shared lookup on br-ex: {lookup}");
+    let check = format!("ok      shared lookup on br-ex: {lookup_text}");
     expect_output(EXIT_OK, &[&check], || {
         rig.run(&["doctor", STEER[0], STEER[1]])
     });
     expect_output(EXIT_OK, &["no findings"], || rig.run(&["audit"]));
-    expect_why(rig, &format!("tenant-1 {HOST}"), EXIT_OK, &[binding]);
+    expect_why(rig, &format!("tenant-1 {HOST}"), EXIT_OK, &[why_text]);
     let state = rig.lab.state_directory().display().to_string();
-    expect_output(EXIT_OK, &[rows], || {
+    expect_output(EXIT_OK, &[bindings_text], || {
         rig.run(&["bindings", "--state-dir", &state])
     });
 
@@ -55,8 +55,8 @@ fn expect_reports(rig: &Rig, lookup: &str, binding: &str, rows: &str) {
     let file = file.to_str().unwrap();
     expect_output(EXIT_OK, &[], || rig.run(&["bundle", file]));
     for (arguments, text) in [
-        (&["why", "tenant-1", HOST][..], binding),
-        (&["bindings"], rows),
+        (&["why", "tenant-1", HOST][..], why_text),
+        (&["bindings"], bindings_text),
     ] {
         let mut command = rig.lab.neighsteer(arguments).unwrap();
         command.args(["--from", file]);
@@ -67,11 +67,11 @@ fn expect_reports(rig: &Rig, lookup: &str, binding: &str, rows: &str) {
 #[test]
 fn followers_share_source_binding_even_when_stale() {
     let (rig, _agent) = start_node(&[], "active");
-    let binding = "(shared lookup of the source's MAC_Binding)";
+    let why_text = "(shared lookup of the source's MAC_Binding)";
     expect_reports(
         &rig,
         "the shared lookup is in use",
-        binding,
+        why_text,
         "2 by the shared lookup",
     );
     rig.wait_until_known_to_all(HOST.parse().unwrap());
@@ -84,7 +84,7 @@ fn followers_share_source_binding_even_when_stale() {
     rig.source_learns(moved_ip);
     rig.lab.sync().unwrap();
     expect_unreachable(&rig, Network(1), moved_ip);
-    let expected = [binding, "the probe has corrected the row"];
+    let expected = [why_text, "the probe has corrected the row"];
     expect_why(&rig, &format!("tenant-1 {moved_ip}"), EXIT_FAULT, &expected);
     expect_reachable(&rig, Network(1), moved_ip);
 }
@@ -127,6 +127,8 @@ fn unavailable_lookup_warns_and_zeroes_metric() {
         assert!(metrics.contains(&line), "{metrics}");
     };
     assert_metric(&rig, 1);
+
+    // Remove the flows that the lookup builds on, and keep ovn-controller from restoring them.
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
     let expected = ["warning shared lookup on br-ex", "may wait a second"];

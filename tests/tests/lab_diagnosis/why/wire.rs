@@ -108,6 +108,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
         command.args(rig.lab.agent_flags()).output().unwrap()
     };
 
+    // The chart's capabilities are enough to probe. Without NET_RAW, the probe is skipped.
     let mut capabilities = Pod::steering().capabilities();
     expect_output(EXIT_OK, &["172.18.0.1 answers from"], || {
         run_why_with_capabilities(&capabilities)
@@ -159,6 +160,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     expect_unreachable(&rig, Network(1), &address.to_string());
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
 
+    // The bridge drops the UDN router's requests.
     add_flow(
         &rig,
         &format!("priority=200,arp,in_port={udn_port},actions=drop"),
@@ -168,6 +170,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
         run_why(&rig, &format!("tenant-1 {address}"))
     });
 
+    // The bridge drops the probe itself.
     add_flow(&rig, "priority=200,arp,in_port=LOCAL,actions=drop");
     expect_why(
         &rig,
@@ -192,6 +195,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     );
     expect_unreachable(&rig, Network(1), "172.18.0.129");
 
+    // The host answers, but no router can learn its MAC without ovn-controller.
     rig.lab.add_external_host(HOST.into()).unwrap();
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     expect_why(
@@ -202,6 +206,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     );
     expect_unreachable(&rig, Network(1), "172.18.0.9");
 
+    // The router has a row with the wrong MAC.
     rig.lab
         .insert_mac_binding(Network(1), "172.18.0.9", &MAC_B.to_string(), now_ms())
         .unwrap();
@@ -211,6 +216,8 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
         EXIT_FAULT,
         &["to do: run the agent with --heal"],
     );
+
+    // The cable is unplugged.
     run_checked(rig.lab.external_netns().command("ip"), "link set ext0 down");
     expect_why(&rig, "tenant-1 172.18.0.1", EXIT_FAULT, &["has no carrier"]);
 }

@@ -1,7 +1,5 @@
 //! Tests what `neighsteer doctor` reports for various combinations of agent flags.
 
-use std::path::Path;
-
 use neighsteer_tests::{
     exit_code::{EXIT_FAULT, EXIT_OK},
     lab::Lab,
@@ -69,7 +67,7 @@ fn doctor_reports_ineffective_agent_flags() {
     nodes
         .rig
         .wait_until_status("steering", |status| status["settled"] == true);
-    let missing = nodes.rig.lab.directory().join("no-manifests");
+    let missing_directory = nodes.rig.lab.directory().join("no-manifests");
     let assert_only_error = |flags: &[&str], check: &str, reason: &str| {
         let (code, checks) = doctor(&nodes.rig, &[&STEER[..], flags].concat());
         assert_eq!(code, Some(EXIT_FAULT), "{flags:?}: {checks:?}");
@@ -89,15 +87,13 @@ fn doctor_reports_ineffective_agent_flags() {
         "--tag needs --datapath tc",
     );
     assert_only_error(
-        &["--nodes", path(&missing)],
+        &["--nodes", missing_directory.to_str().unwrap()],
         "nodes",
         "no node is known from manifests in",
     );
+
+    // An unresponsive agent is an error even when the flags are valid.
     agent.signal(Signal::SIGSTOP).unwrap();
     assert_only_error(&[], "agent", "no answer in 5 s");
     agent.signal(Signal::SIGCONT).unwrap();
-}
-
-fn path(path: &Path) -> &str {
-    path.to_str().unwrap()
 }

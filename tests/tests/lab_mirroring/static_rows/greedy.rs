@@ -16,8 +16,10 @@ fn node_object_cannot_claim_other_hosts_addresses() {
         Rig::new(Lab::builder().udns(3).pods_on_networks([3])),
         Peers(2),
     );
+
+    // The Node object claims the gateway's addresses, and 10,000 more in `status.addresses`.
     let claimed_ips: Vec<Ipv4Addr> = (20..60)
-        .flat_map(|high| (1..=250).map(move |low| Ipv4Addr::new(172, 18, high, low)))
+        .flat_map(|subnet| (1..=250).map(move |host| Ipv4Addr::new(172, 18, subnet, host)))
         .collect();
     let mac = Mac([0x02, 0xbb, 0, 0, 0, 1]);
     let mut greedy = node_manifest("greedy", "greedy", mac, GATEWAY_IPV4, GATEWAY_IPV6);
@@ -28,6 +30,8 @@ fn node_object_cannot_claim_other_hosts_addresses() {
 
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
+
+    // The gateway and an arbitrary claimed address must still resolve to their real MAC.
     let host = IpAddr::V4(claimed_ips[7]);
     nodes.rig.lab.add_external_host(host).unwrap();
     for address in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into(), host] {
@@ -40,12 +44,13 @@ fn node_object_cannot_claim_other_hosts_addresses() {
 
     nodes.wait_for_static_rows();
 
+    // Every diagnostic command reports both false claims.
     let flags = nodes.flags(&[]);
-    let state = nodes.rig.lab.state_directory().display().to_string();
+    let state_directory = nodes.rig.lab.state_directory().display().to_string();
     for command in [
         [&["agent"], &flags[..], &["--dry-run"]].concat(),
         [&["doctor"], &flags[..]].concat(),
-        vec!["status", "--state-dir", &state],
+        vec!["status", "--state-dir", &state_directory],
     ] {
         let output = match command[0] {
             "status" => nodes.rig.lab.neighsteer(&command).unwrap().output(),

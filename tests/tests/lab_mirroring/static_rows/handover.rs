@@ -20,7 +20,8 @@ use super::support::{Nodes, Peers};
 use crate::rig::{Rig, TIMEOUT, eventually, now_ms};
 
 const GATEWAY: IpAddr = IpAddr::V4(GATEWAY_IPV4);
-const MAC: &str = "02:aa:00:00:00:09";
+const NEIGHBOUR_MAC: &str = "02:aa:00:00:00:09";
+const WRONG_MAC: &str = "02:aa:00:00:00:99";
 
 fn wait_for_stand_down(rig: &Rig) {
     rig.wait_for_bridge("the agent to stand down", |bridge| {
@@ -54,8 +55,8 @@ fn wait_for_audit(rig: &Rig, expected: &[(Network, &str)]) {
                 }
             }
         }
-        let only_row_findings =
-            findings.is_some_and(|all| all.iter().all(|finding| finding["finding"] == "rows"));
+        let only_row_findings = findings
+            .is_some_and(|findings| findings.iter().all(|finding| finding["finding"] == "rows"));
         if only_row_findings && found == expected {
             Ok(())
         } else {
@@ -97,10 +98,11 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
         wait_for_audit(rig, &[]);
         assert_eq!(nodes.written_rows(), nodes.expected_rows());
 
-        // Neither an observer nor `cleanup` removes anything that OVN-Kubernetes' steering needs.
+        // Neither an observe-only agent nor `cleanup` removes anything that OVN-Kubernetes'
+        // steering needs.
         agent.terminate(TIMEOUT).unwrap();
-        let nodes_source = nodes.manifests.directory().to_str().unwrap();
-        agent = rig.agent(&["--nodes", nodes_source]);
+        let manifest_directory = nodes.manifests.directory().to_str().unwrap();
+        agent = rig.agent(&["--nodes", manifest_directory]);
         wait_for_stand_down(rig);
         rig.wait_until_status("static rows to sync", |status| {
             status["nodes"]["static_rows"]["synced"] == true
@@ -120,17 +122,17 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
                 .insert_mac_binding(network, "172.18.7.7", mac, timestamp)
                 .unwrap();
         };
-        insert_row(Network::DEFAULT, MAC);
+        insert_row(Network::DEFAULT, NEIGHBOUR_MAC);
         agent = nodes.agent(&[]);
         wait_for_stand_down(rig);
         wait_for_audit(rig, &[(Network(1), "missing"), (Network(2), "missing")]);
-        insert_row(Network(1), MAC);
-        insert_row(Network(2), "02:aa:00:00:00:99");
+        insert_row(Network(1), NEIGHBOUR_MAC);
+        insert_row(Network(2), WRONG_MAC);
         wait_for_audit(rig, &[(Network(2), "wrong")]);
         rig.lab
             .delete_mac_binding(Network(2), "172.18.7.7")
             .unwrap();
-        insert_row(Network(2), MAC);
+        insert_row(Network(2), NEIGHBOUR_MAC);
         wait_for_audit(rig, &[]);
 
         // Simulate ovnkube-node restarting with its feature gate disabled.

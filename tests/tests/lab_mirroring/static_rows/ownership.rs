@@ -2,6 +2,7 @@
 //!
 //! neighsteer marks its rows with a recognisable UUID and an upper-case MAC. The upstream gate is
 //! the feature gate for OVN-Kubernetes' built-in steering, which writes the same rows unmarked.
+//! An observer is an agent that runs with steering disabled.
 
 use std::{collections::BTreeSet, fs};
 
@@ -17,6 +18,7 @@ use crate::rig::{Rig, TIMEOUT, eventually};
 
 /// Three followers each have a row for both addresses of two peers.
 const NODE_ROWS: usize = 12;
+const EXTERNAL_PORT_PREFIX: &str = "rtoe-";
 const OTHER_MAC: &str = "02:66:66:66:66:aa";
 
 fn start() -> Nodes {
@@ -248,7 +250,9 @@ fn only_our_rows_are_deleted_after_reboot() {
     // An observing agent deletes our rows in the first round, and `cleanup` in the second.
     for by_cleanup in [false, true] {
         let mut agent = nodes.agent(&[]);
-        nodes.wait_for_rows(&(&nodes.expected_rows() | &foreign_rows));
+        let mut all_rows = nodes.expected_rows();
+        all_rows.extend(foreign_rows.iter().cloned());
+        nodes.wait_for_rows(&all_rows);
         agent.kill().unwrap();
         nodes.remove_state_file();
         let _observer = if by_cleanup {
@@ -306,7 +310,7 @@ fn upgrade_marks_legacy_rows_and_clears_recorded_ports() {
     let state = nodes.rig.lab.state_directory().join("state.json");
     eventually("a state file without ports", || {
         let text = fs::read_to_string(&state).unwrap();
-        if text.contains("rtoe-") {
+        if text.contains(EXTERNAL_PORT_PREFIX) {
             Err(text)
         } else {
             Ok(())
@@ -336,7 +340,7 @@ fn legacy_rows_are_deleted_once_flows_are_restored() {
     nodes.wait_for_rows(&BTreeSet::new());
     eventually("a state file without ports", || {
         let text = fs::read_to_string(lab.state_directory().join("state.json")).unwrap();
-        if text.contains("rtoe-") {
+        if text.contains(EXTERNAL_PORT_PREFIX) {
             Err(text)
         } else {
             Ok(())
@@ -351,10 +355,11 @@ fn unmarked_rows_are_deleted_only_on_recorded_ports() {
     add_masquerade_subnet(&nodes);
     let foreign_rows = all_static_rows(&nodes);
     write_unmarked_rows(&nodes);
-    let run_cleanup = || nodes.rig.json(&["cleanup"])["static_bindings_deleted"].clone();
+    let clean_up_and_count_deleted =
+        || nodes.rig.json(&["cleanup"])["static_bindings_deleted"].clone();
 
     // No ports are recorded, as would be the case after a reboot.
-    assert_eq!(run_cleanup(), 0);
+    assert_eq!(clean_up_and_count_deleted(), 0);
     let checks = nodes.rig.json(&["doctor"]);
     let check = checks
         .as_array()
@@ -376,13 +381,15 @@ fn unmarked_rows_are_deleted_only_on_recorded_ports() {
     // With its gate on, OVN-Kubernetes may have written the rows.
     nodes.rig.lab.set_flows(FlowSet::Steering).unwrap();
     write_legacy_state_file(&nodes);
-    assert_eq!(run_cleanup(), 0);
+    assert_eq!(clean_up_and_count_deleted(), 0);
 
+    // With the upstream gate off, unmarked rows on recorded ports count as ours.
     nodes.rig.lab.set_flows(FlowSet::Legacy).unwrap();
     write_legacy_state_file(&nodes);
-    assert_eq!(run_cleanup(), NODE_ROWS);
+    assert_eq!(clean_up_and_count_deleted(), NODE_ROWS);
     assert_eq!(all_static_rows(&nodes), foreign_rows);
 
+    // An observer deletes the same rows as `cleanup`.
     write_unmarked_rows(&nodes);
     write_legacy_state_file(&nodes);
     let _agent = start_observer(&nodes);

@@ -47,7 +47,7 @@ fn publish_uplink_state(nodes: &Nodes, node: &PeerNode, mac: Mac) {
 }
 
 /// Returns this node's addresses on the uplink, as `neighsteer topology` reports them.
-fn node_addresses(nodes: &Nodes) -> Vec<String> {
+fn own_uplink_addresses(nodes: &Nodes) -> Vec<String> {
     let topology = nodes.rig.json(&["topology"]);
     let groups = topology["groups"].as_array().unwrap();
     let group = groups.iter().find(|group| group["bridge"] == UPLINK_BRIDGE);
@@ -72,6 +72,7 @@ fn promoted_follower_has_rows_updated_but_not_added() {
         .write(&format!("up.{NODE}"), &own_manifest)
         .unwrap();
     publish_uplink_state(&nodes, &first, first_mac);
+    // The agent writes no rows until it has confirmed one node's MAC.
     nodes
         .rig
         .lab
@@ -82,11 +83,13 @@ fn promoted_follower_has_rows_updated_but_not_added() {
     // The router whose name sorts first is the source.
     wait_for_bindings(&nodes, &expected_bindings(&[3, 4], &[(&first, first_mac)]));
     assert_eq!(
-        node_addresses(&nodes),
+        own_uplink_addresses(&nodes),
         [NODE_IPV4.to_string(), NODE_IPV6.to_string()],
         "masquerade addresses must not be listed"
     );
 
+    // Removing the source promotes the router of UDN 3. Its existing rows follow the first peer's
+    // MAC change, but only the remaining follower gets rows for the second peer.
     nodes.rig.lab.remove_udn(2).unwrap();
     publish_uplink_state(&nodes, &first, changed_mac);
     publish_uplink_state(&nodes, &second, second_mac);
@@ -94,6 +97,7 @@ fn promoted_follower_has_rows_updated_but_not_added() {
     wanted.extend(expected_bindings(&[4], &[(&second, second_mac)]));
     wait_for_bindings(&nodes, &wanted);
 
+    // Removing the first peer's UplinkState deletes its rows from both routers.
     nodes
         .manifests
         .remove(&format!("up.{}", first.name()))

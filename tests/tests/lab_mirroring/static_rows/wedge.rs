@@ -10,8 +10,8 @@ use crate::rig::{Rig, eventually};
 
 const UDNS: u16 = 8;
 
-/// Starts a node and waits for the agent's static bindings. The node has no masquerade rows,
-/// because OVN-Kubernetes would have to delete those.
+/// Starts a node and waits for the agent's static bindings. The node has no masquerade rows: only
+/// OVN-Kubernetes deletes those, so here they would outlive their port and stall northd.
 fn start_with_udns(version: OvnVersion, udns: u16) -> (Nodes, AgentProcess) {
     let rig = Rig::new(Lab::builder().version(version).masquerade(false).udns(udns));
     let nodes = Nodes::without_masquerade_rows(rig, Peers(2));
@@ -63,7 +63,7 @@ fn orphaned_rows_are_deleted_on_agent_restart() {
 #[test]
 fn orphaned_rows_are_deleted_without_state_file() {
     let (mut nodes, mut agent) = start_with_udns(OvnVersion::V25_03, 3);
-    let orphan_rows_of_udn = |nodes: &mut Nodes, id| {
+    let remove_udn_and_state_file = |nodes: &mut Nodes, id| {
         nodes.remove_state_file();
         nodes.rig.lab.remove_udn(id).unwrap();
         assert!(nodes.written_rows().len() > nodes.expected_rows().len());
@@ -71,13 +71,13 @@ fn orphaned_rows_are_deleted_without_state_file() {
 
     // A restarted agent deletes the orphans.
     agent.kill().unwrap();
-    orphan_rows_of_udn(&mut nodes, 2);
+    remove_udn_and_state_file(&mut nodes, 2);
     agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
 
     // So does `cleanup`.
     agent.kill().unwrap();
-    orphan_rows_of_udn(&mut nodes, 3);
+    remove_udn_and_state_file(&mut nodes, 3);
     let output = nodes.rig.run(&["cleanup"]);
     assert!(output.status.success(), "{output:?}");
     let remaining = nodes.written_rows();
@@ -112,11 +112,11 @@ fn assert_northd_survives_recreation(agent_state: AgentState) {
             nodes.peers[0].set_mac(mac).unwrap();
             nodes.manifests.put(&nodes.peers[0]).unwrap();
             let port = Network(id).external_port();
-            let mut others = nodes.expected_rows();
-            others.retain(|(row_port, ..)| *row_port != port);
+            let mut rows_on_other_ports = nodes.expected_rows();
+            rows_on_other_ports.retain(|(row_port, ..)| *row_port != port);
             eventually("rows on every router except the new one", || {
                 let written = nodes.written_rows();
-                if written == others {
+                if written == rows_on_other_ports {
                     Ok(())
                 } else {
                     Err(format!("{written:?}"))

@@ -20,7 +20,8 @@ use super::{
 };
 
 /// Number of generated frames to trace per bridge.
-const FRAMES: usize = 250;
+const FRAMES_PER_BRIDGE: usize = 250;
+const ETHERNET_HEADER_LEN: usize = 14;
 
 /// Returns the `[outer, inner]` VLAN IDs, using 0 for a missing tag. The switch forwards based on
 /// the outer tag.
@@ -91,7 +92,7 @@ fn next_case(
             ..case.policy
         };
         // `ofproto/trace` needs an Ethernet header.
-        if case.frame.len() >= 14 {
+        if case.frame.len() >= ETHERNET_HEADER_LEN {
             return case;
         }
     }
@@ -114,9 +115,9 @@ impl Stats {
             frame,
             outer_tag: tag,
         };
-        let decision = classify(&bytes, Some(&case.policy)).decision;
-        let kernel = oracle::decision(frame, tag, &case.policy, Datapath::Kernel);
-        let userspace = oracle::decision(frame, tag, &case.policy, Datapath::Userspace);
+        let classifier_decision = classify(&bytes, Some(&case.policy)).decision;
+        let kernel_decision = oracle::decision(frame, tag, &case.policy, Datapath::Kernel);
+        let userspace_decision = oracle::decision(frame, tag, &case.policy, Datapath::Userspace);
         let wire = case.on_the_wire();
 
         // MACs learnt from earlier frames must not affect this frame.
@@ -127,22 +128,24 @@ impl Stats {
 
         // `ofproto/trace` uses the userspace parser while the classifier follows the kernel's, so
         // only compare them when both parsers agree.
-        if kernel == userspace {
-            assert_eq!(decision, userspace, "{}", context());
+        if kernel_decision == userspace_decision {
+            assert_eq!(classifier_decision, userspace_decision, "{}", context());
         } else {
             self.parser_mismatches += 1;
         }
 
         let steered = trace.priority() == Some(STEERING_PRIORITY);
-        assert_eq!(steered, userspace.is_steered(), "{}", context());
+        assert_eq!(steered, userspace_decision.is_steered(), "{}", context());
         if steered {
             self.steered += 1;
         }
-        if steered || userspace == Decision::Flood || bridge.flows == Flows::Complete {
+
+        // With the overlay, other frames may still reach followers through ovnkube-node's flows.
+        if steered || userspace_decision == Decision::Flood || bridge.flows == Flows::Complete {
             let copies = bridge.copies_to_followers(&receivers);
             assert_eq!(copies, 0, "{}", context());
         }
-        if let Some(mut expected) = expected_receivers(bridge, userspace, port, &wire) {
+        if let Some(mut expected) = expected_receivers(bridge, userspace_decision, port, &wire) {
             if !steered {
                 self.flooded += 1;
             }
@@ -166,7 +169,7 @@ async fn generated_frames_match_classifier_and_expected_receivers() {
     };
     for bridge in lab.bridges.clone() {
         let ports = ingress_ports(&bridge);
-        for index in 0..FRAMES {
+        for index in 0..FRAMES_PER_BRIDGE {
             let (_, port) = ports[index % ports.len()];
             let case = next_case(&mut runner, &strategy, &bridge);
             stats.check_and_count(&mut lab, &bridge, port, &case).await;

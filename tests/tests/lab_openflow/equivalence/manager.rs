@@ -1,5 +1,5 @@
 //! Reproduces the ovnkube-node flows that affect ARP and NDP. They are written independently of our
-//! planner, and use the older output order found on deployed nodes.
+//! planner, and list explicit outputs before `NORMAL`, as the releases on deployed nodes do.
 
 use neighsteer::{ids::OfPort, topology::BridgeGroup};
 
@@ -7,27 +7,28 @@ const COOKIE: &str = "cookie=0xdeff105";
 
 /// Returns the flows in ovs-ofctl syntax.
 pub fn flows(group: &BridgeGroup) -> Vec<String> {
-    let mac = group.bridge_mac;
+    let shared_mac = group.bridge_mac;
     let uplink = group.uplink.ofport;
+    // The default network's patch port, if its router is on this bridge.
     let default_patch = if group.source.network.is_none() {
         Some(group.source.ofport)
     } else {
         None
     };
-    let vlan = group
+    let vlan_match = group
         .gateway_vlan
         .map_or(String::new(), |id| format!("dl_vlan={id},"));
     let outputs = |ports: &[OfPort]| -> String {
         ports.iter().map(|port| format!("output:{port},")).collect()
     };
     let mut flows = Vec::new();
-    let mut add = |rest: String| flows.push(format!("{COOKIE},{rest}"));
+    let mut add = |flow: String| flows.push(format!("{COOKIE},{flow}"));
     let patches = patch_ports(group);
 
     // Routers may only send from the shared MAC.
     for patch in &patches {
         add(format!(
-            "priority=10,in_port={patch},dl_src={mac},actions=NORMAL"
+            "priority=10,in_port={patch},dl_src={shared_mac},actions=NORMAL"
         ));
         add(format!("priority=9,in_port={patch},actions=drop"));
     }
@@ -35,9 +36,9 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
     // Fan out frames for the shared MAC to every router.
     let all_outputs = outputs(&patches);
     add(format!(
-        "priority=10,{vlan}dl_dst={mac},actions={all_outputs}NORMAL"
+        "priority=10,{vlan_match}dl_dst={shared_mac},actions={all_outputs}NORMAL"
     ));
-    let user_defined: Vec<OfPort> = patches
+    let udn_patches: Vec<OfPort> = patches
         .iter()
         .copied()
         .filter(|port| Some(*port) != default_patch)
@@ -45,23 +46,23 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
     if let Some(default_patch) = default_patch {
         // Requests for a node address skip the UDN routers.
         for address in &group.node_addresses {
-            let kind = if address.is_ipv4() {
+            let frame_match = if address.is_ipv4() {
                 format!("arp,arp_op=1,arp_tpa={address}")
             } else {
                 format!("icmp6,icmpv6_type=135,nd_target={address}")
             };
             add(format!(
-                "priority=12,{vlan}{kind},actions=output:{default_patch},NORMAL"
+                "priority=12,{vlan_match}{frame_match},actions=output:{default_patch},NORMAL"
             ));
         }
 
         // Fan out broadcast ARP and multicast NA from the uplink.
-        for kind in [
+        for frame_match in [
             "dl_dst=ff:ff:ff:ff:ff:ff,arp",
             "dl_dst=33:33:00:00:00:01,icmp6,icmpv6_type=136",
         ] {
             add(format!(
-                "priority=11,in_port={uplink},{vlan}{kind},actions={all_outputs}NORMAL"
+                "priority=11,in_port={uplink},{vlan_match}{frame_match},actions={all_outputs}NORMAL"
             ));
         }
     }
@@ -69,20 +70,20 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
     // IP traffic goes through conntrack and continues in table 1.
     for family in ["ip", "ipv6"] {
         add(format!(
-            "priority=50,{family},dl_dst={mac},actions=ct(zone=64000,nat,table=1)"
+            "priority=50,{family},dl_dst={shared_mac},actions=ct(zone=64000,nat,table=1)"
         ));
     }
 
     // Conntrack cannot track RA (134) or NA (136), so every router gets a copy.
-    let user_defined = outputs(&user_defined);
-    for kind in [134, 136] {
+    let udn_outputs = outputs(&udn_patches);
+    for icmp_type in [134, 136] {
         add(format!(
-            "table=1,priority=14,icmp6,icmpv6_type={kind},actions={user_defined}FLOOD"
+            "table=1,priority=14,icmp6,icmpv6_type={icmp_type},actions={udn_outputs}FLOOD"
         ));
     }
 
     add(format!(
-        "table=1,priority=10,{vlan}dl_dst={mac},actions=LOCAL"
+        "table=1,priority=10,{vlan_match}dl_dst={shared_mac},actions=LOCAL"
     ));
     add("table=1,priority=0,actions=NORMAL".to_owned());
     flows.push("priority=0,actions=NORMAL".to_owned());

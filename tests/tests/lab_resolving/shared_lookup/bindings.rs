@@ -88,6 +88,8 @@ fn clean_shutdown_removes_retained_mac_flows() {
     rig.ping(Network(1), host);
 }
 
+/// A follower uses its own static binding in preference to the source's dynamic one, and never
+/// uses a static binding of the source.
 fn check_static_bindings_are_not_shared(rig: &Rig) {
     let source_hosts = unused_addresses(3);
     let follower_hosts = unused_addresses(4);
@@ -133,14 +135,14 @@ fn check_deleted_binding_is_not_used(rig: &Rig) {
 /// the shared lookup.
 fn check_unrelated_request_creates_no_row(rig: &Rig) {
     let known = Ipv4Addr::new(172, 18, 61, 1);
-    let other = Ipv4Addr::new(172, 18, 61, 2);
+    let other_host = Ipv4Addr::new(172, 18, 61, 2);
     // A request for the node does create a row, which shows that both frames were processed.
-    let last = Ipv4Addr::new(172, 18, 61, 3);
+    let marker = Ipv4Addr::new(172, 18, 61, 3);
     insert_bindings(rig, Network::DEFAULT, &[known.into()], MACS[0]);
     let port = rig.lab.ofport(&Network(1).patch_port()).unwrap();
     for frame in [
-        who_has(MACS[0], known, other),
-        who_has(MACS[0], last, NODE_IPV4),
+        who_has(MACS[0], known, other_host),
+        who_has(MACS[0], marker, NODE_IPV4),
     ] {
         let frame: String = hex(&frame).split_whitespace().collect();
         let packet = format!("in_port=controller packet={frame} actions=output:{port}");
@@ -149,13 +151,15 @@ fn check_unrelated_request_creates_no_row(rig: &Rig) {
             .unwrap();
     }
     eventually("the row from the last request", || {
-        let rows = row_count(rig, Network(1), &[last.into()]);
+        let rows = row_count(rig, Network(1), &[marker.into()]);
         if rows == 1 { Ok(()) } else { Err(rows) }
     });
     rig.lab.sync().unwrap();
     assert_eq!(row_count(rig, Network(1), &[known.into()]), 0);
 }
 
+/// If a host changes its MAC while the follower still relies on the lookup, both the follower's
+/// traffic and its eventual row must use the new MAC.
 fn check_mac_change_before_row_is_mirrored(rig: &Rig) {
     let hosts = unused_addresses(6);
     insert_bindings(rig, Network::DEFAULT, &hosts, MACS[0]);

@@ -20,7 +20,10 @@ use crate::rig::{Rig, eventually};
 /// The source networks for br-ex and the second bridge, in the same order as [`MACS`].
 const SOURCES: [Network; 2] = [Network::DEFAULT, Network(2)];
 const FOLLOWERS: [Network; 2] = [Network(1), Network(3)];
+/// The external host's end of the egress gateway bridge's uplink.
+const EGRESS_INTERFACE: &str = "ext1";
 
+/// Sets the tunnel key of each source router. Flows on br-int identify a router by this key.
 fn request_tunnel_keys(rig: &Rig, keys: [u32; 2]) {
     for (source, key) in SOURCES.into_iter().zip(keys) {
         let option = format!("options:requested-tnl-key={key}");
@@ -45,6 +48,7 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
         let _agent = start_lookup_agent(&rig, &[]);
         rig.wait_for_lookup(UPLINK_BRIDGE, "active");
 
+        // Routers on the second bridge must not see a binding from br-ex.
         let only_on_br_ex = unused_addresses(1);
         insert_bindings(&rig, SOURCES[0], &only_on_br_ex, MACS[0]);
         for host in only_on_br_ex {
@@ -78,6 +82,7 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
         };
         wait_for_own_macs(&rig);
 
+        // Swap the keys, so that a stale lookup flow would point at the wrong source.
         rig.lab.stop_daemon(Daemon::Northd).unwrap();
         request_tunnel_keys(&rig, [1002, 1001]);
         rig.lab.rebuild_southbound().unwrap();
@@ -97,10 +102,11 @@ fn egress_gateway_port_only_uses_bindings_from_its_bridge() {
     let host = IpAddr::from([172, 19, 7, 7]);
     insert_bindings(&rig, Network::DEFAULT, &[host], MACS[0]);
     assert_eq!(
-        first_frame_on(&rig, "ext1", Network(1), host),
+        first_frame_on(&rig, EGRESS_INTERFACE, Network(1), host),
         SentFrame::Request
     );
 
+    // The same binding is shared once the source has it on its egress gateway port.
     let row = rig.lab.mac_bindings(host).unwrap().remove(0);
     stdout(
         rig.lab
@@ -116,7 +122,7 @@ fn egress_gateway_port_only_uses_bindings_from_its_bridge() {
     );
     rig.lab.sync_datapath().unwrap();
     assert_eq!(
-        first_frame_on(&rig, "ext1", Network(2), host),
+        first_frame_on(&rig, EGRESS_INTERFACE, Network(2), host),
         SentFrame::DatagramTo(MACS[1])
     );
 }

@@ -45,6 +45,7 @@ fn lookup_flows_require_steering_in_default_mode() {
         insert_bindings(&rig, network, &unspecified, MACS[0]);
     }
 
+    // Observing, a dry run and `doctor` install no flows.
     let mut observer = rig.agent(&[]);
     rig.wait_until_status("the observer to settle", |status| status["settled"] == true);
     rig.run(&["agent", "--dry-run", "--steer"]);
@@ -52,6 +53,7 @@ fn lookup_flows_require_steering_in_default_mode() {
     assert_eq!(lookup_flows(&rig), Vec::<String>::new());
     observer.terminate(TIMEOUT).unwrap();
 
+    // Either flag makes the agent delete the flows that the previous agent left behind.
     for (host_number, flag) in [(1, "--no-shared-lookup"), (2, "--mirror=asked")] {
         start_lookup_agent(&rig, &[]).terminate(TIMEOUT).unwrap();
         let remaining = lookup_flows(&rig);
@@ -73,6 +75,7 @@ fn lookup_flows_require_steering_in_default_mode() {
         assert_resolves_on_demand(&rig, host_number);
     }
 
+    // Pausing removes the flows, and resuming restores them.
     let _agent = start_lookup_agent(&rig, &[]);
     stdout(&mut rig.query(&["pause"]));
     assert_eq!(lookup_flows(&rig), Vec::<String>::new());
@@ -91,9 +94,9 @@ fn shadowed_lookup_is_reported_and_falls_back_to_resolving() {
         .split(", ")
         .find(|part| part.starts_with("table="))
         .unwrap();
-    let foreign = format!("cookie=0xf0,{table},priority=5,actions=drop");
+    let shadowing_flow = format!("cookie=0xf0,{table},priority=5,actions=drop");
     rig.lab
-        .ofctl_on("br-int", &["add-flow"], &[&foreign])
+        .ofctl_on("br-int", &["add-flow"], &[&shadowing_flow])
         .unwrap();
     assert_resolves_on_demand(&rig, 1);
 
@@ -120,7 +123,7 @@ fn shadowed_lookup_is_reported_and_falls_back_to_resolving() {
 #[test]
 fn deleted_flows_are_restored_only_after_ovn_flows() {
     let mut rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
-    let mut first = start_lookup_agent(&rig, &[]);
+    let mut first_agent = start_lookup_agent(&rig, &[]);
     let ours = format!("cookie={COOKIE}/-1");
     rig.lab
         .ofctl_on("br-int", &["del-flows"], &[&ours])
@@ -128,9 +131,10 @@ fn deleted_flows_are_restored_only_after_ovn_flows() {
     eventually("our flows", || lookup_flows(&rig).pop().ok_or("none"));
     assert_lookup_works(&rig, 1);
 
+    // Now delete OVN's flows too, with no ovn-controller to restore them.
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
-    let assert_empty = |host_number: u8| {
+    let assert_br_int_stays_empty = |host_number: u8| {
         rig.wait_until_status("a lookup that is not active", |status| {
             status["shared_lookup"][BRIDGE]["state"]
                 .as_str()
@@ -142,11 +146,12 @@ fn deleted_flows_are_restored_only_after_ovn_flows() {
         rig.wait_for_bindings(next_hop.parse().unwrap(), &[0, 1, 2]);
         assert_eq!(rig.lab.flows("br-int").unwrap(), Vec::<String>::new());
     };
-    assert_empty(1);
+    assert_br_int_stays_empty(1);
 
-    first.terminate(TIMEOUT).unwrap();
-    let _second = rig.steering_agent();
-    assert_empty(2);
+    // A new agent also leaves the empty bridge alone.
+    first_agent.terminate(TIMEOUT).unwrap();
+    let _second_agent = rig.steering_agent();
+    assert_br_int_stays_empty(2);
 
     rig.lab.start_daemon(Daemon::Controller).unwrap();
     assert_lookup_works(&rig, 2);
@@ -174,9 +179,9 @@ fn trace_timeout_does_not_delete_flows() {
 fn saved_flows_can_be_restored_without_meters() {
     let rig = start_node(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     start_lookup_agent(&rig, &[]).kill().unwrap();
-    let ofctl = |arguments: &[&str], more: &[&str]| {
+    let ofctl = |arguments: &[&str], operands: &[&str]| {
         let arguments = [&["-OOpenFlow15"], arguments].concat();
-        rig.lab.ofctl_on("br-int", &arguments, more).unwrap()
+        rig.lab.ofctl_on("br-int", &arguments, operands).unwrap()
     };
     let ours = lookup_flows(&rig);
     let file = rig.lab.directory().join("saved.flows");

@@ -9,7 +9,7 @@ mod bindings;
 mod bridges;
 mod flows;
 mod packet_ins;
-mod review;
+mod previews;
 mod rows;
 mod streams;
 

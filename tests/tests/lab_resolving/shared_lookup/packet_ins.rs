@@ -79,6 +79,7 @@ fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
     let first_pod = pod_socket(&rig, Network(1));
     let second_pod = pod_socket(&rig, Network(2));
     let sent = AtomicU64::new(0);
+    // Each slow stream shares either its pod or its destination with the fast one.
     let streams = |stop: &AtomicBool| {
         thread::scope(|scope| {
             scope.spawn(|| stream(&first_pod, &hosts[..1], FAST, &sent, stop));
@@ -95,6 +96,7 @@ fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
         });
     });
 
+    // The payload must appear in neither the support bundle nor the log.
     let bundle = rig.lab.directory().join("bundle.tar.gz");
     stdout(rig.command(&["bundle"]).arg(&bundle));
     let unpacked = rig.lab.directory().join("unpacked");
@@ -106,7 +108,8 @@ fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
         "the bundle lacks the lookup's flows"
     );
     for text in [bundle_contents, agent.log()] {
-        assert!(!text.contains("secret") && !text.contains(&hex(PAYLOAD)));
+        assert!(!text.contains("secret"));
+        assert!(!text.contains(&hex(PAYLOAD)));
     }
 }
 
@@ -146,8 +149,8 @@ fn packet_ins_stay_limited_after_meter_loss_and_controller_restart() {
             }
         });
     };
-    let messages = |rig: &Rig| rig.lab.coverage("rconn_sent").unwrap();
-    let before = messages(&rig);
+    let messages_sent = |rig: &Rig| rig.lab.coverage("rconn_sent").unwrap();
+    let before = messages_sent(&rig);
     with_background_task(
         |stop| stream(&pod, &hosts, FAST, &sent, stop),
         || {
@@ -166,7 +169,7 @@ fn packet_ins_stay_limited_after_meter_loss_and_controller_restart() {
     );
 
     // The counter includes every OpenFlow message that ovs-vswitchd sends, even replies.
-    let messages = messages(&rig) - before;
+    let messages = messages_sent(&rig) - before;
     let sent = sent.into_inner();
     println!("{messages} messages for {sent} packets");
     assert!(

@@ -91,6 +91,8 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
     let first_replier = Neighbour::new(4);
     let second_replier = Neighbour::new(5);
     let marker = Neighbour::new(6);
+
+    // Only an ARP request for the node's own address creates a binding.
     let requests = [
         who_has(broadcaster.mac, broadcaster.ipv4, NODE_IPV4),
         neighbor_solicitation(broadcaster.mac, broadcaster.ipv6, NODE_IPV6),
@@ -101,6 +103,8 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
         who_has(bystander.mac, bystander.ipv4, UNUSED_IPV4),
         neighbor_solicitation(bystander.mac, bystander.ipv6, UNUSED_IPV6),
     ];
+    // The two repliers act as markers here. Their replies also create the bindings that the second
+    // half of the test updates.
     send_and_wait(&rig, &requests, first_replier);
     let ipv4_only = |neighbour: Neighbour| [Some(neighbour.mac.to_string()), None];
     wait_for_source_macs(&rig, broadcaster, &ipv4_only(broadcaster));
@@ -131,7 +135,7 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
 
     // Since 26.03, the external switch no longer floods an NS to the routers if it targets another
     // host.
-    let expected_ipv6 = if version < OvnVersion::V26_03 {
+    let ipv6_owner = if version < OvnVersion::V26_03 {
         first_moved
     } else {
         first_replier
@@ -139,6 +143,6 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
     wait_for_source_macs(
         &rig,
         first_moved,
-        &[mac_text(first_moved), mac_text(expected_ipv6)],
+        &[mac_text(first_moved), mac_text(ipv6_owner)],
     );
 }

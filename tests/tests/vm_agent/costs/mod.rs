@@ -25,10 +25,10 @@ use neighsteer_tests::{
 };
 
 /// Number of addresses to scan. Also used as the number of on-link tunnel peers.
-const ADDRESSES: u8 = 200;
-/// Number of broadcast requests to send, spread across `SENDERS` hosts.
-const REQUESTS: u64 = 1000;
-const SENDERS: u8 = 5;
+const ADDRESS_COUNT: u8 = 200;
+/// Number of broadcast requests to send, spread across `SENDER_COUNT` hosts.
+const REQUEST_COUNT: u64 = 1000;
+const SENDER_COUNT: u8 = 5;
 const DISCARD_PORT: u16 = 9;
 const GENEVE_PORT: u16 = 6081;
 
@@ -71,7 +71,7 @@ static COSTS: LazyLock<[Costs; 2]> = LazyLock::new(|| {
 /// Returns the host's tunnel peers: on-link nodes with distinct MACs, plus a few behind the
 /// gateway.
 fn tunnel_peers() -> impl Iterator<Item = Ipv4Addr> {
-    (1..=ADDRESSES)
+    (1..=ADDRESS_COUNT)
         .map(|host| Ipv4Addr::new(172, 18, 60, host))
         .chain((1..=20).map(|host| Ipv4Addr::new(198, 51, 100, host)))
 }
@@ -83,7 +83,7 @@ fn add_tunnel_peers(lab: &Lab) {
         format!("neigh replace {GATEWAY_IPV4} lladdr {GATEWAY_MAC} dev {BRIDGE}"),
         format!("route add 198.51.100.0/24 via {GATEWAY_IPV4}"),
     ];
-    lines.extend(tunnel_peers().take(ADDRESSES.into()).map(|ip| {
+    lines.extend(tunnel_peers().take(ADDRESS_COUNT.into()).map(|ip| {
         let mac = Mac([2, 0, 0, 0, 0x0c, ip.octets()[3]]);
         format!("neigh replace {ip} lladdr {mac} dev {BRIDGE}")
     }));
@@ -128,16 +128,16 @@ fn count_scan_revalidations(lab: &Lab, subnet: u8) -> u64 {
         .enter(|| UdpSocket::bind("0.0.0.0:0"))
         .unwrap()
         .unwrap();
-    let wire = lab.capture_outside().unwrap();
+    let capture = lab.capture_outside().unwrap();
     let before = counters::revalidations(lab);
-    for host in 1..=ADDRESSES {
+    for host in 1..=ADDRESS_COUNT {
         let address = Ipv4Addr::new(172, 18, subnet, host);
         let is_request = |frame: &[u8]| frame.get(ARP_TARGET_IP) == Some(&address.octets());
         eventually(format_args!("a request for {address}"), || {
             socket.send_to(&[0], (address, DISCARD_PORT))?;
             // Keep the scan below OVN's rate limit.
             thread::sleep(Duration::from_millis(50));
-            ensure!(wire.count(is_request) > 0, "no request was captured");
+            ensure!(capture.count(is_request) > 0, "no request was captured");
             Ok(())
         });
     }
@@ -149,7 +149,7 @@ fn count_broadcast_upcalls(lab: &Lab) -> u64 {
     let ip = |host| Ipv4Addr::new(172, 18, 9, host);
     let request = |host| who_has(Mac([2, 0, 0, 0, 0x0b, host]), ip(host), ip(host + 1));
     let send = |count: u64| {
-        let frames: Vec<_> = (1..=SENDERS)
+        let frames: Vec<_> = (1..=SENDER_COUNT)
             .cycle()
             .take(count.try_into().unwrap())
             .map(request)
@@ -169,18 +169,18 @@ fn count_broadcast_upcalls(lab: &Lab) -> u64 {
     counters::purge(lab);
 
     // Warm up so that the datapath flows are installed.
-    send(REQUESTS / 10);
+    send(REQUEST_COUNT / 10);
     let arp_packets = || counters::packets(&counters::datapath_flows(lab, "eth_type(0x0806)"));
     eventually("datapath flows that last for all requests", || {
         let hits_before = arp_packets();
         let upcalls_before = counters::upcalls(lab);
-        send(REQUESTS);
+        send(REQUEST_COUNT);
         let hits_after = arp_packets();
         let upcalls_after = counters::upcalls(lab);
         // Deleting a flow loses its counters, so retry unless ARP flow hits plus upcalls account
         // for every request.
         ensure!(
-            hits_after + upcalls_after >= hits_before + upcalls_before + REQUESTS,
+            hits_after + upcalls_after >= hits_before + upcalls_before + REQUEST_COUNT,
             "hits {hits_before} -> {hits_after}, upcalls {upcalls_before} -> {upcalls_after}"
         );
         Ok(upcalls_after - upcalls_before)
@@ -189,6 +189,8 @@ fn count_broadcast_upcalls(lab: &Lab) -> u64 {
 
 /// Sends Geneve packets from the host before ovn-controller has applied the gateway's new MAC.
 /// Returns the number of datapath flows for them.
+///
+/// Meanwhile, the agent installs a redirect: a flow that rewrites the old MAC to the new one.
 fn count_tunnel_flows_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) -> usize {
     // Use a different MAC for each run. No redirect is installed if the rows already have the MAC.
     let mac = Mac([2, 0xaa, 0, 0, 0, if has_agent { 2 } else { 1 }]);
@@ -206,16 +208,16 @@ fn count_tunnel_flows_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agen
         failovers.announce(&gateway_with_new_mac)?;
         ensure!(has_expected_redirect(), "there is no redirect");
         counters::purge(lab);
-        let wire = lab.capture_outside()?;
+        let capture = lab.capture_outside()?;
         for peer in tunnel_peers() {
             socket.send_to(&[0; 8], (peer, GENEVE_PORT))?;
             // A burst would overflow the upcall and capture sockets.
             thread::sleep(Duration::from_millis(5));
         }
-        let packet_count = wire.count_when_quiet(Duration::from_millis(500), is_geneve)?;
+        let packet_count = capture.count_when_quiet(Duration::from_millis(500), is_geneve)?;
         ensure!(
             packet_count == tunnel_peers().count(),
-            "{packet_count} have left the node"
+            "{packet_count} packets have left the node"
         );
         let flows = counters::datapath_flows(lab, &format!("dst={GENEVE_PORT}"));
         ensure!(
@@ -232,10 +234,10 @@ fn assert_overhead_at_most(what: &str, max_added: u64, count: impl Fn(&Costs) ->
     if vm::skip_outside_vm() {
         return;
     }
-    let [without, with] = COSTS.each_ref().map(count);
-    println!("| {what} | {without} without the agent | {with} with it |");
+    let [baseline, with_agent] = COSTS.each_ref().map(count);
+    println!("| {what} | {baseline} without the agent | {with_agent} with it |");
     assert!(
-        with <= without + max_added,
+        with_agent <= baseline + max_added,
         "{what}: the agent added more than {max_added}"
     );
 }
@@ -244,7 +246,7 @@ fn assert_overhead_at_most(what: &str, max_added: u64, count: impl Fn(&Costs) ->
 #[ignore = "needs `cargo xtask vm run`"]
 fn scan_does_not_revalidate_per_address() {
     // Allow a few revalidations, since the agent's lease can occasionally expire on a slow machine.
-    let max_added = u64::from(ADDRESSES) / 10;
+    let max_added = u64::from(ADDRESS_COUNT) / 10;
     assert_overhead_at_most("revalidations for a scan", max_added, |costs| {
         costs.scan_revalidations
     });
@@ -253,9 +255,11 @@ fn scan_does_not_revalidate_per_address() {
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn unrelated_broadcasts_do_not_upcall_per_packet() {
-    assert_overhead_at_most("upcalls for broadcast requests", REQUESTS / 10, |costs| {
-        costs.broadcast_upcalls
-    });
+    assert_overhead_at_most(
+        "upcalls for broadcast requests",
+        REQUEST_COUNT / 10,
+        |costs| costs.broadcast_upcalls,
+    );
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Target number of flow replacements per second. A slow machine may achieve fewer.
-const RATE: u32 = 10;
+const REPLACEMENTS_PER_SECOND: u32 = 10;
 /// Pings per mirror and round. Pings that overlap a replacement are much slower, so a stable median
 /// needs many samples.
 const PINGS: usize = 20;
@@ -28,17 +28,18 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Default)]
 struct Samples {
     times_ms: Vec<f64>,
+    /// Number of connections whose first packet had to be resent.
     lost: usize,
-    rates: Vec<f64>,
+    replacement_rates: Vec<f64>,
 }
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let mut variants =
         [MirrorKind::Reference, MirrorKind::Default].map(|kind| (kind, Samples::default()));
     // Interleave the mirrors to cancel out drift in machine speed.
-    for number in 1..=plan.rounds {
+    for round in 1..=plan.rounds {
         for (kind, samples) in &mut variants {
-            report_activity(format_args!("{}, round {number}", kind.name()));
+            report_activity(format_args!("{}, round {round}", kind.name()));
             measure_round(lab, *kind, samples)?;
         }
     }
@@ -47,36 +48,40 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
         let Samples {
             times_ms,
             lost,
-            rates,
+            replacement_rates,
         } = samples;
         let figure =
             |chart, unit, values| Figure::new(chart, kind.name(), lab.state().udns, unit, values);
         let note = (lost > 0).then(|| format!("{lost} of {} lost", times_ms.len() + lost));
         figures.push(figure("ping-churn", "ms", times_ms).note(note));
-        figures.push(figure("churn-rate", "", rates));
+        figures.push(figure("churn-rate", "", replacement_rates));
     }
     Ok(())
 }
 
 fn measure_round(lab: &Lab, kind: MirrorKind, samples: &mut Samples) -> anyhow::Result<()> {
     let mut mirror = Mirror::start(lab, kind, AGE_THRESHOLD_SECS)?;
+    // A pod is identified by its network. Use the last UDN.
     let pod = Network(lab.state().udns);
     // Warm up first so that the measurement excludes the pod resolving its own gateway.
     lab.ping(pod, GATEWAY_IPV4.into(), TIMEOUT)?;
     mirror.settle()?;
-    let churn = lab.churn(RATE)?;
+    let churn = lab.churn(REPLACEMENTS_PER_SECOND)?;
     let start = Instant::now();
     for _ in 0..PINGS {
         // Let OVN process the previous ping's rows so that they don't delay this one.
         lab.sync()?;
-        let first = lab.first_connections(&[pod], Family::Ipv4, 1)?;
-        samples
-            .times_ms
-            .extend(first.times.iter().map(|time| time.as_secs_f64() * 1e3));
-        samples.lost += first.retried.len();
+        let connections = lab.first_connections(&[pod], Family::Ipv4, 1)?;
+        samples.times_ms.extend(
+            connections
+                .times
+                .iter()
+                .map(|time| time.as_secs_f64() * 1e3),
+        );
+        samples.lost += connections.retried.len();
     }
     samples
-        .rates
+        .replacement_rates
         .push(f64::from(churn.replacements()) / start.elapsed().as_secs_f64());
     churn.stop()?;
     Ok(())

@@ -47,7 +47,7 @@ fn measure_round(lab: &Lab, kind: MirrorKind, figures: &mut Vec<Figure>) -> anyh
     let neighbours = measure_new_neighbours(lab, &addresses)?;
 
     let udns = lab.state().udns;
-    let figure = |name, unit, value| Figure::new(name, variant, udns, unit, vec![value]);
+    let figure = |chart, unit, value| Figure::new(chart, variant, udns, unit, vec![value]);
     figures.push(figure(
         "vswitchd-cpu-new",
         "s",
@@ -65,7 +65,7 @@ fn measure_round(lab: &Lab, kind: MirrorKind, figures: &mut Vec<Figure>) -> anyh
         ),
     ]);
 
-    let trace = service_request(lab, has_agent)?;
+    let trace = trace_service_request(lab, has_agent)?;
     let note = trace.over_limit.then(|| variant::OVER_LIMIT.to_owned());
     let lookups = u32::try_from(trace.lookups)?.into();
     figures.push(figure("lookups-service", "", lookups).note(note));
@@ -73,12 +73,13 @@ fn measure_round(lab: &Lab, kind: MirrorKind, figures: &mut Vec<Figure>) -> anyh
 }
 
 /// Traces an ARP request for a UDN service. This costs more than a default network service because
-/// the request is also delivered to the source.
-fn service_request(lab: &Lab, is_steered: bool) -> anyhow::Result<Trace> {
+/// the request is also delivered to the default network's router.
+fn trace_service_request(lab: &Lab, is_steered: bool) -> anyhow::Result<Trace> {
     let flow = lab.service_flow(Network(1), SERVICE.into(), None)?;
     lab.ofctl_on(BRIDGE, &["add-flow"], &[flow.trim_end()])?;
     let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, SERVICE);
     let trace = wait_until(TIMEOUT, "the agent's flow for a service", || {
+        // `Err` retries until the request is steered. A failed trace ends the wait, hence the `??`.
         match lab.trace(&lab.uplink(), &request) {
             Ok(trace) if is_steered && trace.br_int_copies > 1 => {
                 Err(format!("{} routers get the request", trace.br_int_copies))

@@ -35,6 +35,8 @@ use crate::{
 /// An address behind the gateway.
 const DESTINATION: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 7);
 const DISCARD_PORT: u16 = 9;
+/// Combined length of the Ethernet and IPv4 headers.
+const HEADERS_LEN: usize = 34;
 const ETHERTYPE_IPV4: [u8; 2] = [0x08, 0x00];
 /// Interval between the pod's datagrams. This sets the resolution of the measurement.
 const SEND_INTERVAL: Duration = Duration::from_millis(1);
@@ -50,7 +52,7 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 const FAILOVERS_PER_ROUND: usize = 3;
 /// Cookie match for the agent's redirect flows, which rewrite the old MAC to the new one until
 /// the routers' MAC bindings are updated.
-const REDIRECTS: &str = "cookie=0x6e65696772646972/-1";
+const REDIRECT_COOKIE: &str = "cookie=0x6e65696772646972/-1";
 const KINDS: [MirrorKind; 4] = [
     MirrorKind::Legacy,
     MirrorKind::Reference,
@@ -163,40 +165,44 @@ fn send_datagrams(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
 
 /// Announces a new MAC, and measures the time until the pod's packets switch to it for good.
 fn fail_over(lab: &Lab, old: Mac, new: Mac) -> anyhow::Result<Option<Duration>> {
-    let (wire, _) = lab
+    let (socket, _) = lab
         .external_netns()
         .enter(|| packet_socket(EXTERNAL_INTERFACE))??;
-    let steady = steady_since(&wire, old, WARM_UP, SETUP_TIMEOUT)?;
-    steady.context("the pod's packets do not reach the gateway")?;
+    let warm_up_start = wait_for_streak(&socket, old, WARM_UP, SETUP_TIMEOUT)?;
+    warm_up_start.context("the pod's packets do not reach the gateway")?;
 
     set_gateway_mac(lab, new)?;
     // Drain the socket so that the backlog doesn't delay reading new packets.
-    while recv(wire.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT).is_ok() {}
+    while recv(socket.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT).is_ok() {}
     // Keep watching for longer than the row updates take, to catch a redirect that is removed too
     // early.
-    let hold = WARM_UP + Duration::from_millis(3) * u32::from(lab.state().udns);
+    let min_streak = WARM_UP + Duration::from_millis(3) * u32::from(lab.state().udns);
     let announcement = arp_announcement(new, GATEWAY_IPV4);
     let start = Instant::now();
-    send(wire.as_raw_fd(), &announcement, MsgFlags::empty())?;
-    Ok(steady_since(&wire, new, hold, TIMEOUT)?.map(|streak_start| streak_start - start))
+    send(socket.as_raw_fd(), &announcement, MsgFlags::empty())?;
+    Ok(
+        wait_for_streak(&socket, new, min_streak, TIMEOUT)?
+            .map(|streak_start| streak_start - start),
+    )
 }
 
-/// Waits until the pod's packets have been addressed to `mac` continuously for `hold`. Returns the
+/// Waits until the pod's packets have been addressed to `mac` continuously for `min_streak`. Returns the
 /// start of that period, or `None` on timeout.
-fn steady_since(
-    wire: &OwnedFd,
+fn wait_for_streak(
+    socket: &OwnedFd,
     mac: Mac,
-    hold: Duration,
+    min_streak: Duration,
     timeout: Duration,
 ) -> anyhow::Result<Option<Instant>> {
     let start = Instant::now();
     let mut streak_start = None::<Instant>;
-    // Room for the Ethernet and IPv4 headers. The destination MAC is at offset 0, the `EtherType`
-    // at 12 and the destination IP at 30.
-    let mut frame = [0; 34];
+    // The destination MAC is at offset 0, the `EtherType` at 12 and the destination IP at 30.
+    let mut frame = [0; HEADERS_LEN];
     loop {
-        match recv(wire.as_raw_fd(), &mut frame, MsgFlags::empty()) {
-            Ok(34) if frame[12..14] == ETHERTYPE_IPV4 && frame[30..] == DESTINATION.octets() => {
+        match recv(socket.as_raw_fd(), &mut frame, MsgFlags::empty()) {
+            Ok(HEADERS_LEN)
+                if frame[12..14] == ETHERTYPE_IPV4 && frame[30..] == DESTINATION.octets() =>
+            {
                 if frame[..6] != mac.0 {
                     streak_start = None;
                 } else if streak_start.is_none() {
@@ -207,15 +213,17 @@ fn steady_since(
             Err(error) => return Err(error).context("cannot read the gateway's interface"),
         }
         match streak_start {
-            Some(streak_start) if streak_start.elapsed() >= hold => return Ok(Some(streak_start)),
+            Some(streak_start) if streak_start.elapsed() >= min_streak => {
+                return Ok(Some(streak_start));
+            }
             None if start.elapsed() >= timeout => return Ok(None),
             _ => {}
         }
     }
 }
 
-/// Inserts a gateway binding for every router, as if all networks had traffic. The source's row is
-/// inserted last so that the mirror doesn't race with the other inserts.
+/// Inserts a gateway binding for every router, as if all networks had traffic. The default
+/// network's row comes last, because the mirror's copies of it would race with the other inserts.
 fn insert_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
     let gateway = GATEWAY_IPV4.to_string();
     let mac = mac.to_string();
@@ -251,7 +259,7 @@ fn wait_for_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
 /// Waits for the previous redirect to end, so that it does not affect the next failover.
 fn wait_for_no_redirect(lab: &Lab) -> anyhow::Result<()> {
     wait_until(SETUP_TIMEOUT, "the last redirect to end", || {
-        let flows = lab.ofctl_on(BRIDGE, &["--no-stats", "dump-flows"], &[REDIRECTS]);
+        let flows = lab.ofctl_on(BRIDGE, &["--no-stats", "dump-flows"], &[REDIRECT_COOKIE]);
         match flows.map_err(|error| error.to_string())? {
             flows if flows.contains("actions=") => Err(flows),
             _ => Ok(()),

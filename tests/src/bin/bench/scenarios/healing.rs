@@ -14,20 +14,21 @@ use crate::{node, plan::Plan};
 
 /// Longest outage to wait for. Linux recovers within 53 s, whereas OVN without the agent takes
 /// minutes and is left to time out.
-const LIMIT: Duration = Duration::from_secs(60);
-/// A baseline round can last up to [`LIMIT`], so it is not repeated.
+const MAX_OUTAGE: Duration = Duration::from_secs(60);
+/// A baseline round can last up to [`MAX_OUTAGE`], so it is not repeated.
 const BASELINE_ROUNDS: usize = 1;
 const HEALING_ROUNDS: usize = 3;
 
 pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let udns = lab.state().udns;
-    let mut hosts = 1..=u8::MAX;
+    // Each round uses a new external host.
+    let mut host_numbers = 1..=u8::MAX;
     let mut measure_outages = |variant: &str, client: &Namespace, rounds: usize| {
         report_activity(variant);
         let mut seconds = Vec::new();
-        for host in hosts.by_ref().take(rounds) {
+        for host in host_numbers.by_ref().take(rounds) {
             wait_until_idle(lab)?;
-            let outage = new_connection_outage(lab, host, client, LIMIT)?;
+            let outage = new_connection_outage(lab, host, client, MAX_OUTAGE)?;
             seconds.extend(outage.map(|time| time.as_secs_f64()));
         }
         let timeouts = rounds - seconds.len();
@@ -35,15 +36,18 @@ pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> any
         if timeouts > 0 {
             figure.note = Some(format!(
                 "still cut off after {} s in {timeouts} of {rounds} rounds",
-                LIMIT.as_secs()
+                MAX_OUTAGE.as_secs()
             ));
         }
         figures.push(figure);
         anyhow::Ok(())
     };
+
+    // Baseline: a pod, with no agent.
     let default_pod = lab.pod_netns(Network::DEFAULT);
     measure_outages(variant::OVN_ALONE, &default_pod, BASELINE_ROUNDS)?;
 
+    // The same pod, with an agent that heals stale MACs but does not steer.
     let mut agent = lab.agent(["--heal", &format!("--bpffs={}", lab.pins().display())])?;
     wait_until(TIMEOUT, "healing", || {
         let status = lab.status()?;
@@ -53,11 +57,13 @@ pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> any
     measure_outages(variant::HEALING_ALONE, &default_pod, HEALING_ROUNDS)?;
     agent.terminate(TIMEOUT)?;
 
-    // On a large node, replies only reach the host when steering is enabled.
+    // Baseline: the node's own Linux stack. The agent runs without healing, because on a large
+    // node replies only reach that stack when steering is enabled.
     let mut agent = node::start_agent(lab, &["--heal=false"])?;
     measure_outages(variant::LINUX, lab.node_netns(), BASELINE_ROUNDS)?;
     agent.terminate(TIMEOUT)?;
 
+    // A pod on the last UDN, with an agent that both steers and heals.
     let _agent = node::start_agent(lab, &[])?;
     node::wait_for_shared_lookup(lab)?;
     measure_outages(

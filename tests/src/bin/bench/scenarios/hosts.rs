@@ -24,25 +24,25 @@ use crate::{
 
 /// Number of pods (one per UDN) that open connection pools.
 const PODS: usize = 5;
-/// Number of connections per pool.
+/// Number of connections per pool, which a pod opens to one host simultaneously.
 const POOL_SIZE: usize = 20;
 /// Number of hosts targeted by a connection pool.
-const POOLS: u16 = 20;
+const POOL_TARGETS: u16 = 20;
 /// Number of further hosts, each the target of one first ping.
-const PINGS: u16 = 10;
+const PING_TARGETS: u16 = 10;
 /// Interval between opening pools. It leaves time for a retry so that every variant runs for the
 /// same duration.
 const POOL_INTERVAL: Duration = Duration::from_millis(1_200);
-/// Interval between new hosts appearing, chosen to stay below OVN's meter rate.
+/// Interval between new hosts appearing, chosen to stay below OVN's rate limit.
 const ARRIVAL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to keep every pod/host pair active at the end, so that the mirror has time to copy
 /// their rows.
-const USE_SECONDS: u8 = 8;
+const KEEP_ACTIVE_SECONDS: u8 = 8;
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let announcements_end = Instant::now() + node::ANNOUNCEMENT_PERIOD;
-    let hosts: Vec<_> = (0..lab.state().udns.max(POOLS + PINGS))
+    let hosts: Vec<_> = (0..lab.state().udns.max(POOL_TARGETS + PING_TARGETS))
         .map(host_address)
         .collect();
     for host in &hosts {
@@ -50,11 +50,11 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
     }
     let pods: Vec<_> = lab.udns().take(PODS).collect();
     // Pick targets evenly from the whole list, two at a time so that IPv4 and IPv6 still alternate.
-    let step = hosts.len() / usize::from(POOLS + PINGS);
+    let step = hosts.len() / usize::from(POOL_TARGETS + PING_TARGETS);
     let targets = hosts.chunks(2).step_by(step).flatten().copied();
     let mut pairs = pods.iter().copied().cycle().zip(targets);
-    let pool_pairs: Vec<_> = pairs.by_ref().take(POOLS.into()).collect();
-    let ping_pairs: Vec<_> = pairs.take(PINGS.into()).collect();
+    let pool_pairs: Vec<_> = pairs.by_ref().take(POOL_TARGETS.into()).collect();
+    let ping_pairs: Vec<_> = pairs.take(PING_TARGETS.into()).collect();
 
     // The daemons never release memory, so start with the mirror that needs the least.
     for kind in [
@@ -70,7 +70,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
             mirror,
             figures,
         };
-        round.prepare(&pods)?;
+        round.warm_up(&pods)?;
         thread::sleep(announcements_end.saturating_duration_since(Instant::now()));
         if kind == MirrorKind::Reference {
             // Learn only the ping targets. Learning every host would make this mirror write 250,000
@@ -137,7 +137,7 @@ struct Round<'a> {
 
 impl Round<'_> {
     /// Warms up each pod so that the measurements exclude resolving its own router.
-    fn prepare(&mut self, pods: &[Network]) -> anyhow::Result<()> {
+    fn warm_up(&mut self, pods: &[Network]) -> anyhow::Result<()> {
         for gateway in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()] {
             self.lab.connect_together(pods, 1, gateway, TIMEOUT)?;
             self.mirror.wait_until_shared(self.lab, gateway)?;
@@ -157,7 +157,7 @@ impl Round<'_> {
         populate_source(lab, hosts.to_vec())?;
         self.record_row_count("hosts known")?;
         self.measure_pools(pairs)?;
-        for _ in 0..USE_SECONDS {
+        for _ in 0..KEEP_ACTIVE_SECONDS {
             lab.connect_pairs(pairs, TIMEOUT)?;
             thread::sleep(Duration::from_secs(1));
         }

@@ -40,14 +40,14 @@ pub(crate) fn start_lab(ovn: OvnVersion, ovnkube: Release, followers: u16) -> an
 pub(crate) fn measure(
     lab: &Lab,
     ovn: OvnVersion,
-    nodes: u16,
+    node_count: u16,
     figures: &mut Vec<Figure>,
 ) -> anyhow::Result<()> {
     // Each node has an IPv4 and an IPv6 address.
-    let rows = u32::from(lab.state().udns) * u32::from(nodes) * 2;
+    let rows = u32::from(lab.state().udns) * u32::from(node_count) * 2;
     let variant = format!("OVN {ovn}");
-    let mut add_figure = |name, unit, value| {
-        figures.push(Figure::new(name, &variant, rows, unit, vec![value]));
+    let mut add_figure = |chart, unit, value| {
+        figures.push(Figure::new(chart, &variant, rows, unit, vec![value]));
     };
     let manifests = lab.manifests()?;
     let directory = manifests.directory().display().to_string();
@@ -70,7 +70,7 @@ pub(crate) fn measure(
 
     report_activity(format_args!("writing {rows} rows"));
     let start = Instant::now();
-    manifests.write("others", &node_list(nodes))?;
+    manifests.write("others", &node_list(node_count))?;
     wait_for_static_rows(lab, &mut agent, rows)?;
     add_figure("static-written", "s", start.elapsed().as_secs_f64());
     // Retry, because a large node can take longer than a single `sync` timeout.
@@ -88,6 +88,7 @@ pub(crate) fn measure(
     wait_for_static_rows(lab, &mut agent, rows)?;
     add_figure("static-memory", "MB", resident_mb(agent.pid())?);
 
+    // The time that OVN takes to apply one change now that the table is large.
     let start = Instant::now();
     add_one_row(lab)?;
     add_figure("static-one-more", "s", start.elapsed().as_secs_f64());
@@ -105,8 +106,8 @@ fn node_addresses(number: u16) -> (Mac, Ipv4Addr, Ipv6Addr) {
 }
 
 /// Builds a list of remote nodes in the format of `kubectl get nodes -o json`.
-fn node_list(nodes: u16) -> Value {
-    let items = (0..nodes).map(|number| {
+fn node_list(node_count: u16) -> Value {
+    let items = (0..node_count).map(|number| {
         let (mac, ipv4, ipv6) = node_addresses(number);
         node_manifest(
             &format!("ovn-worker{number}.others"),

@@ -1,5 +1,5 @@
 //! Measures the round-trip time of a pod's first ping to a neighbour for each mirror, both on an
-//! idle node and under load.
+//! idle node and under load. See [`crate::mirror`] for what a mirror does.
 
 use std::{
     collections::BTreeMap,
@@ -31,8 +31,8 @@ use crate::{
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of neighbours used for the refresh and burst loads.
 const NEIGHBOURS: u8 = 50;
-/// Interval between replies, chosen to stay below OVN's meter rate.
-const METERED_PACE: Duration = Duration::from_millis(50);
+/// Interval between replies, chosen to stay below OVN's rate limit.
+const REPLY_INTERVAL: Duration = Duration::from_millis(50);
 /// Bursts are capped because each one adds 50 neighbours, potentially with a row on every router.
 const MAX_BURSTS_PER_ROUND: u16 = 3;
 const KINDS: [MirrorKind; 3] = [
@@ -86,7 +86,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             hosts_allocated: 0,
             samples: BTreeMap::new(),
         };
-        let pings_per_round = plan.pings.div_ceil(plan.rounds.into());
+        let pings_per_round = plan.ping_count.div_ceil(plan.rounds.into());
         let count = match load {
             Load::Burst => pings_per_round.min(MAX_BURSTS_PER_ROUND),
             _ => pings_per_round,
@@ -95,9 +95,11 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
         // Interleave the mirrors to cancel out drift in machine speed.
         for round in 1..=rounds {
             for kind in KINDS {
-                let mirror = kind.name();
+                let mirror_name = kind.name();
                 let load_name = load.name();
-                report_activity(format_args!("{mirror}, load: {load_name}, round {round}"));
+                report_activity(format_args!(
+                    "{mirror_name}, load: {load_name}, round {round}"
+                ));
                 benchmark.measure_round(kind, count)?;
             }
             if load == Load::Idle {
@@ -150,15 +152,15 @@ impl PingBenchmark<'_> {
             _ => Network(lab.state().udns),
         };
         // Warm up first so that the measurement excludes the pod resolving its own gateway.
-        for pod in [Network::DEFAULT, pod] {
-            lab.ping(pod, GATEWAY_IPV4.into(), PING_TIMEOUT)?;
+        for network in [Network::DEFAULT, pod] {
+            lab.ping(network, GATEWAY_IPV4.into(), PING_TIMEOUT)?;
         }
         if self.load == Load::Refreshes {
-            send_replies(lab, refreshed_neighbour, METERED_PACE)?;
+            send_replies(lab, refreshed_neighbour, REPLY_INTERVAL)?;
             mirror.settle()?;
             wait_until_idle(lab)?;
             return node::under_load(
-                |stop| refresh(lab, stop),
+                |stop| generate_refreshes(lab, stop),
                 || self.measure_pings(kind, pod, mirror, count),
             );
         }
@@ -220,7 +222,7 @@ impl PingBenchmark<'_> {
     }
 
     /// Pings a neighbour that no router has resolved. The mirror is paused for pings from the
-    /// default network.
+    /// default network, which serve as the baseline for OVN alone.
     fn ping_new(
         &mut self,
         pod: Network,
@@ -247,7 +249,7 @@ impl PingBenchmark<'_> {
                     |number| burst_neighbour(host, number),
                     Duration::ZERO,
                 )?;
-                // The burst exceeds OVN's meter rate, so the first packet may need a retry even
+                // The burst exceeds OVN's rate limit, so the first packet may need a retry even
                 // without an agent.
                 let times = self
                     .lab
@@ -315,10 +317,10 @@ fn reply((mac, ip): (Mac, Ipv4Addr)) -> Vec<u8> {
 fn send_replies(
     lab: &Lab,
     neighbour: impl Fn(u8) -> (Mac, Ipv4Addr),
-    pace: Duration,
+    interval: Duration,
 ) -> anyhow::Result<()> {
     let replies: Vec<_> = (1..=NEIGHBOURS).map(neighbour).map(reply).collect();
-    Ok(lab.send_from_outside(&replies, pace)?)
+    Ok(lab.send_from_outside(&replies, interval)?)
 }
 
 /// Returns one sender of the burst that precedes a ping to `target`. Its addresses are derived from
@@ -338,7 +340,7 @@ fn refreshed_neighbour(number: u8) -> (Mac, Ipv4Addr) {
 
 /// Generates the refresh load: sends one reply per second from each neighbour and refreshes its row
 /// at the same rate as OVN.
-fn refresh(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
+fn generate_refreshes(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
     let interval = Duration::from_secs(1) / u32::from(NEIGHBOURS);
     for (tick, number) in (0_u64..).zip((1..=NEIGHBOURS).cycle()) {
         if stop.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {

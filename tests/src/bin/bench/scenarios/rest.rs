@@ -38,7 +38,7 @@ pub(crate) struct Case {
 /// measured.
 pub(crate) fn start_cases(plan: &Plan) -> anyhow::Result<Vec<Case>> {
     let mut cases = Vec::new();
-    for &IdleLab { udns, services } in &plan.rest {
+    for &IdleLab { udns, services } in &plan.idle_labs {
         let name = match services {
             0 => udns.to_string(),
             _ => format!("{udns} with services"),
@@ -89,23 +89,23 @@ pub(crate) fn measure(
         plan.rest_window / 2,
     )?);
 
-    let steering = start_agents(|lab| node::start_agent(lab, &[]))?;
+    let steering_agents = start_agents(|lab| node::start_agent(lab, &[]))?;
     thread::sleep(WARM_UP);
     figures.extend(measure_window(
         cases,
         variant::DEFAULT,
-        steering,
+        steering_agents,
         plan.rest_window,
     )?);
     Ok(())
 }
 
-/// Measures all labs for `length`, then stops their agents.
+/// Measures all labs for `window`, then stops their agents.
 fn measure_window(
     cases: &[Case],
     variant: &str,
     mut agents: Vec<AgentProcess>,
-    length: Duration,
+    window: Duration,
 ) -> anyhow::Result<Vec<Figure>> {
     report_activity(variant);
     // For each lab: ovs-vswitchd's main thread, and the CPU time of the whole process so far.
@@ -119,7 +119,7 @@ fn measure_window(
     let agent_cpu_before: Vec<_> = agents.iter().map(AgentProcess::cpu).collect();
 
     let start = Instant::now();
-    while start.elapsed() < length {
+    while start.elapsed() < window {
         thread::sleep(SAMPLE_INTERVAL);
         for (main_thread, _) in &mut switches {
             main_thread.sample()?;
@@ -127,16 +127,16 @@ fn measure_window(
     }
 
     let cpu_percent = |before: Duration, after: Duration| {
-        after.saturating_sub(before).div_duration_f64(length) * 100.0
+        after.saturating_sub(before).div_duration_f64(window) * 100.0
     };
     let figure = |case: &Case, chart, unit, value| {
         Figure::new(chart, variant, &*case.name, unit, vec![value])
     };
     let mut figures = Vec::new();
     for (case, (main_thread, process_cpu_before)) in cases.iter().zip(switches) {
-        let total = cpu_percent(process_cpu_before, case.lab.cpu(Daemon::Vswitchd)?);
+        let process_percent = cpu_percent(process_cpu_before, case.lab.cpu(Daemon::Vswitchd)?);
         figures.extend([
-            figure(case, "rest-vswitchd", "% of a core", total),
+            figure(case, "rest-vswitchd", "% of a core", process_percent),
             figure(
                 case,
                 "rest-main",

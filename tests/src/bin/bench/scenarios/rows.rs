@@ -28,9 +28,9 @@ const SEND_INTERVAL: Duration = Duration::from_secs(2);
 const DISCARD_PORT: u16 = 9;
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    let age_threshold = AGE_THRESHOLD_SECS / plan.speedup;
+    let age_threshold = AGE_THRESHOLD_SECS / plan.ageing_speedup;
     node::set_age_threshold(lab, age_threshold)?;
-    for &neighbours in plan.neighbours {
+    for &neighbours in plan.neighbour_counts {
         for number in 1..=neighbours {
             lab.add_external_host(neighbour_ip(number).into())?;
         }
@@ -49,9 +49,9 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
                 || measure_window(lab, plan, &mut mirror),
             )?;
             let router_neighbour_pairs = u32::from(lab.state().udns) * u32::from(neighbours);
-            figures.extend(values.into_iter().map(|(name, unit, value)| {
+            figures.extend(values.into_iter().map(|(chart, unit, value)| {
                 Figure::new(
-                    &name,
+                    &chart,
                     kind.name(),
                     router_neighbour_pairs,
                     unit,
@@ -83,33 +83,33 @@ fn measure_window(
     }
 
     // Wait half the age threshold for the refresh rate to reach a steady state.
-    thread::sleep(Duration::from_secs(u64::from(AGE_THRESHOLD_SECS) / 2) / plan.speedup);
+    thread::sleep(Duration::from_secs(u64::from(AGE_THRESHOLD_SECS) / 2) / plan.ageing_speedup);
     let cpu_before: Vec<_> = processes.iter().map(|(_, pid)| cpu_time(*pid)).collect();
     let written_before = mirror.rows_written()?;
-    thread::sleep(plan.window);
+    thread::sleep(plan.rows_window);
     let written = f64::from(u32::try_from(mirror.rows_written()? - written_before)?);
 
     // The equivalent time on a real node, where ageing is not accelerated.
-    let node_seconds = plan.window.as_secs_f64() * f64::from(plan.speedup);
+    let node_seconds = plan.rows_window.as_secs_f64() * f64::from(plan.ageing_speedup);
     let mut values = vec![(
         "writes".to_owned(),
         "rows a minute",
         written / node_seconds * 60.0,
     )];
 
-    let mut daemon_share = 0.0;
+    let mut daemon_cores = 0.0;
     for ((name, pid), before) in processes.into_iter().zip(cpu_before) {
-        let share = cpu_time(pid)?.saturating_sub(before?).as_secs_f64() / node_seconds;
+        let cores = cpu_time(pid)?.saturating_sub(before?).as_secs_f64() / node_seconds;
         if name != MIRROR {
-            daemon_share += share;
+            daemon_cores += cores;
         }
-        values.push((format!("cpu-{name}"), "% of a core", share * 100.0));
+        values.push((format!("cpu-{name}"), "% of a core", cores * 100.0));
         values.push((format!("memory-{name}"), "MB", node::resident_mb(pid)?));
     }
     values.push((
         "cpu-daemons".to_owned(),
         "% of a core",
-        daemon_share * 100.0,
+        daemon_cores * 100.0,
     ));
     let rows = u32::try_from(lab.all_mac_bindings()?.len())?;
     values.push(("rows".to_owned(), "rows", rows.into()));
@@ -124,13 +124,13 @@ fn generate_load(
     neighbours: u8,
     stop: &Receiver<()>,
 ) -> anyhow::Result<()> {
-    let refresh_interval = REFRESH_INTERVAL / plan.speedup / u32::from(neighbours);
-    let active = active_udns(lab.state().udns);
-    // Stagger the networks, because OVN's meter only lets 25 simultaneous requests through.
-    let send_interval = SEND_INTERVAL / (u32::from(active) + 1);
+    let refresh_interval = REFRESH_INTERVAL / plan.ageing_speedup / u32::from(neighbours);
+    let active_count = active_udns(lab.state().udns);
+    // Stagger the networks, because OVN's rate limit only lets 25 simultaneous requests through.
+    let send_interval = SEND_INTERVAL / (u32::from(active_count) + 1);
     let mut refresh_at = Instant::now();
     let mut number = 0;
-    for network in (0..=active).cycle() {
+    for network in (0..=active_count).cycle() {
         send_to_all(lab, Network(network), neighbours)?;
         if stop.recv_timeout(send_interval) != Err(RecvTimeoutError::Timeout) {
             break;

@@ -16,7 +16,7 @@ use crate::{node, plan::Plan};
 /// Pods created per measurement. This must be large because CPU time has a resolution of 10 ms.
 const PODS: u16 = 100;
 /// Delay between pods, so that the agent handles them one at a time.
-const PACE: Duration = Duration::from_millis(100);
+const POD_INTERVAL: Duration = Duration::from_millis(100);
 /// The agent is considered idle if it uses at most 5% CPU over this window.
 const IDLE_WINDOW: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -25,8 +25,8 @@ pub(crate) fn measure(mut lab: Lab, plan: &Plan, figures: &mut Vec<Figure>) -> a
     let agent = node::start_agent(&lab, &[])?;
     // Stop ovn-northd so that it doesn't compete with the agent for CPU.
     lab.stop_daemon(Daemon::Northd)?;
-    let large_label = format!("{0} networks on {0} nodes", plan.zone);
-    for (variant, size) in [(variant::PLAIN_LAB, 0), (&large_label, plan.zone)] {
+    let large_label = format!("{0} networks on {0} nodes", plan.zone_size);
+    for (variant, size) in [(variant::PLAIN_LAB, 0), (&large_label, plan.zone_size)] {
         report_activity(variant);
         for network in 1..=size {
             transact(&lab, transit_switch(Network(network), size))?;
@@ -54,21 +54,24 @@ fn transit_switch(network: Network, nodes: u16) -> Vec<Value> {
     operations
 }
 
+/// Adds [`PODS`] pods and returns the agent's mean CPU time per pod. `size` only keeps the port
+/// names unique between calls.
 fn cpu_ms_per_pod(lab: &Lab, agent_pid: u32, size: u16) -> anyhow::Result<f64> {
     let network = Network(1);
     let before = cpu_when_idle(agent_pid)?;
     for pod in 0..PODS {
-        let port = json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": "pod",
+        let insert_port = json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": "pod",
             "row": {"name": format!("{}lab_pod-{size}-{pod}", network.prefix())}});
-        let join = json!({"op": "mutate", "table": "Logical_Switch", "where": [["name", "==", network.pod_switch()]],
+        let add_to_switch = json!({"op": "mutate", "table": "Logical_Switch", "where": [["name", "==", network.pod_switch()]],
             "mutations": [["ports", "insert", ["named-uuid", "pod"]]]});
-        transact(lab, vec![port, join])?;
-        thread::sleep(PACE);
+        transact(lab, vec![insert_port, add_to_switch])?;
+        thread::sleep(POD_INTERVAL);
     }
     let cpu_delta = cpu_when_idle(agent_pid)?.saturating_sub(before);
     Ok(cpu_delta.as_secs_f64() * 1e3 / f64::from(PODS))
 }
 
+/// Waits until the agent is idle, then returns its total CPU time.
 fn cpu_when_idle(agent_pid: u32) -> anyhow::Result<Duration> {
     Ok(wait_until(TIMEOUT, "the agent to be idle", || {
         let before = cpu_time(agent_pid)?;
@@ -76,7 +79,7 @@ fn cpu_when_idle(agent_pid: u32) -> anyhow::Result<Duration> {
         let cpu_delta = cpu_time(agent_pid)?.saturating_sub(before);
         ensure!(
             cpu_delta <= IDLE_WINDOW / 20,
-            "{cpu_delta:?} in {IDLE_WINDOW:?}"
+            "the agent used {cpu_delta:?} of CPU time in {IDLE_WINDOW:?}"
         );
         Ok(before + cpu_delta)
     })?)

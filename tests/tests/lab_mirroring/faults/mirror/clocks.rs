@@ -44,18 +44,18 @@ async fn slow_clock_does_not_shorten_row_lifetime() {
     let rows = mirror.converge().await;
 
     for ip in ["10.0.0.1", "10.0.0.2"] {
-        let written = follower_rows(&rows, FOLLOWERS, ip);
+        let mirrored_rows = follower_rows(&rows, FOLLOWERS, ip);
         let source = rows
             .iter()
-            .find(|row| row.ip == written[0].ip && !written.contains(row))
+            .find(|row| row.ip == mirrored_rows[0].ip && !mirrored_rows.contains(row))
             .unwrap();
-        for row in written {
+        for row in mirrored_rows {
             assert!(row.timestamp >= source.timestamp, "{row:?} {source:?}");
         }
     }
-    let behind =
+    let is_behind =
         matches!(mirror.status().clock, ClockState::Behind(ms) if (ms - HOUR_MS).abs() < MINUTE_MS);
-    assert!(behind, "{:?}", mirror.status().clock);
+    assert!(is_behind, "{:?}", mirror.status().clock);
 }
 
 #[tokio::test]
@@ -63,13 +63,13 @@ async fn clock_steps_do_not_rewrite_unchanged_rows() {
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
     mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
-    let written = mirror.status().counters.writes.total();
+    let writes_before = mirror.status().counters.writes.total();
 
-    for (step, ms) in [MINUTE_MS, -MINUTE_MS - HOUR_MS, HOUR_MS]
-        .into_iter()
-        .enumerate()
-    {
-        mirror.step_clock(ms);
+    // The clock is a minute fast, then an hour slow, then correct. Only the rows whose MAC changes
+    // after each step may be written.
+    let steps_ms = [MINUTE_MS, -MINUTE_MS - HOUR_MS, HOUR_MS];
+    for (step, step_ms) in steps_ms.into_iter().enumerate() {
+        mirror.step_clock(step_ms);
         let mac = format!("02:00:00:00:00:7{step}");
         let start_ms = now();
         mirror.write(&[update_source_mac("10.0.0.1", &mac)]).await;
@@ -87,7 +87,7 @@ async fn clock_steps_do_not_rewrite_unchanged_rows() {
     let rows = mirror.converge().await;
     assert_eq!(
         mirror.status().counters.writes.total(),
-        written + 3 * FOLLOWERS as u64,
+        writes_before + steps_ms.len() as u64 * FOLLOWERS as u64,
         "{rows:?}"
     );
 }

@@ -3,10 +3,10 @@
 
 mod clocks;
 mod clusters;
+mod concurrent_clients;
 mod networks;
-mod others;
 mod servers;
-mod two;
+mod two_agents;
 
 use std::{
     collections::BTreeMap,

@@ -110,10 +110,10 @@ async fn mirror_survives_schema_conversion() {
     mirror.source_learns(&["10.0.0.1"]).await;
     mirror.converge().await;
 
+    // Convert the running database to a newer schema with one more column.
     let schema = std::fs::read_to_string(DatabaseServer::SOUTHBOUND).unwrap();
     let mut schema: serde_json::Value = serde_json::from_str(&schema).unwrap();
     schema["version"] = "99.0.0".into();
-    schema["cksum"] = serde_json::Value::Null;
     schema.as_object_mut().unwrap().remove("cksum");
     let columns = &mut schema["tables"]["MAC_Binding"]["columns"];
     columns["note"] = serde_json::json!({"type": "string"});

@@ -19,77 +19,78 @@ const MASQUERADE_ROWS: usize = 4;
 
 #[tokio::test]
 async fn router_deleted_before_commit_is_skipped() {
-    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
-    agent.plan();
-    agent.delete_router(3).await;
-    agent.delete_router(7).await;
-    let expected = (FOLLOWERS - 2) * usize::from(NODES);
-    agent
-        .run_until("rows on the remaining routers", |agent| {
-            agent.status().counters.writes.inserted == expected as u64
+    let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
+    harness.plan();
+    harness.delete_router(3).await;
+    harness.delete_router(7).await;
+    let expected_inserts = (FOLLOWERS - 2) * usize::from(NODES);
+    harness
+        .run_until("rows on the remaining routers", |harness| {
+            harness.status().counters.writes.inserted == expected_inserts as u64
         })
         .await;
-    let status = agent.status();
+    let status = harness.status();
     assert!(status.counters.errors.guard_failed >= 2, "{status:?}");
 
     for gateway in [3, 7] {
-        agent.notify_router_deleted(gateway);
+        harness.notify_router_deleted(gateway);
     }
-    agent.converge_and_check_history().await;
+    harness.converge_and_check_history().await;
     for gateway in [3, 7] {
-        let port = Arc::clone(&agent.gateways[gateway].port);
+        let port = Arc::clone(&harness.gateways[gateway].port);
         // Only OVN-Kubernetes' four masquerade rows were ever inserted.
-        assert_eq!(agent.history().insert_count(&port), MASQUERADE_ROWS);
-        assert!(!agent.writer.rows.remembered_ports().contains(&port));
+        assert_eq!(harness.history().insert_count(&port), MASQUERADE_ROWS);
+        assert!(!harness.writer.rows.remembered_ports().contains(&port));
     }
 }
 
 #[tokio::test]
 async fn rows_are_removed_promptly_when_router_is_deleted() {
-    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
-    agent.plan();
+    let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
+    harness.plan();
     // Every transaction includes rows for all routers.
-    agent.run_until_committed(2).await;
-    agent.delete_router(5).await;
-    let was_refused = |agent: &StaticsHarness| agent.status().counters.errors.guard_failed > 0;
-    agent.run_until("a guard failure", was_refused).await;
-    agent.notify_router_deleted(5);
-    let rows = agent.converge().await;
-    let port = Arc::clone(&agent.gateways[5].port);
-    assert_eq!(agent.rows_on_port(&rows, &port), Vec::<&_>::new());
+    harness.run_until_committed(2).await;
+    harness.delete_router(5).await;
+    let guard_has_failed =
+        |harness: &StaticsHarness| harness.status().counters.errors.guard_failed > 0;
+    harness.run_until("a guard failure", guard_has_failed).await;
+    harness.notify_router_deleted(5);
+    let rows = harness.converge().await;
+    let port = Arc::clone(&harness.gateways[5].port);
+    assert_eq!(harness.rows_on_port(&rows, &port), Vec::<&_>::new());
     assert!(
-        agent.history().insert_count(&port) > MASQUERADE_ROWS,
+        harness.history().insert_count(&port) > MASQUERADE_ROWS,
         "expected the agent to have inserted rows for this port"
     );
-    assert!(agent.status().counters.urgent_transactions > 0);
-    agent.converge_and_check_history().await;
+    assert!(harness.status().counters.urgent_transactions > 0);
+    harness.converge_and_check_history().await;
 }
 
 #[tokio::test]
 async fn recreated_router_is_populated_after_replanning() {
-    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
-    agent.plan();
-    agent.delete_router(2).await;
+    let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
+    harness.plan();
+    harness.delete_router(2).await;
     let recreated = Gateway {
         router: Uuid::random(),
         port_row: Uuid::random(),
-        port: Arc::clone(&agent.gateways[2].port),
+        port: Arc::clone(&harness.gateways[2].port),
     };
-    agent.write(&northbound::add(&recreated)).await;
+    harness.write(&northbound::add(&recreated)).await;
     // After a guard fails, the writer bars (skips) the port until it is replanned.
-    let was_refused = |agent: &StaticsHarness| agent.status().barred_ports == 1;
-    agent.run_until("a guard failure", was_refused).await;
-    agent.targets[2].port_row = Some(recreated.port_row);
-    agent.gateways[2] = recreated;
-    agent.plan();
-    agent.converge_and_check_history().await;
+    let guard_has_failed = |harness: &StaticsHarness| harness.status().barred_ports == 1;
+    harness.run_until("a guard failure", guard_has_failed).await;
+    harness.targets[2].port_row = Some(recreated.port_row);
+    harness.gateways[2] = recreated;
+    harness.plan();
+    harness.converge_and_check_history().await;
 }
 
 #[tokio::test]
 async fn batch_aborts_if_port_is_deleted_recreated_or_renamed() {
     let followers = 2;
     let nodes = 1;
-    let agent = StaticsHarness::start(followers, nodes).await;
+    let harness = StaticsHarness::start(followers, nodes).await;
     let batch = |gateways: &[&Gateway]| Batch {
         id: BatchId(0),
         guards: gateways
@@ -112,7 +113,7 @@ async fn batch_aborts_if_port_is_deleted_recreated_or_renamed() {
             .collect(),
     };
     let failed_guard_index =
-        async |batch: Batch| match agent.client.transact(&batch.transaction()).await {
+        async |batch: Batch| match harness.client.transact(&batch.transaction()).await {
             Err(TransactError::Aborted(aborted)) => {
                 let Aborted { operations, commit } = &aborted;
                 // Each router has one guard and one insert.
@@ -125,10 +126,10 @@ async fn batch_aborts_if_port_is_deleted_recreated_or_renamed() {
             }
             other => panic!("{other:?}"),
         };
-    let before = agent.rows().await;
-    let first = &agent.gateways[0];
-    let second = &agent.gateways[1];
-    agent.delete_router(1).await;
+    let before = harness.rows().await;
+    let first = &harness.gateways[0];
+    let second = &harness.gateways[1];
+    harness.delete_router(1).await;
     assert_eq!(failed_guard_index(batch(&[first, second])).await, 1);
 
     // The port is recreated with the same name and a new UUID.
@@ -137,17 +138,17 @@ async fn batch_aborts_if_port_is_deleted_recreated_or_renamed() {
         port_row: Uuid::random(),
         port: Arc::clone(&second.port),
     };
-    agent.write(&northbound::add(&recreated)).await;
+    harness.write(&northbound::add(&recreated)).await;
     assert_eq!(failed_guard_index(batch(&[first, second])).await, 1);
 
     // The port is renamed.
     let rename = Operation::update("Logical_Router_Port").by_uuid(first.port_row);
-    agent
+    harness
         .write(&[rename.set("name", "rtoe-GR_renamed").into()])
         .await;
     assert_eq!(failed_guard_index(batch(&[first, &recreated])).await, 0);
-    assert_eq!(agent.rows().await.len(), before.len());
+    assert_eq!(harness.rows().await.len(), before.len());
     // A guard that matches the port lets the insert through.
-    agent.write(&batch(&[&recreated]).transaction()).await;
-    assert_eq!(agent.rows().await.len(), before.len() + 1);
+    harness.write(&batch(&[&recreated]).transaction()).await;
+    assert_eq!(harness.rows().await.len(), before.len() + 1);
 }

@@ -1,14 +1,14 @@
 //! Fault injection tests for the static binding writer, and the fixture they share. The tests also
 //! verify that rows are never inserted for a deleted port.
 
+mod batching;
 mod clusters;
-mod gathering;
+mod concurrent_clients;
 mod guards;
 mod history;
-mod others;
 mod servers;
 mod state_file;
-mod two;
+mod two_agents;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -91,14 +91,16 @@ pub struct Statics {
     pub gateways: Vec<Gateway>,
     /// The router ports as the writer knows them, in the same order as `gateways`.
     pub targets: Vec<Target>,
+    /// The addresses of the other nodes. Every follower router needs a row for each.
     pub nodes: BTreeMap<IpAddr, Mac>,
     pub mode: Mode,
     pub settings: Settings,
+    /// Wraps the state machine that decides which rows to write.
     pub writer: StaticWriter,
     /// The state directory where the writer records its ports.
     pub state: TempDir,
     /// The initial foreign rows, which must not change.
-    foreign: BTreeMap<Uuid, StaticRow>,
+    foreign_rows: BTreeMap<Uuid, StaticRow>,
 }
 
 pub type StaticsHarness<S = DatabaseServer> = on_server::Harness<Statics, S>;
@@ -155,11 +157,11 @@ impl<S> StaticsHarness<S> {
             settings,
             writer: writer.await.unwrap(),
             state,
-            foreign: BTreeMap::new(),
+            foreign_rows: BTreeMap::new(),
         };
-        let mut agent = Self::new(server, remotes, client, statics);
-        agent.write_foreign_rows().await;
-        agent
+        let mut harness = Self::new(server, remotes, client, statics);
+        harness.write_foreign_rows().await;
+        harness
     }
 
     /// Inserts OVN-Kubernetes' rows for masquerade addresses, and rows on other ports. Unlike our
@@ -168,12 +170,12 @@ impl<S> StaticsHarness<S> {
         let mut inserts = Vec::new();
         for gateway in &self.gateways {
             for ip in ["169.254.0.2", "169.254.0.4", "fd69::2", "fd69::4"] {
-                let overrides = ip != "fd69::4";
+                let override_dynamic_mac = ip != "fd69::4";
                 inserts.push(northbound::insert(
                     &gateway.port,
                     ip,
                     "0a:58:a9:fe:00:02",
-                    overrides,
+                    override_dynamic_mac,
                 ));
             }
         }
@@ -185,7 +187,7 @@ impl<S> StaticsHarness<S> {
         }
         self.write(&inserts).await;
         let rows = self.rows().await;
-        self.foreign = rows.into_iter().map(|row| (row.uuid, row)).collect();
+        self.foreign_rows = rows.into_iter().map(|row| (row.uuid, row)).collect();
     }
 
     /// Starts a second writer for the same chassis.
@@ -213,16 +215,16 @@ impl<S> StaticsHarness<S> {
     /// Waits until a transaction is due. The writer is not polled once it has a deadline, so it
     /// will not see later updates.
     pub async fn wait_until_due(&mut self) {
-        let next_deadline = |agent: &Self| agent.writer.rows.next_deadline();
-        self.run_until("deadline", |agent| next_deadline(agent).is_some())
+        let next_deadline = |harness: &Self| harness.writer.rows.next_deadline();
+        self.run_until("deadline", |harness| next_deadline(harness).is_some())
             .await;
         tokio::time::sleep_until(next_deadline(self).unwrap().into()).await;
     }
 
     /// Runs the agent's loop until it has committed `transactions` transactions in total.
     pub async fn run_until_committed(&mut self, transactions: u64) {
-        self.run_until("transactions", |agent| {
-            agent.status().counters.transactions >= transactions
+        self.run_until("transactions", |harness| {
+            harness.status().counters.transactions >= transactions
         })
         .await;
     }
@@ -285,7 +287,7 @@ impl Statics {
     pub fn rows_on_port<'a>(&self, rows: &'a [StaticRow], port: &str) -> Vec<&'a StaticRow> {
         rows.iter()
             .filter(|row| &*row.port == port)
-            .filter(|row| !self.foreign.contains_key(&row.uuid))
+            .filter(|row| !self.foreign_rows.contains_key(&row.uuid))
             .collect()
     }
 }
@@ -334,14 +336,14 @@ impl Subject for Statics {
         let (initial_rows, added_rows): (Vec<_>, Vec<_>) = rows
             .iter()
             .cloned()
-            .partition(|row| self.foreign.contains_key(&row.uuid));
+            .partition(|row| self.foreign_rows.contains_key(&row.uuid));
         assert_eq!(
             initial_rows.len(),
-            self.foreign.len(),
+            self.foreign_rows.len(),
             "a foreign row was deleted"
         );
         for row in initial_rows {
-            assert_eq!(self.foreign[&row.uuid], row);
+            assert_eq!(self.foreign_rows[&row.uuid], row);
         }
 
         let mut expected = BTreeSet::new();

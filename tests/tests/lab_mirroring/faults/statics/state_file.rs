@@ -7,15 +7,15 @@ use super::StaticsHarness;
 async fn writer_works_without_state_directory() {
     const FOLLOWERS: usize = 5;
     const NODES: u16 = 20;
-    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
-    std::fs::remove_dir_all(agent.state.path()).unwrap();
-    agent.plan();
-    agent.converge_and_check_history().await;
-    agent.delete_router(0).await;
-    agent.notify_router_deleted(0);
-    agent.converge_and_check_history().await;
+    let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
+    std::fs::remove_dir_all(harness.state.path()).unwrap();
+    harness.plan();
+    harness.converge_and_check_history().await;
+    harness.delete_router(0).await;
+    harness.notify_router_deleted(0);
+    harness.converge_and_check_history().await;
     assert_eq!(
-        agent.status().counters.writes.deleted_urgently,
+        harness.status().counters.writes.deleted_urgently,
         u64::from(NODES)
     );
 }

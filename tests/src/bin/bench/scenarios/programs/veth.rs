@@ -15,19 +15,19 @@ use neighsteer_tests::{
 use super::clock::thread_cpu_time;
 
 /// CPU time budget per round.
-const ROUND: Duration = Duration::from_millis(250);
+const CPU_TIME_PER_ROUND: Duration = Duration::from_millis(250);
 
 /// Measures throughput for one type of frame, interleaving the variants within each round.
 pub(super) fn measure(
-    name: &'static str,
+    frame_name: &'static str,
     frame: &[u8],
     rounds: u32,
 ) -> anyhow::Result<Vec<Figure>> {
-    let pair = Veth::new()?;
-    let socket = PacketSocket::open(&pair.sender)?;
-    let pins = format!("{DEFAULT_BPFFS}/neighsteer-bench-{}", pair.sender);
-    std::fs::create_dir_all(&pins)?;
-    let pins = Path::new(&pins);
+    let veth = Veth::new()?;
+    let socket = PacketSocket::open(&veth.sender)?;
+    let pin_dir = format!("{DEFAULT_BPFFS}/neighsteer-bench-{}", veth.sender);
+    std::fs::create_dir_all(&pin_dir)?;
+    let pin_dir = Path::new(&pin_dir);
     let mut variants = [
         (variant::NO_PROGRAM, None, Vec::new()),
         ("neighsteer, tc", Some(Hook::Tc), Vec::new()),
@@ -36,24 +36,26 @@ pub(super) fn measure(
     for _ in 0..rounds {
         for (_, hook, samples) in &mut variants {
             if let Some(hook) = *hook {
-                attach(&options(&pair, hook, pins))?;
+                attach(&attach_options(&veth, hook, pin_dir))?;
             }
             samples.push(frames_per_second(&socket, frame)?);
             if hook.is_some() {
-                detach(&pair.receiver, pins)?;
+                detach(&veth.receiver, pin_dir)?;
             }
         }
     }
-    std::fs::remove_dir_all(pins)?;
+    std::fs::remove_dir_all(pin_dir)?;
     Ok(variants
         .into_iter()
-        .map(|(variant, _, samples)| Figure::new("veth", variant, name, "frames a second", samples))
+        .map(|(variant, _, samples)| {
+            Figure::new("veth", variant, frame_name, "frames a second", samples)
+        })
         .collect())
 }
 
-fn options(pair: &Veth, hook: Hook, pins: &Path) -> AttachOptions {
+fn attach_options(veth: &Veth, hook: Hook, pin_dir: &Path) -> AttachOptions {
     AttachOptions {
-        interface: pair.receiver.clone(),
+        interface: veth.receiver.clone(),
         hook,
         direction: Direction::Ingress,
         policy: Some(Policy {
@@ -63,7 +65,7 @@ fn options(pair: &Veth, hook: Hook, pins: &Path) -> AttachOptions {
         }),
         tag: None,
         validate: Validate::default(),
-        bpffs: pins.to_owned(),
+        bpffs: pin_dir.to_owned(),
         clsact: false,
     }
 }
@@ -79,7 +81,7 @@ fn frames_per_second(socket: &PacketSocket, frame: &[u8]) -> anyhow::Result<f64>
         }
         // The receive path runs on this thread too, so its cost is included.
         let elapsed = thread_cpu_time()?.saturating_sub(start);
-        if elapsed >= ROUND {
+        if elapsed >= CPU_TIME_PER_ROUND {
             return Ok(f64::from(sent) / elapsed.as_secs_f64());
         }
     }

@@ -18,33 +18,33 @@ const FOREIGN_MAC: &str = "02:66:66:66:66:66";
 async fn conflicting_insert_affects_only_one_row() {
     const FOLLOWERS: usize = 5;
     const NODES: u16 = 40;
-    let mut agent = StaticsHarness::start_with(FOLLOWERS, NODES, long_window_settings()).await;
-    agent.plan();
+    let mut harness = StaticsHarness::start_with(FOLLOWERS, NODES, long_window_settings()).await;
+    harness.plan();
 
     // Make sure the writer builds its transaction before it sees the conflicting insert.
-    agent.wait_until_due().await;
-    let port = &agent.gateways[2].port;
+    harness.wait_until_due().await;
+    let port = &harness.gateways[2].port;
     let ip = node_ip(2).to_string();
     let foreign_insert = northbound::insert(port, &ip, FOREIGN_MAC, false);
-    let results = agent.write(&[foreign_insert]).await;
+    let results = harness.write(&[foreign_insert]).await;
     let [OperationResult::Inserted(uuid)] = results[..] else {
         panic!("{results:?}");
     };
-    agent.writer.rows.send_due_writes();
-    assert_eq!(agent.status().in_flight, 1);
+    harness.writer.rows.send_due_writes();
+    assert_eq!(harness.status().in_flight, 1);
 
-    agent
-        .run_until("a duplicate index error", |agent| {
-            agent.status().counters.errors.duplicate_index > 0
+    harness
+        .run_until("a duplicate index error", |harness| {
+            harness.status().counters.errors.duplicate_index > 0
         })
         .await;
-    let rows = agent.converge().await;
+    let rows = harness.converge().await;
     let foreign_row = rows.iter().find(|row| row.uuid == uuid).unwrap();
     assert_eq!(foreign_row.mac, FOREIGN_MAC.parse().ok());
-    let conflicting_rows = agent.status().in_the_way;
+    let conflicting_rows = harness.status().in_the_way;
     assert_eq!(conflicting_rows, 1);
 
-    let counters = agent.status().counters;
+    let counters = harness.status().counters;
     assert_eq!(counters.errors.duplicate_index, 1);
     assert_eq!(counters.errors.rows_at_fault, 1);
     assert_eq!(counters.writes.updated, 0);
@@ -52,30 +52,33 @@ async fn conflicting_insert_affects_only_one_row() {
         counters.writes.inserted,
         (FOLLOWERS * usize::from(NODES)) as u64 - 1
     );
-    agent.converge_and_check_history().await;
+    harness.converge_and_check_history().await;
 }
 
 #[tokio::test]
 async fn row_taken_over_just_before_deletion_is_kept() {
     const FOLLOWERS: usize = 2;
     const NODES: u16 = 10;
-    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
-    agent.plan();
-    agent.converge_and_check_history().await;
+    let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
+    harness.plan();
+    harness.converge_and_check_history().await;
     // Take the row over as OVN-Kubernetes does: in place, with the same MAC in lower case.
     let takeover = Operation::update(STATIC_MAC_BINDING)
         .filter(Clause::equal("ip", &*node_ip(10).to_string()))
         .set("mac", node_mac(10, MacVersion(0)).to_string());
-    agent.write(&[takeover.into()]).await;
-    agent.mode = Mode::Withdraw;
-    agent.plan();
-    agent.writer.rows.send_due_writes();
-    assert_eq!(agent.status().in_flight, 1);
-    let rows = agent.converge().await;
+    harness.write(&[takeover.into()]).await;
+    harness.mode = Mode::Withdraw;
+    harness.plan();
+    harness.writer.rows.send_due_writes();
+    assert_eq!(harness.status().in_flight, 1);
+    let rows = harness.converge().await;
     let remaining = rows.iter().filter(|row| row.ip == Some(node_ip(10)));
     assert_eq!(remaining.count(), FOLLOWERS);
     // The writer's deletions no longer matched these rows.
-    assert_eq!(agent.status().counters.errors.rows_missed, FOLLOWERS as u64);
+    assert_eq!(
+        harness.status().counters.errors.rows_missed,
+        FOLLOWERS as u64
+    );
 }
 
 /// Returns a random operation on one of our ports. The address may belong to a current or former
@@ -135,18 +138,18 @@ async fn writer_converges_after_random_writes_and_mode_changes() {
     const OPERATIONS: usize = 10_000;
     const FOLLOWERS: usize = 10;
     const NODES: u16 = 20;
-    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
+    let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
     let seed = neighsteer_tests::seed::seed();
-    let client = northbound::writer(agent.server.remote()).await.unwrap();
+    let client = northbound::writer(harness.server.remote()).await.unwrap();
     let other_client = tokio::spawn(run_random_operations(
         client, OPERATIONS, FOLLOWERS, NODES, seed,
     ));
     let modes = [Mode::Write, Mode::Retain, Mode::Withdraw];
 
     for mode in modes.iter().cycle() {
-        agent.mode = *mode;
-        agent.plan();
-        agent.run_for(Duration::from_millis(300)).await;
+        harness.mode = *mode;
+        harness.plan();
+        harness.run_for(Duration::from_millis(300)).await;
         if other_client.is_finished() {
             break;
         }
@@ -154,18 +157,18 @@ async fn writer_converges_after_random_writes_and_mode_changes() {
 
     println!("{} of {OPERATIONS} refused", other_client.await.unwrap());
     for mode in [Mode::Withdraw, Mode::Write] {
-        agent.mode = mode;
-        agent.plan();
-        agent.converge_and_check_history().await;
+        harness.mode = mode;
+        harness.plan();
+        harness.converge_and_check_history().await;
     }
-    println!("{:?}", agent.status().counters);
+    println!("{:?}", harness.status().counters);
 }
 
 #[tokio::test]
 async fn last_mode_wins_when_mode_changes_during_writes() {
     const FOLLOWERS: usize = 10;
     const NODES: u16 = 60;
-    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
+    let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
     for mode in [
         Mode::Write,
         Mode::Retain,
@@ -173,32 +176,32 @@ async fn last_mode_wins_when_mode_changes_during_writes() {
         Mode::Withdraw,
         Mode::Write,
     ] {
-        agent.mode = mode;
-        agent.plan();
-        let committed = agent.status().counters.transactions;
+        harness.mode = mode;
+        harness.plan();
+        let committed = harness.status().counters.transactions;
         if mode != Mode::Retain {
-            agent.run_until_committed(committed + 2).await;
+            harness.run_until_committed(committed + 2).await;
         }
     }
 
-    agent.converge_and_check_history().await;
-    agent.mode = Mode::Retain;
-    agent.plan();
+    harness.converge_and_check_history().await;
+    harness.mode = Mode::Retain;
+    harness.plan();
     // `Retain` corrects existing rows but never inserts new ones.
     let deletion = Operation::delete(STATIC_MAC_BINDING)
         .filter(Clause::equal("logical_port", &*follower_port(1)))
         .filter(Clause::equal("ip", &*node_ip(1).to_string()));
-    agent.write(&[deletion.into()]).await;
-    agent.nodes.insert(node_ip(2), node_mac(2, MacVersion(1)));
-    agent.plan();
-    let inserted = agent.status().counters.writes.inserted;
-    agent
-        .run_until("correction", |agent| {
-            agent.status().counters.writes.updated == FOLLOWERS as u64
+    harness.write(&[deletion.into()]).await;
+    harness.nodes.insert(node_ip(2), node_mac(2, MacVersion(1)));
+    harness.plan();
+    let inserted = harness.status().counters.writes.inserted;
+    harness
+        .run_until("correction", |harness| {
+            harness.status().counters.writes.updated == FOLLOWERS as u64
         })
         .await;
-    assert_eq!(agent.status().counters.writes.inserted, inserted);
-    agent.mode = Mode::Withdraw;
-    agent.plan();
-    agent.converge_and_check_history().await;
+    assert_eq!(harness.status().counters.writes.inserted, inserted);
+    harness.mode = Mode::Withdraw;
+    harness.plan();
+    harness.converge_and_check_history().await;
 }

@@ -40,12 +40,14 @@ fn previews_match_installed_flows() {
         printed.lines().skip(1).collect::<BTreeSet<_>>(),
         planned_flows
     );
-    let all = stdout(&mut rig.command(&["flows"]));
+
+    // Without `--bridge`, the br-int flows are printed as comments.
+    let all_bridges = stdout(&mut rig.command(&["flows"]));
     assert!(
         planned_flows
             .iter()
-            .all(|flow| all.contains(&format!("\n# {flow}\n"))),
-        "{all}"
+            .all(|flow| all_bridges.contains(&format!("\n# {flow}\n"))),
+        "{all_bridges}"
     );
     let diff_exit_code = || {
         rig.run(&["flows", "--bridge=br-int", "--diff"])
@@ -53,18 +55,24 @@ fn previews_match_installed_flows() {
             .code()
     };
     assert_eq!(diff_exit_code(), Some(1));
-    assert_eq!((lookup_flows(&rig).len(), lookup_meter_count(&rig)), (0, 0));
+
+    // None of the previews changed the bridge.
+    assert_eq!(lookup_flows(&rig).len(), 0);
+    assert_eq!(lookup_meter_count(&rig), 0);
 
     let _agent = start_lookup_agent(&rig, &[]);
     // The two extra flows are the lease and its spacer, which use a different cookie.
     assert_eq!(lookup_flows(&rig).len() + 2, planned_flows.len());
     assert_eq!(lookup_meter_count(&rig), count(&planned["add_meters"]));
     assert_eq!(diff_exit_code(), Some(0));
-    let settled = dry_run(&rig, &["--steer"]);
 
+    // Nothing is left to change once the agent is running.
+    let settled = dry_run(&rig, &["--steer"]);
     for list in ["add_flows", "delete_flows", "add_meters", "delete_meters"] {
         assert_eq!(count(&settled[list]), 0, "{settled}");
     }
+
+    // Turning the lookup off would remove everything that was added.
     let turned_off = dry_run(&rig, &["--steer", "--no-shared-lookup"]);
     assert_eq!(count(&turned_off["delete_flows"]), planned_flows.len());
     assert_eq!(turned_off["delete_meters"], planned["add_meters"]);

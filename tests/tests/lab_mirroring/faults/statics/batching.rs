@@ -15,32 +15,35 @@ use super::{
 async fn flaps_within_one_window_write_only_the_net_change() {
     const FOLLOWERS: usize = 20;
     const NODES: u16 = 10;
-    let mut agent = StaticsHarness::start_with(FOLLOWERS, NODES, long_window_settings()).await;
-    agent.plan();
-    agent.converge_and_check_history().await;
-    let commits_before = agent.history().static_row_transactions().len();
-    let before = agent.status().counters;
+    let mut harness = StaticsHarness::start_with(FOLLOWERS, NODES, long_window_settings()).await;
+    harness.plan();
+    harness.converge_and_check_history().await;
+    let commits_before = harness.history().static_row_transactions().len();
+    let counters_before = harness.status().counters;
 
     // An even number of flaps ends on the original MAC.
     for flap in 0..50 {
-        agent.set_node_mac(1, MacVersion(1 - flap % 2));
-        agent.writer.rows.send_due_writes();
+        harness.set_node_mac(1, MacVersion(1 - flap % 2));
+        harness.writer.rows.send_due_writes();
     }
-    agent.converge_and_check_history().await;
+    harness.converge_and_check_history().await;
     assert_eq!(
-        agent.history().static_row_transactions().len(),
+        harness.history().static_row_transactions().len(),
         commits_before
     );
-    assert_eq!(agent.status().counters.transactions, before.transactions);
-    assert!(agent.status().counters.windows > before.windows);
+    assert_eq!(
+        harness.status().counters.transactions,
+        counters_before.transactions
+    );
+    assert!(harness.status().counters.windows > counters_before.windows);
 
     // An odd number ends on the other MAC.
     for flap in 0..51 {
-        agent.set_node_mac(1, MacVersion(1 - flap % 2));
-        agent.writer.rows.send_due_writes();
+        harness.set_node_mac(1, MacVersion(1 - flap % 2));
+        harness.writer.rows.send_due_writes();
     }
-    agent.converge_and_check_history().await;
-    let history = agent.history();
+    harness.converge_and_check_history().await;
+    let history = harness.history();
     let transactions = history.static_row_transactions();
     assert_eq!(transactions.len(), commits_before + 1);
 
@@ -48,8 +51,8 @@ async fn flaps_within_one_window_write_only_the_net_change() {
     // Each row is deleted and reinserted.
     assert_eq!(changes(last, STATIC_MAC_BINDING).count(), 2 * FOLLOWERS);
     assert_eq!(
-        agent.status().counters.transactions,
-        before.transactions + 1
+        harness.status().counters.transactions,
+        counters_before.transactions + 1
     );
 }
 
@@ -57,23 +60,23 @@ async fn flaps_within_one_window_write_only_the_net_change() {
 async fn continuous_flapping_commits_at_most_once_per_window() {
     const FOLLOWERS: usize = 20;
     const NODES: u16 = 10;
-    let mut agent = StaticsHarness::start(FOLLOWERS, NODES).await;
-    agent.plan();
-    agent.converge_and_check_history().await;
-    let commits_before = agent.history().static_row_transactions().len();
-    let before = agent.status().counters;
+    let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
+    harness.plan();
+    harness.converge_and_check_history().await;
+    let commits_before = harness.history().static_row_transactions().len();
+    let counters_before = harness.status().counters;
     let mut version = 0;
-    while agent.status().counters.windows < before.windows + 4 {
+    while harness.status().counters.windows < counters_before.windows + 4 {
         // Always use a new MAC, so that each window has something to write.
         version = version % 250 + 1;
-        agent.set_node_mac(1, MacVersion(version));
-        agent.run_for(std::time::Duration::from_millis(10)).await;
+        harness.set_node_mac(1, MacVersion(version));
+        harness.run_for(std::time::Duration::from_millis(10)).await;
     }
-    agent.converge_and_check_history().await;
-    let windows = agent.status().counters.windows - before.windows;
-    let transactions = agent.status().counters.transactions - before.transactions;
-    let in_history = agent.history().static_row_transactions().len() - commits_before;
-    assert_eq!(in_history as u64, transactions);
+    harness.converge_and_check_history().await;
+    let windows = harness.status().counters.windows - counters_before.windows;
+    let transactions = harness.status().counters.transactions - counters_before.transactions;
+    let logged_commits = harness.history().static_row_transactions().len() - commits_before;
+    assert_eq!(logged_commits as u64, transactions);
     assert!(
         (1..=windows).contains(&transactions),
         "{transactions} transactions in {windows} windows"
@@ -89,27 +92,27 @@ async fn existing_correct_rows_are_never_rewritten() {
         ..settings()
     };
 
-    let mut agent = StaticsHarness::start_with(FOLLOWERS, NODES, settings).await;
-    for gateway in &agent.gateways {
-        let inserts = agent
+    let mut harness = StaticsHarness::start_with(FOLLOWERS, NODES, settings).await;
+    for gateway in &harness.gateways {
+        let inserts = harness
             .nodes
             .iter()
             .map(|(ip, mac)| RowWrite::Insert { mac: *mac }.operation(&gateway.port, *ip));
-        agent.write(&inserts.collect::<Vec<_>>()).await;
+        harness.write(&inserts.collect::<Vec<_>>()).await;
     }
 
-    let commits_before = agent.history().static_row_transactions().len();
-    agent.plan();
-    agent.converge_and_check_history().await;
-    assert_eq!(agent.status().counters.transactions, 0);
+    let commits_before = harness.history().static_row_transactions().len();
+    harness.plan();
+    harness.converge_and_check_history().await;
+    assert_eq!(harness.status().counters.transactions, 0);
     assert_eq!(
-        agent.history().static_row_transactions().len(),
+        harness.history().static_row_transactions().len(),
         commits_before
     );
 
-    agent.set_node_mac(7, MacVersion(1));
-    agent.converge_and_check_history().await;
-    let history = agent.history();
+    harness.set_node_mac(7, MacVersion(1));
+    harness.converge_and_check_history().await;
+    let history = harness.history();
     let transactions = history.static_row_transactions();
     assert_eq!(transactions.len(), commits_before + 1);
     let last = transactions.last().unwrap();
@@ -127,20 +130,20 @@ async fn existing_correct_rows_are_never_rewritten() {
     }
 
     // A node is removed while the agent restarts. Only that node's rows change.
-    agent.nodes.remove(&node_ip(8));
-    agent.writer = StaticWriter::start(
+    harness.nodes.remove(&node_ip(8));
+    harness.writer = StaticWriter::start(
         LOCK,
-        agent.remotes.clone(),
-        agent.state.path(),
-        agent.settings.clone(),
+        harness.remotes.clone(),
+        harness.state.path(),
+        harness.settings.clone(),
     )
     .await
     .unwrap();
-    agent.plan();
-    agent.converge_and_check_history().await;
+    harness.plan();
+    harness.converge_and_check_history().await;
     assert_eq!(
-        agent.history().static_row_transactions().len(),
+        harness.history().static_row_transactions().len(),
         commits_before + 2
     );
-    assert_eq!(agent.status().counters.writes.total(), FOLLOWERS as u64);
+    assert_eq!(harness.status().counters.writes.total(), FOLLOWERS as u64);
 }

@@ -17,6 +17,7 @@ fn rows_written(mirroring: &Mirroring) -> u64 {
 #[tokio::test]
 async fn standby_agent_takes_over_when_lock_holder_exits() {
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
+    // Replace the harness's mirror with one that takes the lock. This is the first agent.
     mirror.mirroring = mirror.start_second_mirror(Some(LOCK)).await;
     mirror
         .run_until("lock", |mirror| {
@@ -32,7 +33,7 @@ async fn standby_agent_takes_over_when_lock_holder_exits() {
     assert_eq!(rows_written(&second), 0);
     assert_eq!(rows_written(&mirror.mirroring), 2 * FOLLOWERS as u64);
 
-    // The first agent is killed while it has writes pending.
+    // The first agent is killed while it has writes pending: replacing its mirror drops it.
     mirror
         .write(&[update_source_mac("10.0.0.1", "02:00:00:00:00:11")])
         .await;
@@ -69,8 +70,9 @@ async fn uncoordinated_agents_converge_on_same_rows() {
     // Once the rows are correct, neither agent writes again.
     let written = mirror.status().counters.writes.total();
     let (stop, second) = run_in_background(mirror.start_second_mirror(None).await);
-    let two_intervals = std::time::Duration::from_millis(2 * mirror.settings.compare_ms + 100);
-    mirror.run_for(two_intervals).await;
+    let two_comparison_intervals =
+        std::time::Duration::from_millis(2 * mirror.settings.compare_ms + 100);
+    mirror.run_for(two_comparison_intervals).await;
     stop.send(()).unwrap();
     let second = second.await.unwrap();
     assert_eq!(mirror.status().counters.writes.total(), written);

@@ -20,8 +20,8 @@ const NOTES: &str = r#"notes: {{ include (print .Template.BasePath "/NOTES.txt")
 pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result<()> {
     let chart = Chart { helm, path: chart };
     chart.values_reach_the_pod()?;
-    chart.per_kind_values_take_precedence()?;
-    chart.per_kind_override_may_equal_default()?;
+    chart.node_section_takes_precedence()?;
+    chart.node_section_may_equal_default()?;
     chart.null_keys_fall_back_to_defaults()?;
     chart.null_removes_the_limits()?;
     chart.default_request_is_clamped_to_limit()?;
@@ -34,6 +34,7 @@ pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result
 /// The DaemonSet fields that depend on whether the new pod starts before the old one stops.
 struct ExpectedUpgrade {
     rolling_update: Value,
+    /// The environment variable that makes the new agent wait for the lock, or null.
     lock_variable: Value,
     readiness_delay: Value,
 }
@@ -163,7 +164,7 @@ impl Chart<'_> {
     }
 
     /// Each kind of node has its own section in the values, such as `neighsteer-node`.
-    fn per_kind_values_take_precedence(&self) -> anyhow::Result<()> {
+    fn node_section_takes_precedence(&self) -> anyhow::Result<()> {
         let values = json!({
             "resources": { "limits": { "memory": "1Gi" }, "requests": { "cpu": "1", "memory": "96Mi" } },
             "nodeSelector": { "pool": "all" },
@@ -181,14 +182,14 @@ impl Chart<'_> {
         self.expect_fields(&values, "/spec/template/spec", &fields)
     }
 
-    fn per_kind_override_may_equal_default(&self) -> anyhow::Result<()> {
+    fn node_section_may_equal_default(&self) -> anyhow::Result<()> {
         let shared =
             json!({ "limits": { "memory": "1Gi" }, "requests": { "cpu": "1", "memory": "96Mi" } });
         for request in ["40Mi", "64Mi"] {
             let node_resources = json!({ "limits": { "memory": "512Mi" }, "requests": { "cpu": "10m", "memory": request } });
             let node_section = json!({ "resources": node_resources });
-            let chosen = json!({ "resources": shared, "neighsteer-node": node_section });
-            self.expect_fields(&chosen, CONTAINER, &[("resources", node_resources)])?;
+            let set_by_user = json!({ "resources": shared, "neighsteer-node": node_section });
+            self.expect_fields(&set_by_user, CONTAINER, &[("resources", node_resources)])?;
 
             // When `--reuse-values` carries these quantities over from 0.3.0 or 0.4.0, they are
             // just the old defaults, so the shared values win.
@@ -242,8 +243,8 @@ impl Chart<'_> {
         )
     }
 
-    /// Release 0.3.0 requested only 40Mi, so existing users may have set a limit below the current default
-    /// request.
+    /// Release 0.3.0 requested only 40Mi, so existing users may have set a limit below the current
+    /// default request.
     fn default_request_is_clamped_to_limit(&self) -> anyhow::Result<()> {
         let low_limit = json!({ "resources": { "limits": { "memory": "48Mi" } } });
         for values in [json!({ "neighsteer-node": low_limit }), low_limit] {
@@ -364,10 +365,13 @@ impl Chart<'_> {
         files::copy_dir(self.path, copy)?;
         files::write(&copy.join("templates/notes.yaml"), NOTES)?;
         let readme = files::read(&self.path.join("README.md"))?;
-        let steer = "helm upgrade neighsteer deploy/helm/neighsteer --namespace ovn-kubernetes --reuse-values --set steer=true";
-        ensure!(readme.contains(steer), "the README lacks `{steer}`");
+        let steer_command = "helm upgrade neighsteer deploy/helm/neighsteer --namespace ovn-kubernetes --reuse-values --set steer=true";
+        ensure!(
+            readme.contains(steer_command),
+            "the README lacks `{steer_command}`"
+        );
         for (values, text) in [
-            (json!({}), steer),
+            (json!({}), steer_command),
             (json!({ "steer": true }), "--set steer=false"),
             (
                 json!({ "neighsteer-node": { "updateStrategy": "OnDelete" } }),

@@ -1,0 +1,76 @@
+//! Tests that the OVSDB lock allows only one agent at a time to write static bindings for a
+//! chassis.
+
+use neighsteer::ovsdb::LockState;
+
+use super::{LOCK, MacVersion, StaticsHarness};
+use crate::faults::on_server::run_in_background;
+
+const FOLLOWERS: usize = 10;
+const NODES: u16 = 60;
+
+#[tokio::test]
+async fn standby_agent_takes_over_without_rewriting_rows() {
+    let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
+    harness.plan();
+    harness
+        .run_until("lock", |harness| harness.lock_state() == LockState::Held)
+        .await;
+    let state = tempfile::tempdir().unwrap();
+    let (stop, second) = run_in_background(harness.start_second_writer(&state).await);
+    harness.converge().await;
+    harness.set_node_mac(1, MacVersion(1));
+    harness.converge().await;
+    stop.send(()).unwrap();
+    let second = second.await.unwrap();
+    assert_eq!(second.rows.lock_state(), LockState::Waiting);
+    assert_eq!(second.rows.status().counters.writes.total(), 0);
+
+    harness.writer = second;
+    harness.plan();
+    harness
+        .run_until("lock", |harness| harness.lock_state() == LockState::Held)
+        .await;
+    let committed = harness.history().static_row_transactions().len();
+    harness.converge_and_check_history().await;
+    assert_eq!(harness.status().counters.writes.total(), 0);
+    assert_eq!(harness.history().static_row_transactions().len(), committed);
+
+    // The second agent writes later changes.
+    harness.set_node_mac(2, MacVersion(1));
+    harness.converge_and_check_history().await;
+    assert_eq!(harness.status().counters.writes.total(), FOLLOWERS as u64);
+}
+
+#[tokio::test]
+async fn agent_stops_writing_while_lock_is_stolen() {
+    let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
+    harness.plan();
+    harness.run_until_committed(1).await;
+    let mut thief = std::process::Command::new("ovsdb-client")
+        .arg("steal")
+        .arg(harness.server.remote().to_string())
+        .arg(LOCK)
+        .stdin(std::process::Stdio::piped())
+        .stdout(std::process::Stdio::null())
+        .spawn()
+        .unwrap();
+    harness
+        .run_until("the lock to be stolen", |harness| {
+            harness.lock_state() == LockState::Stolen
+        })
+        .await;
+    harness.set_node_mac(1, MacVersion(1));
+    let committed = harness.history().static_row_transactions().len();
+    harness
+        .run_for(std::time::Duration::from_millis(
+            harness.settings.retry.longest_ms,
+        ))
+        .await;
+    assert_eq!(harness.history().static_row_transactions().len(), committed);
+
+    thief.kill().unwrap();
+    thief.wait().unwrap();
+    harness.converge_and_check_history().await;
+    assert_eq!(harness.lock_state(), LockState::Held);
+}
