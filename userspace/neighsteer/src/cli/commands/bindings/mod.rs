@@ -2,7 +2,7 @@
 //! `MAC_Binding` rows as the source.
 //!
 //! On each bridge, the *source* is the gateway router that receives ARP and NDP. Its MAC bindings
-//! are mirrored to the other routers, the *followers*. The [`Source`] type is unrelated: it is where
+//! are mirrored to the other routers, the *followers*. The `Source` type is unrelated: it is where
 //! the command reads its data, either the live node or a support bundle.
 
 mod args;
