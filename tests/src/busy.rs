@@ -101,7 +101,8 @@ impl<'a> BusyNode<'a> {
         lab.clear_mac_bindings()?;
         node.insert_rows(Network::DEFAULT, flows)?;
         if initial_rows == InitialRows::AllRouters {
-            for network in PODS.into_iter().skip(1).map(Network) {
+            let udns = PODS.into_iter().skip(1).map(Network);
+            for network in udns {
                 // Each UDN contacts one host per second, so it needs at most this many rows.
                 node.insert_rows(network, MAX_PHASE_SECONDS)?;
             }
@@ -165,10 +166,10 @@ impl<'a> BusyNode<'a> {
         let batches = self
             .hosts
             .chunks(self.hosts.len().div_ceil(BATCHES as usize));
-        for hosts in batches
-            .cycle()
-            .take_while(|_| !stop.load(Ordering::Relaxed))
-        {
+        for hosts in batches.cycle() {
+            if stop.load(Ordering::Relaxed) {
+                break;
+            }
             for host in hosts {
                 socket.send_to(&[0], (*host, DISCARD_PORT))?;
             }
@@ -180,7 +181,8 @@ impl<'a> BusyNode<'a> {
 
     fn make_first_contacts(&self, seconds: u32) -> Result<()> {
         for host in self.hosts.iter().take(seconds.try_into()?) {
-            for socket in self.pod_sockets.iter().skip(1) {
+            let udn_sockets = self.pod_sockets.iter().skip(1);
+            for socket in udn_sockets {
                 socket.send_to(&[0], (*host, DISCARD_PORT))?;
                 // Pace the first contacts.
                 thread::sleep(CONTACT_INTERVAL);

@@ -10,7 +10,7 @@ use std::{
 use crate::lab::{LabError, Namespace, run};
 
 /// The server's IP address.
-const SERVER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
+const SERVER_IP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
 
 /// Two namespaces connected through a bridge in a third. The link is cut at the bridge so that
 /// neither end sees it go down.
@@ -64,7 +64,7 @@ impl Cable {
     /// Returns the server's IP address.
     #[must_use]
     pub const fn address(&self) -> IpAddr {
-        IpAddr::V4(SERVER)
+        IpAddr::V4(SERVER_IP)
     }
 
     /// Silently drops every packet from now on.

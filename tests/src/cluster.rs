@@ -22,7 +22,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `members` servers with an empty database and waits until they have all joined the
+    /// Starts `size` servers with an empty database and waits until they have all joined the
     /// cluster.
     ///
     /// # Errors
@@ -30,7 +30,7 @@ impl Cluster {
     pub fn start(
         schema: impl AsRef<Path>,
         database: &str,
-        members: usize,
+        size: usize,
     ) -> Result<Self, DatabaseError> {
         let schema = schema.as_ref();
         let first = DatabaseServer::builder(schema).clustered().start()?;
@@ -38,7 +38,7 @@ impl Cluster {
             database: database.to_owned(),
             members: vec![first],
         };
-        for _ in 1..members {
+        for _ in 1..size {
             let joining = DatabaseServer::builder(schema).joining(&cluster.members[0], database);
             cluster.members.push(joining.start()?);
             let last = cluster.members.len() - 1;

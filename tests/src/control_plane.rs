@@ -74,8 +74,8 @@ pub fn scan_at(lab: &Lab, rate: u32, stop: &Receiver<()>) -> anyhow::Result<()> 
     for sent in 0_u32.. {
         // Every ten packets, pause until the next one is due.
         if sent % 10 == 0 {
-            let due = Duration::from_secs(sent.into()) / rate;
-            let pause = due.saturating_sub(start.elapsed());
+            let due_after = Duration::from_secs(sent.into()) / rate;
+            let pause = due_after.saturating_sub(start.elapsed());
             if stop.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
                 break;
             }

@@ -120,15 +120,15 @@ pub fn load() -> Result<Vec<Entry>, CorpusError> {
         }
     }
     paths.sort();
-    paths.iter().map(|path| read(path)).collect()
+    paths.iter().map(|path| read_entry(path)).collect()
 }
 
-fn read(path: &Path) -> Result<Entry, CorpusError> {
-    let text = fs::read(path).map_err(|source| CorpusError::Read {
+fn read_entry(path: &Path) -> Result<Entry, CorpusError> {
+    let json = fs::read(path).map_err(|source| CorpusError::Read {
         path: path.to_owned(),
         source,
     })?;
-    let file: File = serde_json::from_slice(&text).map_err(|source| CorpusError::Parse {
+    let file: File = serde_json::from_slice(&json).map_err(|source| CorpusError::Parse {
         path: path.to_owned(),
         source,
     })?;

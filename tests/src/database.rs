@@ -60,6 +60,12 @@ enum ServiceModel {
     },
 }
 
+/// How the wait for a new server ended.
+enum Startup {
+    Listening,
+    Exited,
+}
+
 impl ServerBuilder {
     /// Makes the server the first member of a new cluster. Clustered servers keep a history of
     /// recent transactions.
@@ -283,18 +289,17 @@ impl DatabaseServer {
             .spawn()
             .map_err(io_error("run ovsdb-server"))?;
 
-        // Yields `true` once the server listens, and `false` if it has exited.
-        let is_listening = wait_until(START_TIMEOUT, "ovsdb-server to listen or exit", || {
+        let startup = wait_until(START_TIMEOUT, "ovsdb-server to listen or exit", || {
             let control = self.directory.path().join("ctl");
             if UnixStream::connect(control).is_ok() {
-                return Ok(true);
+                return Ok(Startup::Listening);
             }
             match process.try_wait() {
                 Ok(None) => Err("it is running but not yet listening"),
-                Ok(Some(_)) | Err(_) => Ok(false),
+                Ok(Some(_)) | Err(_) => Ok(Startup::Exited),
             }
         });
-        if !matches!(is_listening, Ok(true)) {
+        if !matches!(startup, Ok(Startup::Listening)) {
             let _already_gone = process.kill();
             return Err(DatabaseError::Tool {
                 tool: "ovsdb-server",
@@ -395,7 +400,9 @@ impl DatabaseServer {
             .skip(1)
             .map(serde_json::from_str)
             .collect();
-        parsed.map_err(|error| io_error("read the file")(error.into()))
+        parsed
+            .map_err(io::Error::from)
+            .map_err(io_error("read the file"))
     }
 
     /// The path of this member's Raft socket.

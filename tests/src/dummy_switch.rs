@@ -147,9 +147,9 @@ impl DummySwitch {
                 .arg(self.remote()),
             "ovs-vswitchd",
         )?;
-        let control = format!("ovs-vswitchd.{}.ctl", vswitchd.id());
+        let control_socket = format!("ovs-vswitchd.{}.ctl", vswitchd.id());
         self.vswitchd = Some(vswitchd);
-        wait_for_socket(&self.directory.path().join(control))
+        wait_for_socket(&self.directory.path().join(control_socket))
     }
 
     /// Kills ovs-vswitchd to simulate a crash, leaving stale sockets behind.
@@ -164,7 +164,7 @@ impl DummySwitch {
     /// # Errors
     /// If ovs-vsctl fails.
     pub fn add_bridge(&self, bridge: &str, mac: &str) -> Result<(), DummySwitchError> {
-        let address = format!("other_config:hwaddr=\"{mac}\"");
+        let mac_setting = format!("other_config:hwaddr=\"{mac}\"");
         let fail_mode = "fail_mode=standalone";
         self.vsctl(&[
             "add-br",
@@ -175,7 +175,7 @@ impl DummySwitch {
             bridge,
             fail_mode,
             "datapath_type=dummy",
-            &address,
+            &mac_setting,
         ])?;
         Ok(())
     }

@@ -75,13 +75,13 @@ impl FloodedMirror {
                 }
                 LoopEvent::Written(operations, result) => {
                     result?;
-                    let legitimate = operations
+                    let legitimate_in_batch = operations
                         .iter()
                         .filter(|operation| operation.ip.to_string() == ip)
                         .count();
-                    legitimate_rows += legitimate;
+                    legitimate_rows += legitimate_in_batch;
                     if has_seen_source_row {
-                        other_rows += operations.len() - legitimate;
+                        other_rows += operations.len() - legitimate_in_batch;
                     }
                 }
                 _ => {}
@@ -134,11 +134,11 @@ pub async fn flood(
     let memory_before = memory_bytes(std::process::id(), "RssAnon")?;
     let forged_ips: Vec<String> = (0..forged_count).map(forged_ip).collect();
     for ips in forged_ips.chunks(BATCH_SIZE) {
-        let rows: Vec<Operation> = ips
+        let inserts: Vec<Operation> = ips
             .iter()
             .map(|ip| mirror.source_row_insert(ip, NEIGHBOUR_MAC))
             .collect();
-        writer.transact(&rows).await?;
+        writer.transact(&inserts).await?;
     }
     // There is no status until the server has acknowledged the new monitor condition.
     let has_all_bindings = |status: Status| status.bindings >= forged_count;
@@ -150,8 +150,8 @@ pub async fn flood(
     let mut max_forged_rows_ahead = 0;
     for number in 0..legitimate_count {
         let ip = format!("192.0.2.{number}");
-        let row = mirror.source_row_insert(&ip, &format!("02:00:00:00:01:{number:02x}"));
-        writer.transact(&[row]).await?;
+        let insert = mirror.source_row_insert(&ip, &format!("02:00:00:00:01:{number:02x}"));
+        writer.transact(&[insert]).await?;
         max_forged_rows_ahead = max_forged_rows_ahead.max(mirror.wait_for_copies(&ip).await?);
     }
 
@@ -164,7 +164,10 @@ pub async fn flood(
         status.in_flight == 0 && status.rows == status.bindings + mirrored * followers
     };
     // Check `is_idle` first, because computing the status scans every neighbour.
-    while !(mirror.event_loop.is_idle() && is_done(&mirror.status()?)) {
+    loop {
+        if mirror.event_loop.is_idle() && is_done(&mirror.status()?) {
+            break;
+        }
         mirror.event_loop.handle_next_event().await?;
     }
     let status = mirror.status()?;

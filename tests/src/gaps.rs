@@ -64,12 +64,12 @@ impl GapMonitor {
                 Ok(count_gaps(flows, stop_rx).await?)
             })
         });
-        let gaps = Self { stop, thread };
+        let monitor = Self { stop, thread };
         match ready_rx.recv() {
-            Ok(()) => Ok(gaps),
+            Ok(()) => Ok(monitor),
             Err(_) => {
                 // The thread exited early. Prefer its own error, if it has one.
-                gaps.finish()?;
+                monitor.finish()?;
                 Err(GapMonitorError::Ended)
             }
         }

@@ -91,8 +91,8 @@ pub fn routed_streams(rig: &Rig, network: Network) -> [Stream; 2] {
 
 /// Changes the gateway's MAC without announcing it, and returns the time of the change.
 pub fn set_gateway_mac(rig: &Rig, mac: Mac) -> Instant {
-    let line = format!("link set {EXTERNAL_INTERFACE} address {mac}\n");
-    rig.lab.external_netns().ip(&line).unwrap();
+    let command = format!("link set {EXTERNAL_INTERFACE} address {mac}\n");
+    rig.lab.external_netns().ip(&command).unwrap();
     Instant::now()
 }
 
@@ -115,19 +115,19 @@ pub fn move_gateway(rig: &Rig, network: Network) {
 /// Assigns [`EGRESS_IPS`] to the default network's pod, using the same SNAT rules as ovnkube.
 pub fn add_egress_ips(rig: &Rig) {
     let router = Network::DEFAULT.gateway_router();
-    for (egress_ip, pod) in EGRESS_IPS
+    for (egress_ip, pod_ip) in EGRESS_IPS
         .into_iter()
         .zip([IpAddr::from(POD_IPV4), POD_IPV6.into()])
     {
-        let pod = pod.to_string();
-        rig.nbctl(&["--if-exists", "lr-nat-del", &router, "snat", &pod]);
+        let pod_ip = pod_ip.to_string();
+        rig.nbctl(&["--if-exists", "lr-nat-del", &router, "snat", &pod_ip]);
         rig.nbctl(&[
             "--wait=hv",
             "lr-nat-add",
             &router,
             "snat",
             &egress_ip.to_string(),
-            &pod,
+            &pod_ip,
         ]);
     }
 }
@@ -139,10 +139,10 @@ pub fn misdirect_egress_ips(rig: &Rig) -> Instant {
     for (family, address) in ["ipv4", "ipv6"].into_iter().zip(EGRESS_IPS) {
         let key = format!("net/{family}/neigh/{EXTERNAL_INTERFACE}/base_reachable_time_ms");
         outside.sysctl(&key, "14400000").unwrap();
-        let line = format!(
+        let command = format!(
             "neigh replace {address} lladdr {OTHER_MAC} dev {EXTERNAL_INTERFACE} nud reachable\n"
         );
-        outside.ip(&line).unwrap();
+        outside.ip(&command).unwrap();
     }
     Instant::now()
 }

@@ -44,7 +44,8 @@ const IPV6_HEADER_LEN: usize = 40;
 /// header if the EtherType is IPv4 or IPv6.
 #[must_use]
 pub fn can_run(frame: &[u8]) -> bool {
-    let min_length = match frame.get(12..14) {
+    let ethertype = frame.get(12..14);
+    let min_length = match ethertype {
         None => return false,
         Some([0x08, 0x00]) => ETHERNET_HEADER_LEN + IPV4_HEADER_LEN,
         Some([0x86, 0xdd]) => ETHERNET_HEADER_LEN + IPV6_HEADER_LEN,
@@ -119,8 +120,8 @@ impl Programs {
             // Any non-zero hash seed enables tracking.
             seed: 1,
             has_neighbours: 1,
-            ipv4: subnet(ipv4.to_ipv6_mapped(), 16),
-            ipv6: subnet(ipv6, 64),
+            ipv4: subnet(ipv4.to_ipv6_mapped(), /* host_bits */ 16),
+            ipv6: subnet(ipv6, /* host_bits */ 64),
         };
         let map = self
             .0
@@ -256,7 +257,7 @@ impl Programs {
     /// Reads the verdict that a [`BENCH`] program recorded for the latest frame.
     fn last_observation(&self) -> anyhow::Result<ObservedVerdict> {
         let map = self.0.map("OBSERVED").context("no map OBSERVED")?;
-        Ok(Array::<_, ObservedVerdict>::try_from(map)?.get(&0, 0)?)
+        Ok(Array::<_, ObservedVerdict>::try_from(map)?.get(&0, /* flags */ 0)?)
     }
 }
 
@@ -310,9 +311,10 @@ impl Veth {
         for interface in [&pair.sender, &pair.receiver] {
             // Keep the kernel from sending Router Solicitations and MLD reports.
             let path = format!("/proc/sys/net/ipv6/conf/{interface}/disable_ipv6");
-            match std::fs::write(&path, "1") {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
-                _ => {}
+            if let Err(error) = std::fs::write(&path, "1")
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                return Err(error.into());
             }
             ip(&format!("link set {interface} up"))?;
         }

@@ -50,12 +50,12 @@ impl<'a> Failovers<'a> {
     /// # Errors
     /// If a lab operation fails.
     pub fn start(lab: &'a Lab, vlan: Option<u8>, bindings: &[(IpAddr, Mac)]) -> Result<Self> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
         for network in lab.networks() {
             for (ip, mac) in bindings {
                 let ip = ip.to_string();
                 let mac = mac.to_string();
-                lab.insert_mac_binding(network, &ip, &mac, now.try_into()?)?;
+                lab.insert_mac_binding(network, &ip, &mac, now_ms.try_into()?)?;
             }
         }
         lab.sync()?;

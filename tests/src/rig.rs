@@ -31,6 +31,10 @@ use crate::{
     tools::stdout,
 };
 
+const ETHERTYPE_VLAN: [u8; 2] = [0x81, 0x00];
+const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
+const ETHERTYPE_IPV6: [u8; 2] = [0x86, 0xdd];
+
 /// The default timeout, generous enough for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// The ping timeout. OVN buffers a packet for up to 10 s.
@@ -150,7 +154,8 @@ impl Rig {
             let bridge = bridge(status, BRIDGE)?;
             let mirror = &status["mirror"]["br-ex"];
             let converged = is_steered(status, bridge);
-            if converged && mirror["synced"] == true && mirror["followers"] == followers {
+            let is_mirroring = mirror["synced"] == true && mirror["followers"] == followers;
+            if converged && is_mirroring {
                 Some(())
             } else {
                 None
@@ -522,17 +527,19 @@ pub fn is_request(frame: &[u8], ip: IpAddr) -> bool {
 
 /// Like [`is_request`], but accepts any source MAC.
 pub fn is_request_from_any_mac(frame: &[u8], ip: IpAddr) -> bool {
-    let is_tagged = frame[12..14] == [0x81, 0];
+    let is_tagged = frame[12..14] == ETHERTYPE_VLAN;
     let ethertype_offset = if is_tagged { 16 } else { 12 };
     let (ethertype, body) = frame[ethertype_offset..].split_at(2);
     match ip {
         IpAddr::V4(ip) => {
             // Check the EtherType, the opcode (1 = request) and the target address.
-            ethertype == [8, 6] && body.get(7) == Some(&1) && body.get(24..28) == Some(&ip.octets())
+            ethertype == ETHERTYPE_ARP
+                && body.get(7) == Some(&1)
+                && body.get(24..28) == Some(&ip.octets())
         }
         IpAddr::V6(ip) => {
             // Check the EtherType, the ICMPv6 type (135 = NS) and the target address.
-            ethertype == [0x86, 0xdd]
+            ethertype == ETHERTYPE_IPV6
                 && body.get(40) == Some(&135)
                 && body.get(48..64) == Some(&ip.octets())
         }

@@ -53,11 +53,17 @@ pub struct Stream {
     thread: Option<JoinHandle<Result<()>>>,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Exchange {
+    start: Instant,
+    end: Instant,
+}
+
 #[derive(Debug, Default)]
 struct StreamState {
     stop: AtomicBool,
     /// Start and end times of each successful exchange.
-    exchanges: Mutex<Vec<(Instant, Instant)>>,
+    exchanges: Mutex<Vec<Exchange>>,
 }
 
 impl Stream {
@@ -85,7 +91,10 @@ impl Stream {
                         .exchanges
                         .lock()
                         .unwrap_or_else(PoisonError::into_inner);
-                    exchanges.push((start, Instant::now()));
+                    exchanges.push(Exchange {
+                        start,
+                        end: Instant::now(),
+                    });
                 }
                 // Pace the stream.
                 thread::sleep(INTERVAL.saturating_sub(start.elapsed()));
@@ -98,7 +107,7 @@ impl Stream {
         })
     }
 
-    fn exchanges(&self) -> Vec<(Instant, Instant)> {
+    fn exchanges(&self) -> Vec<Exchange> {
         self.shared
             .exchanges
             .lock()
@@ -130,8 +139,8 @@ impl Stream {
             || {
                 self.exchanges()
                     .into_iter()
-                    .find(|(start, _)| *start > fault_time)
-                    .map(|(_, end)| end)
+                    .find(|exchange| exchange.start > fault_time)
+                    .map(|exchange| exchange.end)
                     .ok_or("no exchange")
             },
         );
@@ -306,7 +315,8 @@ pub fn new_connection_outage(
         host.ipv4().into(),
         Kind::NewConnections,
     )?;
-    stream.wait_for_exchanges(8)?;
+    let warm_up_exchanges = 8;
+    stream.wait_for_exchanges(warm_up_exchanges)?;
     host.set_mac(Mac([2, 0xaa, 0, 0, 0xff, number]))?;
     let outage = stream.outage(Instant::now(), limit);
     drop(stream);

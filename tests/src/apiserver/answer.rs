@@ -19,6 +19,7 @@ use super::{
 const NO_RESPONSE: u16 = 0;
 /// The empty chunk that ends a chunked response.
 const END_OF_BODY: &[u8] = b"";
+const DEFAULT_WATCH_TIMEOUT_SECS: u64 = 1800;
 
 /// Serves a client until it disconnects, or until the test cuts all connections.
 pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: &Shared) {
@@ -173,6 +174,7 @@ async fn list<S: AsyncRead + AsyncWrite + Unpin>(
         Page::Expired => (410, error_status(410)),
     };
     if fault == Some(Fault::Empty) {
+        // Send no items and no token for a next page.
         body["items"] = Value::Null;
         body["metadata"]["continue"] = Value::Null;
         if let Some(metadata) = body["metadata"].as_object_mut() {
@@ -219,7 +221,7 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
             .and_then(|value| value.parse::<u64>().ok())
     };
     let mut version = numeric_parameter("resourceVersion").unwrap_or(0);
-    let timeout_seconds = numeric_parameter("timeoutSeconds").unwrap_or(1800);
+    let timeout_seconds = numeric_parameter("timeoutSeconds").unwrap_or(DEFAULT_WATCH_TIMEOUT_SECS);
     let deadline = Instant::now() + Duration::from_secs(timeout_seconds);
     let wants_bookmarks = request.parameter("allowWatchBookmarks").as_deref() == Some("true");
     let mut changes = shared.changes.subscribe();
@@ -256,11 +258,11 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
         for (event_version, event) in events {
             let line = format!("{event}\n");
             let line = line.as_bytes();
-            if fault == Some(Fault::Truncate) {
-                send_chunk(stream, &line[..line.len() / 2]).await?;
-                return Ok(Connection::Close);
-            }
             match fault {
+                Some(Fault::Truncate) => {
+                    send_chunk(stream, &line[..line.len() / 2]).await?;
+                    return Ok(Connection::Close);
+                }
                 Some(Fault::Trickle(size)) => {
                     for piece in line.chunks(size) {
                         send_chunk(stream, piece).await?;

@@ -179,9 +179,9 @@ impl Cluster {
                         .and_then(|value| value.parse().ok())
                 };
                 let start = numeric_parameter("continue").unwrap_or(0);
-                let limit = numeric_parameter("limit");
+                let limit = numeric_parameter("limit").unwrap_or(usize::MAX);
                 let selector = query_values("labelSelector").concat();
-                let page = self.page(&request.path, &selector, start, limit.unwrap_or(usize::MAX));
+                let page = self.page(&request.path, &selector, start, limit);
                 send_json(stream, 200, &page).await
             }
         }

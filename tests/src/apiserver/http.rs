@@ -46,6 +46,7 @@ impl Request {
 
         while let Some(line) = next_line(stream).await? {
             let Some((name, value)) = line.split_once(':') else {
+                // An empty line ends the headers.
                 break;
             };
             let value = value.trim().to_owned();
@@ -84,11 +85,13 @@ pub(super) async fn send_head<S: AsyncWrite + Unpin>(
     status: u16,
     length: Option<usize>,
 ) -> io::Result<()> {
-    let body = match length {
+    let framing_header = match length {
         Some(length) => format!("content-length: {length}"),
         None => "transfer-encoding: chunked".to_owned(),
     };
-    let head = format!("HTTP/1.1 {status} x\r\ncontent-type: application/json\r\n{body}\r\n\r\n");
+    let head = format!(
+        "HTTP/1.1 {status} x\r\ncontent-type: application/json\r\n{framing_header}\r\n\r\n"
+    );
     stream.write_all(head.as_bytes()).await?;
     stream.flush().await
 }

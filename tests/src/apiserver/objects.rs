@@ -100,11 +100,11 @@ impl Objects {
     }
 }
 
-fn url_prefix(group: &str) -> String {
-    if group.contains('/') {
-        format!("/apis/{group}")
+fn url_prefix(group_version: &str) -> String {
+    if group_version.contains('/') {
+        format!("/apis/{group_version}")
     } else {
-        format!("/api/{group}")
+        format!("/api/{group_version}")
     }
 }
 
@@ -114,21 +114,21 @@ fn discovery_document(path: &str) -> Option<Value> {
         return Some(json!({"kind": "APIVersions", "versions": ["v1"]}));
     }
     if path == "/apis" {
-        let groups = ["apps/v1", RBAC, NETWORKING, SCHEDULING, PROMETHEUS].map(|group| {
-            let (name, version) = group.split_once('/').unwrap_or_default();
-            let version = json!({"groupVersion": group, "version": version});
+        let groups = ["apps/v1", RBAC, NETWORKING, SCHEDULING, PROMETHEUS].map(|group_version| {
+            let (name, version) = group_version.split_once('/').unwrap_or_default();
+            let version = json!({"groupVersion": group_version, "version": version});
             json!({"name": name, "versions": [version], "preferredVersion": version})
         });
         return Some(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}));
     }
 
-    let group = RESOURCES
+    let group_version = RESOURCES
         .iter()
         .map(|resource| resource.group_version)
-        .find(|group| url_prefix(group) == path)?;
+        .find(|group_version| url_prefix(group_version) == path)?;
     let resources: Vec<Value> = RESOURCES
         .iter()
-        .filter(|resource| resource.group_version == group)
+        .filter(|resource| resource.group_version == group_version)
         .map(|resource| {
             json!({
                 "name": resource.plural, "singularName": "", "kind": resource.kind,
@@ -138,6 +138,6 @@ fn discovery_document(path: &str) -> Option<Value> {
         })
         .collect();
     Some(json!({
-        "kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group, "resources": resources,
+        "kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group_version, "resources": resources,
     }))
 }

@@ -117,11 +117,15 @@ impl Store {
         version < self.compacted_version
     }
 
-    /// Returns up to `limit` objects, sorted by name. `after` is the previous page's continue
-    /// token.
-    pub(super) fn page(&self, path: &str, limit: Option<usize>, after: Option<&str>) -> Page {
+    /// Returns up to `limit` objects, sorted by name. `continue_token` is from the previous page.
+    pub(super) fn page(
+        &self,
+        path: &str,
+        limit: Option<usize>,
+        continue_token: Option<&str>,
+    ) -> Page {
         // A continue token is `VERSION/NAME`, naming the last object of the previous page.
-        let (version, after_name) = match after.and_then(|token| token.split_once('/')) {
+        let (version, after_name) = match continue_token.and_then(|token| token.split_once('/')) {
             Some((version, after_name)) => (version.parse().unwrap_or(0), after_name),
             None => (self.version.max(1), ""),
         };
@@ -129,13 +133,11 @@ impl Store {
             return Page::Expired;
         }
 
-        let empty = BTreeMap::new();
         let remaining: Vec<(&String, &Value)> = self
             .collections
             .get(path)
-            .map(|collection| &collection.objects)
-            .unwrap_or(&empty)
-            .iter()
+            .into_iter()
+            .flat_map(|collection| &collection.objects)
             .filter(|(name, _)| after_name.is_empty() || name.as_str() > after_name)
             .collect();
 

@@ -151,7 +151,7 @@ fn main() -> ExitCode {
 }
 
 fn run_soak(soak: &SoakArgs) -> ExitCode {
-    let time = Duration::from_mins(soak.minutes.into());
+    let duration = Duration::from_mins(soak.minutes.into());
     // Runs one lab, and returns whether it finished without alarms.
     let soak_lab = |steers: bool| {
         let name = if steers { "steering" } else { "observing" };
@@ -159,7 +159,7 @@ fn run_soak(soak: &SoakArgs) -> ExitCode {
             soak.versions.ovn,
             soak.versions.ovnkube,
             steers,
-            time,
+            duration,
             |alarm| println!("{name}, {alarm}"),
         );
         let report = report.inspect_err(|error| eprintln!("neighsteer-lab: {name}: {error:#}"));
@@ -174,7 +174,7 @@ fn run_soak(soak: &SoakArgs) -> ExitCode {
     let both_passed = thread::scope(|scope| {
         let observer = scope.spawn(|| soak_lab(/* steers */ false));
         let steering_passed = soak_lab(/* steers */ true);
-        let observer_passed = observer.join().unwrap_or_default();
+        let observer_passed = observer.join().unwrap_or(false);
         steering_passed && observer_passed
     });
     if both_passed {

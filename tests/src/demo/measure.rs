@@ -123,7 +123,8 @@ pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
             _ => Ok(()),
         },
     )?;
-    capture.count_when_quiet(Duration::from_millis(500), is_reply)
+    let quiet_period = Duration::from_millis(500);
+    capture.count_when_quiet(quiet_period, is_reply)
 }
 
 /// Measures how long new IPv4 connections from the first UDN fail after the destination silently
@@ -157,30 +158,30 @@ pub fn measure_new_neighbours(lab: &Lab, addresses: &Addresses) -> Result<NewNei
         .map(|(_, ip)| ip.to_string())
         .collect();
     let routers_by_neighbour = || -> Result<BTreeMap<String, usize>> {
-        let mut routers = BTreeMap::new();
+        let mut router_counts = BTreeMap::new();
         for binding in lab.all_mac_bindings()? {
-            *routers.entry(binding.ip).or_default() += 1;
+            *router_counts.entry(binding.ip).or_default() += 1;
         }
-        routers.retain(|ip, _| neighbours.contains(ip));
-        Ok(routers)
+        router_counts.retain(|ip, _| neighbours.contains(ip));
+        Ok(router_counts)
     };
     // Bindings are written after a delay, so the daemons can look idle before the work has been
     // done.
     let cpu_seconds_per_1000 = measure_reply_cpu(lab, addresses, || {
         wait_until(SETTLE_TIMEOUT, "a new neighbour's bindings", || {
-            let routers = routers_by_neighbour().map_err(|error| error.to_string())?;
-            if routers.is_empty() {
+            let router_counts = routers_by_neighbour().map_err(|error| error.to_string())?;
+            if router_counts.is_empty() {
                 Err("no router has one".to_owned())
             } else {
                 Ok(())
             }
         })
     })?;
-    let routers = routers_by_neighbour()?;
+    let router_counts = routers_by_neighbour()?;
     Ok(NewNeighbourResults {
         cpu_seconds_per_1000,
-        known: routers.len(),
-        routers: routers.into_values().max().unwrap_or_default(),
+        known: router_counts.len(),
+        routers: router_counts.into_values().max().unwrap_or_default(),
     })
 }
 
@@ -193,7 +194,7 @@ pub(super) fn sends_to_new_neighbour(
 ) -> Result<bool> {
     let (mac, ip) = addresses.neighbour(1);
     let capture = lab.capture_outside()?;
-    // Match the IPv4 EtherType (0x0800) at offset 12.
+    // The destination MAC is at offset 0, and the EtherType at 12.
     let is_ipv4_to_neighbour = |frame: &[u8]| {
         frame.starts_with(&mac.0) && frame.get(12..14) == Some(&ETHERTYPE_IPV4.to_be_bytes())
     };

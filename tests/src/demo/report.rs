@@ -75,22 +75,22 @@ impl Report {
             }
         };
 
-        for (kind, steered, legacy) in [
+        for (kind, steered_trace, legacy_trace) in [
             ("ARP reply", steered.arp_reply, self.legacy.arp_reply),
             ("NA", steered.advertisement, self.legacy.advertisement),
         ] {
             check(
-                !steered.over_limit && steered.lookups < legacy.lookups,
+                !steered_trace.over_limit && steered_trace.lookups < legacy_trace.lookups,
                 format!(
                     "with steering, a unicast {kind} takes {} lookups (legacy {})",
-                    steered.lookups, legacy.lookups
+                    steered_trace.lookups, legacy_trace.lookups
                 ),
             );
             check(
-                steered.routers_that_learn == 1,
+                steered_trace.routers_that_learn == 1,
                 format!(
                     "with steering, {} routers learn from a unicast {kind}, but only the default router should",
-                    steered.routers_that_learn
+                    steered_trace.routers_that_learn
                 ),
             );
         }
@@ -137,10 +137,10 @@ impl Report {
         let legacy_trace = self.legacy.arp_reply;
         let steered_lookups = format_thousands(self.steered.arp_reply.lookups);
         let routers = usize::from(self.udns) + 1;
-        let missed = routers.saturating_sub(legacy_trace.routers_that_learn);
-        if missed > 0 && legacy_trace.over_limit {
+        let cut_off = routers.saturating_sub(legacy_trace.routers_that_learn);
+        if cut_off > 0 && legacy_trace.over_limit {
             format!(
-                "Without the agent, {missed} of {routers} networks never get an ARP reply; \
+                "Without the agent, {cut_off} of {routers} networks never get an ARP reply; \
                  with it, no network is cut off, \
                  and a reply takes {steered_lookups} resubmits instead of more than {}.",
                 format_thousands(RESUBMIT_LIMIT)
@@ -277,10 +277,10 @@ impl Display for Report {
     }
 }
 
-fn format_latency(time: Option<f64>) -> String {
-    match time {
+fn format_latency(time_ms: Option<f64>) -> String {
+    match time_ms {
         None => "lost".to_owned(),
-        Some(time) => format!("{time:.1} ms"),
+        Some(time_ms) => format!("{time_ms:.1} ms"),
     }
 }
 

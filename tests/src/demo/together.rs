@@ -42,7 +42,8 @@ pub fn networks(udns: u16) -> impl Iterator<Item = Network> {
 /// If a lab operation fails.
 pub fn prepare(lab: &Lab) -> Result<()> {
     let networks: Vec<_> = networks(lab.state().udns).collect();
-    lab.connect_together(&networks, 1, GATEWAY_IPV4.into(), TIMEOUT)?;
+    let connections_per_pod = 1;
+    lab.connect_together(&networks, connections_per_pod, GATEWAY_IPV4.into(), TIMEOUT)?;
     Ok(())
 }
 

@@ -21,6 +21,9 @@ pub const ETHERTYPE_IPV4: u16 = 0x0800;
 /// IPv6.
 pub const ETHERTYPE_IPV6: u16 = 0x86dd;
 
+/// Combined length of the LLC and SNAP headers.
+const LLC_SNAP_LEN: usize = 8;
+
 /// The Ethernet address of an IPv6 multicast group (RFC 2464, 7).
 #[must_use]
 pub fn multicast_mac(group: Ipv6Addr) -> Mac {
@@ -147,7 +150,8 @@ impl EthernetFrame {
         match &self.framing {
             Framing::Type(ethertype) => bytes.extend_from_slice(&ethertype.to_be_bytes()),
             Framing::Snap(snap) => {
-                let actual_length = u16::try_from(self.payload.len() + 8).unwrap_or(u16::MAX);
+                let actual_length =
+                    u16::try_from(self.payload.len() + LLC_SNAP_LEN).unwrap_or(u16::MAX);
                 let length = snap.length.unwrap_or(actual_length);
                 bytes.extend_from_slice(&length.to_be_bytes());
                 bytes.extend_from_slice(&snap.access_points);

@@ -70,10 +70,10 @@ impl Extension {
     #[must_use]
     pub fn fragment(offset: u16, more: bool) -> Self {
         // The offset fills the top 13 bits, and the M flag is the lowest bit.
-        let field = (offset << 3) | u16::from(more);
+        let offset_and_flag = (offset << 3) | u16::from(more);
         // The last four bytes are an arbitrary fragment ID.
         let mut bytes = vec![0, 0, 0, 0, 0x12, 0x34, 0x56, 0x78];
-        bytes[2..4].copy_from_slice(&field.to_be_bytes());
+        bytes[2..4].copy_from_slice(&offset_and_flag.to_be_bytes());
         Self {
             number: FRAGMENT,
             bytes,
@@ -113,8 +113,12 @@ impl Ipv6 {
     /// Encodes the packet.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        let actual_length =
-            self.payload.len() + self.extensions.iter().map(|e| e.bytes.len()).sum::<usize>();
+        let extensions_length: usize = self
+            .extensions
+            .iter()
+            .map(|extension| extension.bytes.len())
+            .sum();
+        let actual_length = self.payload.len() + extensions_length;
         let next_headers: Vec<u8> = self
             .extensions
             .iter()

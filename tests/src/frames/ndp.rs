@@ -21,6 +21,9 @@ pub const REDIRECT: u8 = 137;
 const FLAG_SOLICITED: u8 = 0x40;
 const FLAG_OVERRIDE: u8 = 0x20;
 
+/// The reserved field that begins the body of a solicitation or a Redirect.
+const RESERVED: [u8; 4] = [0; 4];
+
 /// The link-local all-nodes multicast address.
 pub const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 /// The link-local all-routers multicast address.
@@ -86,7 +89,7 @@ impl Ndp {
         Self {
             kind: NEIGHBOR_SOLICITATION,
             code: 0,
-            body: [[0; 4].as_slice(), &target.octets()].concat(),
+            body: [RESERVED.as_slice(), &target.octets()].concat(),
             options: vec![NdpOption::source_link_layer(source)],
         }
     }
@@ -110,13 +113,13 @@ impl Ndp {
     /// Builds a Neighbor Advertisement that answers a solicitation.
     #[must_use]
     pub fn solicited_advertisement(target: Ipv6Addr, mac: Mac) -> Self {
-        Self::advertisement(target, true, mac)
+        Self::advertisement(target, /* solicited */ true, mac)
     }
 
     /// Builds a Neighbor Advertisement that announces an address unprompted.
     #[must_use]
     pub fn unsolicited_advertisement(target: Ipv6Addr, mac: Mac) -> Self {
-        Self::advertisement(target, false, mac)
+        Self::advertisement(target, /* solicited */ false, mac)
     }
 
     /// Builds a Router Solicitation.
@@ -125,7 +128,7 @@ impl Ndp {
         Self {
             kind: ROUTER_SOLICITATION,
             code: 0,
-            body: vec![0; 4],
+            body: RESERVED.to_vec(),
             options: vec![NdpOption::source_link_layer(source)],
         }
     }
@@ -136,6 +139,7 @@ impl Ndp {
         Self {
             kind: ROUTER_ADVERTISEMENT,
             code: 0,
+            // Hop limit, flags, lifetime (2 bytes), reachable time (4), retransmission timer (4).
             body: vec![64, 0, 0x07, 0x08, 0, 0, 0, 0, 0, 0, 0, 0],
             options: vec![NdpOption::source_link_layer(source)],
         }
@@ -147,7 +151,7 @@ impl Ndp {
         Self {
             kind: REDIRECT,
             code: 0,
-            body: [[0; 4].as_slice(), &target.octets(), &destination.octets()].concat(),
+            body: [RESERVED.as_slice(), &target.octets(), &destination.octets()].concat(),
             options: vec![NdpOption::target_link_layer(mac)],
         }
     }
@@ -165,11 +169,11 @@ impl Ndp {
         bytes.extend_from_slice(&rest);
         // Fill in the checksum. etherparse counts the first four body bytes as part of the header,
         // so a shorter message keeps a checksum of zero.
-        if let Some((first, payload)) = rest.split_first_chunk::<4>() {
+        if let Some((header_tail, payload)) = rest.split_first_chunk::<4>() {
             let kind = Icmpv6Type::Unknown {
                 type_u8: self.kind,
                 code_u8: self.code,
-                bytes5to8: *first,
+                bytes5to8: *header_tail,
             };
             if let Ok(header) =
                 Icmpv6Header::with_checksum(kind, source.octets(), destination.octets(), payload)

@@ -42,7 +42,8 @@ impl Case {
     /// hold both MAC addresses are returned unchanged.
     #[must_use]
     pub fn on_the_wire(&self) -> Vec<u8> {
-        match (self.outer_tag, self.frame.split_at_checked(12)) {
+        const BOTH_MACS_LEN: usize = 12;
+        match (self.outer_tag, self.frame.split_at_checked(BOTH_MACS_LEN)) {
             (Some(tag), Some((addresses, rest))) => [
                 addresses,
                 &tag.tpid.to_be_bytes(),

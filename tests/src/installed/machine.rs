@@ -9,7 +9,7 @@ use std::{
 
 use crate::lab::{Lab, LabError, Result, run, wait_until};
 
-const BOOT: &str = include_str!("boot.sh");
+const BOOT_SCRIPT: &str = include_str!("boot.sh");
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A booted Debian system. Dropping it kills all its processes.
@@ -28,7 +28,8 @@ impl Machine {
             .find_map(|line| {
                 let mut fields = line.split(' ').skip(1);
                 let mount_point = fields.next()?;
-                if fields.next()? == "cgroup2" {
+                let filesystem_type = fields.next()?;
+                if filesystem_type == "cgroup2" {
                     Some(mount_point)
                 } else {
                     None
@@ -39,7 +40,7 @@ impl Machine {
         fs::create_dir(&cgroup).map_err(LabError::io("make", cgroup.display()))?;
 
         let mut command = lab.node_netns().command("sh");
-        command.args(["-c", BOOT, "sh"]);
+        command.args(["-c", BOOT_SCRIPT, "sh"]);
         command.args([root, &cgroup, lab.directory()]);
         let init = command
             .spawn()
@@ -73,14 +74,14 @@ impl Drop for Machine {
         // Killing PID 1 also kills every other process in its PID namespace.
         let _ = self.init.kill();
         let _ = self.init.wait();
-        let remove = || {
-            let mut remove = Command::new("find");
-            remove.arg(&self.cgroup).args(["-depth", "-type", "d"]);
-            run(remove.args(["-exec", "rmdir", "{}", "+"]))
+        let remove_cgroup = || {
+            let mut find = Command::new("find");
+            find.arg(&self.cgroup).args(["-depth", "-type", "d"]);
+            run(find.args(["-exec", "rmdir", "{}", "+"]))
         };
         // The kernel takes a moment to empty the cgroup.
         if let Err(error) = wait_until(TIMEOUT, "an empty cgroup", || {
-            remove().map_err(|error| error.to_string())
+            remove_cgroup().map_err(|error| error.to_string())
         }) {
             eprintln!("warning: {error}");
         }

@@ -208,8 +208,8 @@ impl Service<'_> {
         self.machine.run(&format!(
             "dpkg --install --force-confold /packages/{package}"
         ))?;
-        let active = self.machine.run("systemctl is-active neighsteer")?;
-        ensure_eq("the unit", &active.trim(), &"active")
+        let unit_state = self.machine.run("systemctl is-active neighsteer")?;
+        ensure_eq("the unit", &unit_state.trim(), &"active")
     }
 
     /// Returns the JSON output of a subcommand whatever its exit code, or `null` if there is none.
@@ -314,8 +314,8 @@ impl Service<'_> {
     /// Returns the number of steered ARP replies that the eBPF program has counted.
     fn steered_replies(&self) -> Result<u64> {
         let stats = self.query("stats")?;
-        let counters = stats.as_array().into_iter().flatten();
-        let replies = counters
+        let interfaces = stats.as_array().into_iter().flatten();
+        let replies = interfaces
             .filter_map(|interface| interface["counters"].as_array())
             .flatten()
             .filter(|counter| counter["kind"] == "arp-reply" && counter["decision"] == "steer-arp");

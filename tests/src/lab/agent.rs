@@ -76,12 +76,12 @@ impl Lab {
             (MEMBER_VARIABLE, self.directory().display().to_string()),
         ]);
         let binary = binary().ok();
-        let bin_dirs = [
-            Some(self.programs.bin_dir()),
-            binary.as_deref().and_then(Path::parent).map(Path::to_owned),
-        ];
+        let mut bin_dirs = vec![self.programs.bin_dir()];
+        if let Some(agent_dir) = binary.as_deref().and_then(Path::parent) {
+            bin_dirs.push(agent_dir.to_owned());
+        }
         let mut path = std::env::var("PATH").unwrap_or_default();
-        for dir in bin_dirs.into_iter().flatten() {
+        for dir in bin_dirs {
             path = format!("{}:{path}", dir.display());
         }
         variables.push(("PATH", path));

@@ -51,7 +51,11 @@ impl Lab {
             FlowSet::Steering => true,
         };
         let mut no_flood_patches = ports.patches.clone();
-        no_flood_patches.retain(|(network, _)| uses_no_flood && !network.is_default());
+        if uses_no_flood {
+            no_flood_patches.retain(|(network, _)| !network.is_default());
+        } else {
+            no_flood_patches.clear();
+        }
         // The `manage_*` methods set the state that the lab's manager keeps reapplying.
         self.manage_no_flood(no_flood_patches.iter().map(|(_, number)| *number))?;
         if uses_no_flood {
@@ -60,7 +64,7 @@ impl Lab {
             let already_no_flood = self.no_flood_ports()?;
             for (network, number) in no_flood_patches {
                 if !already_no_flood.contains(&network.patch_port()) {
-                    self.set_port_no_flood(number, true)?;
+                    self.set_port_no_flood(number, /* no_flood */ true)?;
                 }
             }
         }
@@ -100,7 +104,7 @@ impl Lab {
     pub fn clear_no_flood(&self) -> Result<()> {
         self.manage_no_flood([])?;
         for port in self.no_flood_ports()? {
-            self.set_port_no_flood(self.ofport(&port)?, false)?;
+            self.set_port_no_flood(self.ofport(&port)?, /* no_flood */ false)?;
         }
         Ok(())
     }
@@ -177,15 +181,15 @@ impl Lab {
     }
 
     /// Returns `(total packets, number of flows)` for the flows on the external bridge that contain
-    /// every string in `parts`. The two halves of a lasting flow are counted once.
+    /// all of `substrings`. The two halves of a lasting flow are counted once.
     ///
     /// # Errors
     /// If the bridge does not respond.
-    pub fn flow_counters(&self, parts: &[&str]) -> Result<(u64, usize)> {
+    pub fn flow_counters(&self, substrings: &[&str]) -> Result<(u64, usize)> {
         let text = self.ofctl_on(BRIDGE, &["dump-flows", "--no-names"], &[])?;
         let flows = text
             .lines()
-            .filter(|line| parts.iter().all(|part| line.contains(*part)));
+            .filter(|line| substrings.iter().all(|substring| line.contains(*substring)));
         let count = flows.clone().filter_map(merge_lasting_flow).count();
         let packets = flows.filter_map(|line| {
             let (_, packets) = line.split_once("n_packets=")?;
@@ -247,9 +251,7 @@ impl Lab {
             } else if line.starts_with("config:") && line.contains("NO_FLOOD") {
                 // Port numbers repeat across bridges, so also match the name pattern.
                 let patch = port_numbers.iter().find(|(name, number)| {
-                    Some(**number) == current_port
-                        && name.starts_with("patch-")
-                        && name.ends_with("-to-br-int")
+                    Some(**number) == current_port && is_patch_to_br_int(name)
                 });
                 if let Some((name, _)) = patch {
                     no_flood_ports.push(name.clone());
@@ -347,6 +349,10 @@ impl Lab {
         let file = self.directory().join(format!("{}.log", daemon.name()));
         fs::read_to_string(&file).map_err(LabError::io("read", file.display()))
     }
+}
+
+fn is_patch_to_br_int(name: &str) -> bool {
+    name.starts_with("patch-") && name.ends_with("-to-br-int")
 }
 
 /// Converts a `dump-flows` line to the equivalent ordinary flow.

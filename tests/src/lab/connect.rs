@@ -63,10 +63,10 @@ impl Lab {
                 IpAddr::V4(_) => AddressFamily::Inet,
                 IpAddr::V6(_) => AddressFamily::Inet6,
             };
-            let result = self
+            let opened = self
                 .pod_netns(network)
                 .enter(|| socket(family, SockType::Stream, flags, None))?;
-            pending.push(result.map_err(LabError::errno("open", "a TCP socket"))?);
+            pending.push(opened.map_err(LabError::errno("open", "a TCP socket"))?);
         }
 
         let start = Instant::now();
@@ -92,7 +92,7 @@ impl Lab {
                 Err(error) => return Err(LabError::errno("wait for", "TCP connections")(error)),
             }
 
-            let time = start.elapsed();
+            let elapsed = start.elapsed();
             let readiness: Vec<bool> = poll_fds
                 .iter()
                 .map(|poll_fd| poll_fd.any() == Some(true))
@@ -106,7 +106,7 @@ impl Lab {
                 let error = getsockopt(&socket, SocketError).map(Errno::from_raw);
                 // `UnknownErrno` is errno 0: the socket has no pending error.
                 let is_answered = matches!(error, Ok(Errno::ECONNREFUSED | Errno::UnknownErrno));
-                times.push(if is_answered { Some(time) } else { None });
+                times.push(if is_answered { Some(elapsed) } else { None });
             }
         }
         // The remaining connections have timed out.

@@ -208,12 +208,12 @@ impl Lab {
         } else {
             None
         };
-        let path = self.programs.path(daemon.program());
+        let daemon_path = self.programs.path(daemon.program());
         // `setpriv` switches to the user and then runs the daemon.
         let executable = if user.is_some() {
             "setpriv".as_ref()
         } else {
-            path.as_os_str()
+            daemon_path.as_os_str()
         };
         let mut command = if daemon.runs_in_node_netns() {
             self.node.command(executable)
@@ -228,14 +228,14 @@ impl Lab {
                 .args([format!("--reuid={user}"), format!("--regid={user}")])
                 .args(["--clear-groups", "--inh-caps", capabilities])
                 .args(["--ambient-caps", capabilities])
-                .arg(&path);
+                .arg(&daemon_path);
         }
         command
             .args(daemon.arguments(self.directory()))
             .envs(self.environment());
 
-        let output = self.directory().join(format!("{}.out", daemon.name()));
-        let mut process = Process::spawn(command, self.directory(), &output)?;
+        let output_file = self.directory().join(format!("{}.out", daemon.name()));
+        let mut process = Process::spawn(command, self.directory(), &output_file)?;
         let ready = process.wait_ready(daemon, self.directory());
         // Record the process even if it is not ready, so that it is stopped with the lab.
         self.daemons.insert(daemon, process);

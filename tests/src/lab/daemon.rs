@@ -87,21 +87,21 @@ impl Daemon {
             // Everything is already in the log file, and there is no terminal to show stderr.
             "-vconsole:off".to_owned(),
         ];
-        let control = format!("--unixctl={}", path(&format!("{}.ctl", self.name())));
+        let unixctl_flag = format!("--unixctl={}", path(&format!("{}.ctl", self.name())));
         if let Some(database) = self.database() {
-            arguments.push(control);
+            arguments.push(unixctl_flag);
             arguments.push(format!("--remote=punix:{}", path(database.socket)));
             arguments.push(path(database.file));
             return arguments;
         }
         match self {
-            Self::Vswitchd => arguments.extend([control, format!("unix:{}", path("db.sock"))]),
+            Self::Vswitchd => arguments.extend([unixctl_flag, format!("unix:{}", path("db.sock"))]),
             Self::Northd => arguments.extend([
-                control,
+                unixctl_flag,
                 format!("--ovnnb-db=unix:{}", path("nb.sock")),
                 format!("--ovnsb-db=unix:{}", path("sb.sock")),
             ]),
-            // ovn-controller 23.03 does not support --unixctl.
+            // Only ovn-controller remains. Its version 23.03 does not support --unixctl.
             _ => arguments.push(format!("unix:{}", path("db.sock"))),
         }
         arguments
@@ -284,8 +284,9 @@ fn log_tail(directory: &Path, daemon: Daemon) -> String {
 
 /// Returns the last few lines of a log.
 pub(crate) fn last_lines(text: &str) -> String {
+    const MAX_LINES: usize = 8;
     let lines: Vec<_> = text.lines().collect();
-    let (_, tail) = lines.split_at(lines.len().saturating_sub(8));
+    let (_, tail) = lines.split_at(lines.len().saturating_sub(MAX_LINES));
     tail.join("\n")
 }
 
@@ -332,7 +333,7 @@ pub fn cpu_time(pid: u32) -> Result<Duration> {
     let ticks: Option<u64> = fields.map(|fields| {
         fields
             .split_whitespace()
-            .skip(11)
+            .skip(14 - 3)
             .take(2)
             .filter_map(|field| field.parse::<u64>().ok())
             .sum()

@@ -110,12 +110,15 @@ impl Database {
     }
 
     fn read(&self) -> Result<Value> {
+        let read_error = |source: std::io::Error| LabError::Io {
+            action: "read from",
+            object: self.name.to_owned(),
+            source,
+        };
         match self.messages.borrow_mut().next() {
             Some(Ok(message)) => Ok(message),
-            Some(Err(error)) => Err(LabError::io("read from", self.name)(error.into())),
-            None => Err(LabError::io("read from", self.name)(
-                std::io::ErrorKind::UnexpectedEof.into(),
-            )),
+            Some(Err(error)) => Err(read_error(error.into())),
+            None => Err(read_error(std::io::ErrorKind::UnexpectedEof.into())),
         }
     }
 }

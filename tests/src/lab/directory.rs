@@ -131,11 +131,12 @@ impl Directory {
     pub(crate) fn write_state(&self, state: &State) -> Result<()> {
         let file = self.path.join(STATE_FILE);
         let text = serde_json::to_vec_pretty(state)
-            .map_err(|error| LabError::io("write", file.display())(error.into()))?;
+            .map_err(std::io::Error::from)
+            .map_err(LabError::io("write", file.display()))?;
         // Write and then rename, so that readers never see a partial file.
-        let new = self.path.join("lab.json.new");
-        fs::write(&new, text)
-            .and_then(|()| fs::rename(&new, &file))
+        let staging_file = self.path.join("lab.json.new");
+        fs::write(&staging_file, text)
+            .and_then(|()| fs::rename(&staging_file, &file))
             .map_err(LabError::io("write", file.display()))
     }
 
@@ -143,7 +144,8 @@ impl Directory {
         let file = self.path.join(STATE_FILE);
         let text = fs::read(&file).map_err(LabError::io("read", file.display()))?;
         serde_json::from_slice(&text)
-            .map_err(|error| LabError::io("read", file.display())(error.into()))
+            .map_err(std::io::Error::from)
+            .map_err(LabError::io("read", file.display()))
     }
 
     /// Returns the prefix of the lab's namespace names.
@@ -180,11 +182,12 @@ impl Directory {
                 let _ = fs::remove_dir_all(version.path().join(self.uplink()));
             }
         }
-        result.and(match fs::remove_dir_all(&self.path) {
+        let directory_result = match fs::remove_dir_all(&self.path) {
             // The lab's owner removed the directory first.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(LabError::io("remove", self.path.display())),
-        })
+        };
+        result.and(directory_result)
     }
 }
 
@@ -209,5 +212,5 @@ fn start_time(pid: u32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, fields) = text.rsplit_once(')')?;
     // The first field after the parenthesised name is field 3.
-    fields.split_whitespace().nth(19)?.parse().ok()
+    fields.split_whitespace().nth(22 - 3)?.parse().ok()
 }

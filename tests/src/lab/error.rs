@@ -227,7 +227,7 @@ fn poll<T, E: Display>(
     let start = Instant::now();
     // Allow more time inside a slow virtual machine.
     let timeout = vm::scaled(timeout);
-    let mut pause = Duration::from_millis(2);
+    let mut backoff = Duration::from_millis(2);
     loop {
         let probe_start = Instant::now();
         let last_state = match probe() {
@@ -244,9 +244,9 @@ fn poll<T, E: Display>(
         }
         // Sleep longer after a slow probe, such as one that starts a program, so that polling does
         // not starve the daemons of CPU.
-        let max_backoff = vm::scaled(Duration::from_millis(200));
-        let backoff = (probe_start.elapsed() * 3).min(max_backoff);
-        thread::sleep(pause.max(backoff));
-        pause = (pause * 2).min(Duration::from_millis(50));
+        let max_cooldown = vm::scaled(Duration::from_millis(200));
+        let cooldown = (probe_start.elapsed() * 3).min(max_cooldown);
+        thread::sleep(backoff.max(cooldown));
+        backoff = (backoff * 2).min(Duration::from_millis(50));
     }
 }

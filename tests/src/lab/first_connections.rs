@@ -92,23 +92,23 @@ impl Lab {
             self.add_external_host(*host)?;
         }
         thread::scope(|scope| {
-            let mut result = FirstConnections::default();
+            let mut connections = FirstConnections::default();
             let mut in_flight = VecDeque::new();
             for (&pod, host) in pods.iter().cycle().zip(hosts) {
                 check_interrupted()?;
                 if in_flight.len() == MAX_IN_FLIGHT
                     && let Some(oldest) = in_flight.pop_front()
                 {
-                    result.wait_and_record(oldest)?;
+                    connections.wait_and_record(oldest)?;
                 }
                 thread::sleep(Duration::from_millis(fastrand::u64(PAUSE_MS)));
                 let handle = scope.spawn(move || self.ping(pod, host, TIMEOUT));
                 in_flight.push_back(PendingPing { pod, host, handle });
             }
             for ping in in_flight {
-                result.wait_and_record(ping)?;
+                connections.wait_and_record(ping)?;
             }
-            Ok(result)
+            Ok(connections)
         })
     }
 }

@@ -190,6 +190,7 @@ fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
             HOST_MARK,
             &format!("{strip_tag}LOCAL"),
         );
+        // v1.1 matches all IPv4, and IPv6 from the uplink. Later releases match the bridge MAC.
         let inbound_match = match (ports.release, family) {
             (Release::V1_1, "ip") => String::new(),
             (Release::V1_1, _) => format!("in_port={uplink},"),
@@ -284,7 +285,7 @@ fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
         &[&to_all, &to_host],
     );
 
-    // Only OVN-Kubernetes' master branch sets no-flood on the UDN patch ports.
+    // Only `Release::Master` sets no-flood on the UDN patch ports.
     let uses_no_flood = ports.release == Release::Master;
     let to_no_flood_ports = if uses_no_flood { to_udns.as_str() } else { "" };
     // Flood router advertisements (134) and neighbour advertisements (136).

@@ -52,7 +52,8 @@ impl Lab {
             .into_iter()
             .filter_map(|daemon| {
                 let file = directory.path.join(format!("{}.pid", daemon.name()));
-                let pid = std::fs::read_to_string(file).ok()?.trim().parse().ok()?;
+                let text = std::fs::read_to_string(file).ok()?;
+                let pid = text.trim().parse().ok()?;
                 Some((daemon, Process::adopt(pid)))
             })
             .collect();

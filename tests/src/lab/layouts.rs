@@ -67,8 +67,9 @@ impl Lab {
         );
         for member in MEMBERS {
             // The `-sw` end of each veth pair plugs into the simulated switch.
-            let cable = veth(member, &format!("{member}-sw"), &self.node);
-            self.node.ip(&format!("{cable}link set {member}-sw up\n"))?;
+            let veth_commands = veth(member, &format!("{member}-sw"), &self.node);
+            self.node
+                .ip(&format!("{veth_commands}link set {member}-sw up\n"))?;
             vsctl_args += &format!(" -- add-port br-switch {member}-sw");
         }
 

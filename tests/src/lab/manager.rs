@@ -178,10 +178,10 @@ impl Lab {
         Manager::spawn(initial_replacements, move |stop_rx, replacements| {
             for port in NODE_PORTS.cycle() {
                 let start = Instant::now();
-                let service = format!(
+                let service_flow = format!(
                     "cookie=0x5e01,priority=110,in_port={uplink},tcp,tp_dst={port},actions=LOCAL\n"
                 );
-                if replace_with_extra(&service)? {
+                if replace_with_extra(&service_flow)? {
                     replacements.fetch_add(1, Ordering::Relaxed);
                 }
                 let pause = interval.saturating_sub(start.elapsed()).max(MIN_PAUSE);
@@ -263,7 +263,7 @@ impl Manager {
         drop(self.stop.take());
         match self.thread.take().map(JoinHandle::join) {
             Some(Ok(result)) => result.map(|()| self.replacements()),
-            _ => Err(LabError::Other("the manager's thread is gone".to_owned())),
+            Some(Err(_)) | None => Err(LabError::Other("the manager's thread is gone".to_owned())),
         }
     }
 }
@@ -280,8 +280,11 @@ impl Drop for Manager {
 fn add_feature_flows(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
-    let mut add = |Table(table), Priority(priority), rest: &str| {
-        let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rest}");
+    let mut add = |Table(table), Priority(priority), match_and_actions: &str| {
+        let _ = writeln!(
+            flows,
+            "{COOKIE},table={table},priority={priority},{match_and_actions}"
+        );
     };
 
     // Traffic from each gateway router: ICMP "too big" errors (priority 700), BFD (650), hairpin
@@ -447,6 +450,7 @@ fn add_node_port_flows(flows: &mut String, ports: &BridgePorts, service: usize) 
     let Some(protocol) = protocol else {
         return;
     };
+    // Each service has its own cookie.
     let cookie = 0x5e00_0000_0000 + service;
     let prefix = format!("cookie={cookie:#x},table=0,priority=110");
     let _ = writeln!(

@@ -46,7 +46,7 @@ impl Addresses {
         Self {
             mac: Mac([a, b, c, d, e, last]),
             ipv4: Ipv4Addr::new(w, x, y, last),
-            ipv6: Ipv6Addr::from_bits(NODE_IPV6.to_bits() & !0xff | u128::from(last)),
+            ipv6: Ipv6Addr::from_bits((NODE_IPV6.to_bits() & !0xff) | u128::from(last)),
         }
     }
 
@@ -96,8 +96,8 @@ impl Lab {
         self.configure_host_masquerade(self.networks())?;
 
         // Pin the new MAC to the bridge's local port. The arguments are bridge, port, VLAN and MAC.
-        let entry = ["fdb/add", BRIDGE, BRIDGE, "0", &mac.to_string()];
-        self.appctl(Daemon::Vswitchd, &entry)?;
+        let fdb_add = ["fdb/add", BRIDGE, BRIDGE, "0", &mac.to_string()];
+        self.appctl(Daemon::Vswitchd, &fdb_add)?;
         let flows = render(FlowSet::Legacy, &self.bridge_ports()?);
         self.manage_flows(&to.substitute(&flows))?;
         self.sync()
@@ -151,7 +151,8 @@ impl Lab {
     /// Creates a network namespace that is removed along with the lab.
     pub(crate) fn add_namespace(&self, role: &str) -> Result<Namespace> {
         let namespace = self.directory.namespace(role);
-        namespace.create().map(|()| namespace)
+        namespace.create()?;
+        Ok(namespace)
     }
 
     /// Starts a process that is killed with the lab, and returns its PID.

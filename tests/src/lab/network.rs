@@ -139,7 +139,8 @@ impl Network {
         Ipv6Addr::from(base + 10 + 2 * u128::from(self.0) - 1)
     }
 
-    /// Returns the conntrack mark of the network's connections on the external bridge.
+    /// Returns the conntrack mark of the network's connections on the external bridge. The default
+    /// network uses 1, and UDNs count up from 4.
     #[must_use]
     pub fn conntrack_mark(self) -> u32 {
         if self.is_default() {

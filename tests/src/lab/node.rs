@@ -114,6 +114,7 @@ impl Lab {
         // reply, because with the kernel datapath it would never see them.
         for (key, value) in [
             ("ipv4/conf/all/rp_filter", "0"),
+            // Mode 8 ignores all ARP requests.
             ("ipv4/conf/default/arp_ignore", "8"),
             ("ipv4/conf/default/rp_filter", "1"),
             ("ipv6/conf/default/disable_ipv6", "1"),
@@ -456,8 +457,8 @@ impl Lab {
             None => Database::connect(&self.socket(daemon), name)?,
         };
         let result = closure(&connection);
-        // Discard the connection after an I/O error. It is still usable after a rejected
-        // transaction.
+        // Return the connection to the pool unless I/O failed. A rejected transaction leaves
+        // the connection usable.
         if !matches!(result, Err(LabError::Io { .. })) {
             let mut databases = self
                 .databases

@@ -160,6 +160,7 @@ pub(crate) fn add_secondary_localnet(
     northbound.transact(operations).map(drop)
 }
 
+/// Encodes an optional VLAN as an OVSDB set with zero or one element.
 fn optional_vlan_tag(vlan: Option<u16>) -> Value {
     set(vlan.map(Value::from).as_slice())
 }
@@ -351,8 +352,8 @@ fn router_external_ids(network: Network, options: &RouterOptions) -> Value {
 fn switch_inserts(network: Network, vlan: Option<u16>) -> Vec<Value> {
     let id = network.0;
     let localnet = format!("localnet{id}");
-    let to_external = format!("etor{id}");
-    let to_join = format!("jtor{id}");
+    let external_to_router = format!("etor{id}");
+    let join_to_router = format!("jtor{id}");
     let pod = format!("pod{id}");
     let mut external_options = vec![("router-port", network.external_port())];
     if network.is_default() {
@@ -373,12 +374,12 @@ fn switch_inserts(network: Network, vlan: Option<u16>) -> Vec<Value> {
                 "options": map([("network_name", PHYSICAL_NETWORK.to_owned())])}),
         ),
         port(
-            &to_external,
+            &external_to_router,
             json!({"name": format!("etor-{}", network.gateway_router()), "type": "router",
                 "addresses": BRIDGE_MAC.to_string(), "options": string_map(&external_options)}),
         ),
         port(
-            &to_join,
+            &join_to_router,
             json!({"name": format!("jtor-{}", network.gateway_router()), "type": "router",
                 "addresses": "router", "options": map([("router-port", network.join_port())])}),
         ),
@@ -389,8 +390,8 @@ fn switch_inserts(network: Network, vlan: Option<u16>) -> Vec<Value> {
         ),
         switch(
             network.external_switch(),
-            [named(&localnet), named(&to_external)],
+            [named(&localnet), named(&external_to_router)],
         ),
-        switch(network.pod_switch(), [named(&to_join), named(&pod)]),
+        switch(network.pod_switch(), [named(&join_to_router), named(&pod)]),
     ]
 }

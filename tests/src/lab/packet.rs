@@ -24,7 +24,7 @@ use super::network::Network;
 /// The receive buffer size, which is larger than any frame in the lab.
 const RECEIVE_BUFFER_BYTES: usize = 65_536;
 /// The interval at which a capture thread checks its stop flag.
-const POLL_INTERVAL: TimeVal = TimeVal::new(0, 20_000);
+const POLL_INTERVAL: TimeVal = TimeVal::new(0, 20_000); // 20 ms
 
 impl Lab {
     /// Sends frames on an interface, spaced `interval` apart. A zero `interval` sends them as fast as

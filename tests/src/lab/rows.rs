@@ -38,6 +38,7 @@ pub struct MacBinding {
 impl MacBinding {
     fn from_row(row: &Value) -> Option<Self> {
         let text = |column: &str| Some(row[column].as_str()?.to_owned());
+        // OVSDB encodes a UUID as `["uuid", "…"]`.
         let uuid = |column: &str| Some(row[column].get(1)?.as_str()?.to_owned());
         Some(Self {
             logical_port: text("logical_port")?,

@@ -35,6 +35,7 @@ impl StaticBinding {
             ip: text("ip")?,
             mac: text("mac")?,
             override_dynamic_mac: row["override_dynamic_mac"].as_bool()?,
+            // OVSDB encodes a UUID as `["uuid", "…"]`.
             uuid: row["_uuid"].get(1)?.as_str()?.to_owned(),
         })
     }
@@ -109,6 +110,7 @@ impl StaticBinding {
     }
 }
 
+/// Builds the operation that inserts a static binding.
 pub(super) fn insert(port: &str, ip: &str, mac: &str) -> Value {
     json!({"op": "insert", "table": TABLE, "row": {
         "logical_port": port, "ip": ip, "mac": mac, "override_dynamic_mac": true,

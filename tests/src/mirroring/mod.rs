@@ -33,6 +33,8 @@ use crate::southbound;
 pub const SOURCE: &str = "rtoe-GR_node";
 /// The bridge that the source and followers are attached to.
 pub const BRIDGE: &str = "br-ex";
+/// How often the harness reports which neighbours are in use.
+const USAGE_REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the name of a follower's external port. Followers are numbered from 1.
 #[must_use]
@@ -143,7 +145,7 @@ impl Mirroring {
         }
         self.mirrors
             .set_shared_lookup(&[BRIDGE.into()].into(), &used_pairs);
-        self.next_usage_report = Instant::now() + Duration::from_millis(100);
+        self.next_usage_report = Instant::now() + USAGE_REPORT_INTERVAL;
     }
 
     /// Replaces the group's members.

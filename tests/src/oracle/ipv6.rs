@@ -68,10 +68,12 @@ pub(super) fn parse(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
         Err(WalkEnd::NoIcmp(notes)) => (NOT_NDP, notes, &[]),
         Err(WalkEnd::AtFragment(icmp)) => {
             let mut notes = Notes::FRAGMENTED;
+            let starts_within_declared_len =
+                |message: &[u8]| payload.len() - message.len() < declared_len;
             // RFC 6980 forbids fragmenting any of the five NDP messages. The ICMPv6 type is in the
             // first fragment.
             if let Some(message) = icmp
-                && payload.len() - message.len() < declared_len
+                && starts_within_declared_len(message)
                 && matches!(
                     message.first().copied(),
                     Some(ROUTER_SOLICITATION..=REDIRECT)
@@ -94,7 +96,8 @@ enum WalkEnd<'a> {
     AtFragment(Option<&'a [u8]>),
 }
 
-/// Skips the extension headers and returns the ICMPv6 message.
+/// Skips the extension headers and returns the ICMPv6 message. `header_count` counts the headers
+/// visited so far, so that the kernel's limit still applies after a fragment header.
 fn skip_extension_headers<'a>(
     first_header: u8,
     payload: &'a [u8],
@@ -108,7 +111,8 @@ fn skip_extension_headers<'a>(
             next,
             HOP_BY_HOP | ROUTING | FRAGMENT | AUTHENTICATION | DESTINATION_OPTIONS
         );
-        if is_extension && *header_count == MAX_EXTENSION_HEADERS && datapath == Datapath::Kernel {
+        let exceeds_limit = is_extension && *header_count == MAX_EXTENSION_HEADERS;
+        if exceeds_limit && datapath == Datapath::Kernel {
             return Err(WalkEnd::NoIcmp(Notes::TOO_MANY_EXTENSION_HEADERS));
         }
         *header_count += 1;

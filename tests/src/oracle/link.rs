@@ -61,6 +61,7 @@ pub(super) fn parse(
     // Parse LLC/SNAP (RFC 1042) by hand, since etherparse does not support it. The kernel ignores
     // the control byte.
     if ethertype < MIN_ETHERTYPE {
+        // The header holds DSAP, SSAP, the control byte, a zero OUI and the EtherType.
         ethertype = match payload.split_first_chunk::<8>() {
             Some(([0xaa, 0xaa, control, 0, 0, 0, high, low], rest))
                 if *control == UNNUMBERED_INFORMATION || datapath == Datapath::Kernel =>

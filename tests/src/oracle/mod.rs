@@ -90,7 +90,7 @@ fn parse(frame: &[u8], outer_tag: Option<OuterTag>, datapath: Datapath) -> Parse
         _ => (Kind::NotNeighbour, link.notes),
     };
 
-    if kind != Kind::NotNeighbour && (is_multicast(&link.source) || link.source == [0; 6]) {
+    if kind != Kind::NotNeighbour && is_invalid_source(link.source) {
         notes |= Notes::ODD_SENDER;
     }
     ParsedFrame {
@@ -100,6 +100,10 @@ fn parse(frame: &[u8], outer_tag: Option<OuterTag>, datapath: Datapath) -> Parse
         vlan_id: link.vlan_id,
         announced,
     }
+}
+
+fn is_invalid_source(mac: [u8; 6]) -> bool {
+    is_multicast(&mac) || mac == [0; 6]
 }
 
 /// Models the four priority-52 flows from OKEP-6691 and the catch-all below them.
@@ -112,7 +116,7 @@ fn decide(parsed_frame: &ParsedFrame, policy: &Policy) -> Decision {
     }
     let matches_vlan = match policy.gateway_vlan {
         None => true,
-        Some(gateway_id) => parsed_frame.vlan_id == Some(gateway_id),
+        Some(gateway_vlan) => parsed_frame.vlan_id == Some(gateway_vlan),
     };
     if parsed_frame.destination != policy.bridge_mac || !matches_vlan {
         return Decision::Normal;

@@ -16,6 +16,11 @@ type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 const WIDTH: u32 = 440;
 const HEIGHT: u32 = 300;
 const HEADER_HEIGHT: u32 = 66;
+/// The layout of the legend, in pixels.
+const LEGEND_LEFT: i32 = 62;
+const LEGEND_TOP: i32 = 39;
+const LEGEND_COLUMN_WIDTH: i32 = 170;
+const LEGEND_ROW_HEIGHT: i32 = 17;
 /// The width of a group of bars, in x-axis units.
 const GROUP_WIDTH: i32 = 120;
 
@@ -124,7 +129,10 @@ fn draw_header(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         let (colour, marker) = style(name);
         let column = index % 2;
         let row = index / 2;
-        let position_px = (62 + column * 170, 39 + row * 17);
+        let position_px = (
+            LEGEND_LEFT + column * LEGEND_COLUMN_WIDTH,
+            LEGEND_TOP + row * LEGEND_ROW_HEIGHT,
+        );
         let entry = EmptyElement::at(position_px)
             + Polygon::new(marker, colour)
             + Text::new((*name).to_owned(), (12, 0), font(15).pos(left_aligned));
@@ -234,6 +242,7 @@ fn draw_bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         .map(|group| group * GROUP_WIDTH + GROUP_WIDTH / 2)
         .collect();
     let x_axis = (0..groups * GROUP_WIDTH).with_key_points(centres);
+    // Leave 5 % of headroom above the tallest bar.
     let top = if max > 0.0 { max * 1.05 } else { 1.0 };
     let y_axis = 0.0..top;
     let mut chart = chart_builder(area).build_cartesian_2d(x_axis, y_axis)?;

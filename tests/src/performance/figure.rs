@@ -119,17 +119,18 @@ pub(super) fn round_significant(value: f64) -> f64 {
 /// Formats a number with thousands separators and about three digits of precision. Values of 100 or
 /// more are rounded to an integer.
 pub(super) fn format_number(value: f64) -> String {
-    let digits = match value.abs() {
+    let decimals = match value.abs() {
         100.0.. => 0,
         10.0.. => 1,
         1.0.. => 2,
         _ => 3,
     };
-    let text = format!("{value:.digits$}");
+    let text = format!("{value:.decimals$}");
     let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
     let mut grouped = String::new();
     for (index, digit) in whole.chars().enumerate() {
-        if index > 0 && (whole.len() - index).is_multiple_of(3) && !grouped.ends_with('-') {
+        let starts_new_group = index > 0 && (whole.len() - index).is_multiple_of(3);
+        if starts_new_group && !grouped.ends_with('-') {
             grouped.push(',');
         }
         grouped.push(digit);

@@ -78,13 +78,13 @@ pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
         format!("![{title}: charts of the tables below](performance/{name}.svg)")
     })?;
     documents.insert("docs/reference/performance.md".to_owned(), text);
-    let readme: Vec<_> = SCENARIOS
+    let readme_tables: Vec<_> = SCENARIOS
         .iter()
         .flat_map(|scenario| tables(run, scenario))
         .filter(|table| README_CHARTS.contains(&table.chart.name))
         .collect();
-    if !readme.is_empty() {
-        documents.insert(format!("{FOLDER}/readme.svg"), chart::svg(&readme)?);
+    if !readme_tables.is_empty() {
+        documents.insert(format!("{FOLDER}/readme.svg"), chart::svg(&readme_tables)?);
     }
     Ok(documents)
 }

@@ -33,12 +33,14 @@ impl Run {
         let mut run: Self = serde_json::from_str(text)?;
         // Replace labels from older versions with their current names.
         for figure in &mut run.figures {
-            let x_label = match &mut figure.x {
-                X::Name(name) => Some(name),
-                X::Size(_) => None,
-            };
-            let labels = [&mut figure.variant, &mut figure.unit].into_iter();
-            for label in labels.chain(x_label).chain(&mut figure.note) {
+            let mut labels = vec![&mut figure.variant, &mut figure.unit];
+            if let X::Name(name) = &mut figure.x {
+                labels.push(name);
+            }
+            if let Some(note) = &mut figure.note {
+                labels.push(note);
+            }
+            for label in labels {
                 if let Some(current) = variant::renamed_label(&figure.scenario, label) {
                     current.clone_into(label);
                 }

@@ -79,7 +79,9 @@ impl Table<'_> {
         let mut rows = vec![header];
         for variant in &self.variants {
             let cells = self.columns.iter().map(|x| cell(self.get(variant, x)));
-            rows.push([(*variant).to_owned()].into_iter().chain(cells).collect());
+            let mut row = vec![(*variant).to_owned()];
+            row.extend(cells);
+            rows.push(row);
         }
         rows
     }
@@ -124,9 +126,10 @@ pub(super) fn text(run: &Run) -> String {
     for (name, value) in run.metadata() {
         let _ = writeln!(text, "{name}: {value}");
     }
-    for paragraph in run.warning().into_iter().chain([LEGEND]) {
-        let _ = writeln!(text, "\n{paragraph}");
+    if let Some(warning) = run.warning() {
+        let _ = writeln!(text, "\n{warning}");
     }
+    let _ = writeln!(text, "\n{LEGEND}");
 
     for scenario in run.scenarios() {
         let _ = writeln!(text, "\n== {}: {} ==", scenario.name, scenario.title);

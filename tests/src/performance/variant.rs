@@ -60,8 +60,13 @@ pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
 /// Returns a variant's sort key for tables and legends. Unlisted variants sort last, in their
 /// original order.
 pub(super) fn rank(chart: &str, variant: &str) -> usize {
-    let order = baselines(chart).chain([OBSERVER, ROWS_ALONE, DEFAULT, ALL, ASKED]);
-    order.take_while(|other| *other != variant).count()
+    let order: Vec<_> = baselines(chart)
+        .chain([OBSERVER, ROWS_ALONE, DEFAULT, ALL, ASKED])
+        .collect();
+    order
+        .iter()
+        .position(|other| *other == variant)
+        .unwrap_or(order.len())
 }
 
 /// Maps a label from an older run to its current name, or returns `None` if it has not changed.

@@ -47,6 +47,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const VIRTUAL_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 1);
 /// The number of events between failovers of [`VIRTUAL_IP`].
 const FAILOVER_CYCLE: u32 = 200;
+const ANNOUNCEMENTS_PER_FAILOVER: usize = 3;
 /// The number of events between pings to the node.
 const INBOUND_PING_CYCLE: u32 = 20;
 /// The number of events between rounds of traffic to the healthy setups that look like faults.
@@ -105,9 +106,9 @@ pub fn run(
         }
         anyhow::Ok(command)
     };
-    let mut agent = build_command("agent")?;
-    agent.args(["--http", HTTP_ADDRESS]);
-    let _agent = lab.start_agent(agent)?;
+    let mut agent_command = build_command("agent")?;
+    agent_command.args(["--http", HTTP_ADDRESS]);
+    let _agent = lab.start_agent(agent_command)?;
     let mut commands = COMMANDS
         .map(build_command)
         .into_iter()
@@ -207,7 +208,10 @@ fn keep_busy(
             // Hosts 1 and 0 take turns.
             let new_owner = u8::from(failovers_so_far.is_multiple_of(2));
             let mac = Mac([2, 0, 0, 0, 5, new_owner]);
-            frames.extend(vec![arp_announcement(mac, VIRTUAL_IP); 3]);
+            frames.extend(vec![
+                arp_announcement(mac, VIRTUAL_IP);
+                ANNOUNCEMENTS_PER_FAILOVER
+            ]);
         }
         lab.send_from_outside(&frames, Duration::ZERO)?;
 

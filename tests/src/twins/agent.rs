@@ -30,6 +30,12 @@ const USUAL_EXPIRY: Duration = Duration::from_secs(4);
 /// Time the agent needs after SIGCONT to renew its leases and refresh its status.
 const STATUS_REFRESH_TIME: Duration = Duration::from_secs(1);
 
+/// How the wait for the agent ended.
+enum Startup {
+    Ready,
+    Failed(anyhow::Error),
+}
+
 impl Node {
     /// Applies `step` to the agent. `has_peer` says whether the history involves another node, for
     /// which the agent should write static bindings.
@@ -214,9 +220,9 @@ impl Node {
         check: impl Fn(&lab::Lab, &Value) -> Result<()>,
     ) -> Result<()> {
         // An `Err` makes `wait_until` poll again, so a fatal error is returned as a value.
-        let fatal_error = wait_until(TIMEOUT, "the agent to be ready", || {
+        let startup = wait_until(TIMEOUT, "the agent to be ready", || {
             if let Err(error) = self.check_agent() {
-                return Ok(Some(error));
+                return Ok(Startup::Failed(error));
             }
             let status = self.lab.status()?;
             if status["paused"] == true {
@@ -229,9 +235,9 @@ impl Node {
             };
             ensure!(is_ready, "{status}");
             check(&self.lab, &status)?;
-            Ok(None)
+            Ok(Startup::Ready)
         })?;
-        if let Some(error) = fatal_error {
+        if let Startup::Failed(error) = startup {
             return Err(error);
         }
         if steers {

@@ -141,7 +141,9 @@ impl Campaign {
                 if !diagnoses.false_diagnoses.is_empty() {
                     let rerun_diagnoses = play()?.false_diagnoses;
                     let unconfirmed = diagnoses.false_diagnoses.extract_if(.., |(step, _)| {
-                        rerun_diagnoses.iter().all(|(repeated, _)| repeated != step)
+                        rerun_diagnoses
+                            .iter()
+                            .all(|(rerun_step, _)| rerun_step != step)
                     });
                     diagnoses.unconfirmed = unconfirmed.collect();
                 }
@@ -184,6 +186,7 @@ impl Campaign {
             };
             let first_run = twins.compare(history, without_agent, with_agent)?;
             let (finding, unconfirmed_plays) = match twins.confirm(&first_run)? {
+                // A confirmed difference leaves no unconfirmed runs to count.
                 RerunResult::Confirmed(difference, run) => (
                     Some(twins.shrink_to_finding(difference, *run, self.shrink)?),
                     0,
@@ -231,9 +234,9 @@ impl TwinRun {
     fn new(history: &History, without_agent: &Record, with_agent: &Record) -> Self {
         let mut table = String::new();
         let observations = without_agent.steps.iter().zip(&with_agent.steps);
-        for (number, (step, (without_agent, with_agent))) in
-            (1..).zip(history.steps.iter().zip(observations))
-        {
+        for (index, (step, both_labs)) in history.steps.iter().zip(observations).enumerate() {
+            let number = index + 1;
+            let (without_agent, with_agent) = both_labs;
             let _ = writeln!(table, "  {number:2}  {step}");
             let without_agent = without_agent.to_string();
             let with_agent = with_agent.to_string();

@@ -85,16 +85,16 @@ impl Options {
         } else {
             self.play(&cases).map(|summary| {
                 print!("\n{summary}");
-                !summary.passes()
+                summary.passes()
             })
         };
         match result {
-            Ok(failed) => {
+            Ok(passed) => {
                 println!("{} s", start.elapsed().as_secs());
-                if failed {
-                    ExitCode::FAILURE
-                } else {
+                if passed {
                     ExitCode::SUCCESS
+                } else {
+                    ExitCode::FAILURE
                 }
             }
             Err(error) => {
@@ -117,7 +117,7 @@ impl Options {
         (1..).zip(&self.replay).map(case).collect()
     }
 
-    /// Checks the agent's diagnoses and returns `true` if any were wrong.
+    /// Checks the agent's diagnoses and returns `true` if none was confirmed to be wrong.
     fn diagnose(&self, mut cases: Vec<Case>) -> Result<bool> {
         if self.replay.is_empty() {
             cases = cases
@@ -131,7 +131,7 @@ impl Options {
             case.history.crowd = false;
         }
 
-        let mut failed = false;
+        let mut passed = true;
         let setups = self
             .ovn
             .iter()
@@ -163,9 +163,9 @@ impl Options {
                 }
             })?;
             println!("OVN {version}, {mode}, {} histories: {total}", cases.len());
-            failed |= !total.false_diagnoses.is_empty();
+            passed &= total.false_diagnoses.is_empty();
         }
-        Ok(failed)
+        Ok(passed)
     }
 
     fn play(&self, cases: &[Case]) -> Result<Summary> {

@@ -327,11 +327,10 @@ impl DiagnosisRun<'_> {
                 let has_rows = !observation.rows.is_empty();
                 // If a dead next hop still has rows and was never seen responding, it is
                 // indistinguishable from blocked egress.
-                if address.is_gateway()
-                    && !has_owner
-                    && has_rows
-                    && !self.responsive_addresses.contains(&address)
-                {
+                let is_dead_next_hop = address.is_gateway() && !has_owner;
+                let looks_like_blocked_egress =
+                    is_dead_next_hop && has_rows && !self.responsive_addresses.contains(&address);
+                if looks_like_blocked_egress {
                     break;
                 }
                 self.report_false_diagnosis(format!(
@@ -393,16 +392,16 @@ impl DiagnosisRun<'_> {
             return Ok(());
         }
         let (incidents, _) = self.node.json(&["incidents", "--all"])?;
-        let mut all = Vec::new();
+        let mut all_incidents = Vec::new();
         // `over` lists the incidents that have ended.
         for key in ["open", "over"] {
             let listed = incidents[key]
                 .as_array()
                 .with_context(|| format!("{incidents}"))?;
-            all.extend(listed);
+            all_incidents.extend(listed);
         }
 
-        for incident in all {
+        for incident in all_incidents {
             if incident["cause"] == "rate-limit" && self.is_rate_limited()? {
                 continue;
             }

@@ -60,8 +60,9 @@ impl Faults {
                     self.unannounced.insert(address);
                     *self.moves.entry(address).or_default() += 1;
                 }
-                let moves = *self.moves.entry(address).or_default();
-                if moves > MAX_ORDINARY_MOVES {
+                // Record that the address has had an owner, even if it has never moved.
+                self.moves.entry(address).or_insert(0);
+                if self.moves[&address] > MAX_ORDINARY_MOVES {
                     self.inject(address, Fault::TwoOwners);
                 }
                 // A peer's Node object keeps the MAC of its first owner.

@@ -430,10 +430,10 @@ impl Generator {
 
     /// Pings a neighbour from one network, then opens a connection pool to it from a pod.
     fn open_connection_pool(&mut self, address: Address) {
-        let first = self.rng.u8(..=self.udns);
-        let second = self.rng.u8(1..=self.udns);
-        self.push(Step::Ping(address, [first].into(), 1));
-        self.push(Step::Ping(address, [second].into(), MAX_CONNECTIONS));
+        let network = self.rng.u8(..=self.udns);
+        let udn = self.rng.u8(1..=self.udns);
+        self.push(Step::Ping(address, [network].into(), 1));
+        self.push(Step::Ping(address, [udn].into(), MAX_CONNECTIONS));
     }
 
     /// Makes a host that does not own `address` use it as the sender of a request to the node.
@@ -449,13 +449,13 @@ impl Generator {
     /// Makes a firewall start proxying an address that one network already uses, just before
     /// another network first sends to it.
     fn proxy_temporarily(&mut self, address: Address, owner: Owner) {
-        let first = self.rng.u8(..=self.udns);
-        let second = self.rng.u8(1..=self.udns);
+        let network = self.rng.u8(..=self.udns);
+        let udn = self.rng.u8(1..=self.udns);
         let firewall = self.other_host(address);
-        self.ping_from(address, [first].into());
+        self.ping_from(address, [network].into());
         self.push(Step::Proxy(address, firewall));
-        self.ping_from(address, [second].into());
-        self.ping_from(address, [first, second].into());
+        self.ping_from(address, [udn].into());
+        self.ping_from(address, [network, udn].into());
         self.push(Step::Leave(address, firewall));
         self.push(Step::Send(address, owner.host, Form::Announcement));
     }

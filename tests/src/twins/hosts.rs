@@ -148,8 +148,9 @@ impl Hosts {
                 self.owners.entry(address).or_default().push(owner);
             }
             Step::Leave(address, host) => {
-                self.proxies
-                    .retain(|proxied, proxy| (*proxied, *proxy) != (address, host));
+                if self.proxies.get(&address) == Some(&host) {
+                    self.proxies.remove(&address);
+                }
                 self.broadcast_counts.remove(&address);
                 let owners = self.owners.entry(address).or_default();
                 owners.retain(|owner| owner.host != host);

@@ -163,7 +163,7 @@ impl LimitTracker {
             {
                 // Look for a follower that uses a stale copy of the source's MAC, whereas in the
                 // baseline it has no row and would send a request.
-                let source = without.rows.get(&SOURCE);
+                let source_mac = without.rows.get(&SOURCE);
                 let followers_without_row = networks
                     .iter()
                     .filter(|network| **network != SOURCE && !without.rows.contains_key(network));
@@ -171,7 +171,7 @@ impl LimitTracker {
                 let mut copies = followers_without_row
                     .filter_map(|network| self.mac_in_use(with, *network))
                     .filter(|mac| self.false_macs.get(&address) != Some(mac))
-                    .filter(|mac| source.is_none_or(|source| source == mac));
+                    .filter(|mac| source_mac.is_none_or(|source_mac| source_mac == mac));
                 if let Some(mac) = copies.find(|mac| !self.hosts.accepts(address, *mac)) {
                     self.stale_copies.insert(address, mac);
                 }
@@ -192,7 +192,8 @@ impl LimitTracker {
     fn record_agent_step(&mut self, step: AgentStep, at: Duration) {
         let was_running = self.agent == Agent::Running;
         self.agent = self.agent.after(step);
-        if was_running != (self.agent == Agent::Running) {
+        let is_running = self.agent == Agent::Running;
+        if was_running != is_running {
             self.agent_changed_at = at;
             self.lease_end = match step {
                 AgentStep::Kill | AgentStep::Freeze => at + LEASE,
@@ -389,7 +390,7 @@ impl LimitTracker {
 
         match last_loss_at {
             // Allow one attempt, plus another for every two seconds of loss.
-            Some(sent) => MAX_HEALING_PROBES * (1 + (sent.as_secs() / 2) as usize),
+            Some(lost_at) => MAX_HEALING_PROBES * (1 + (lost_at.as_secs() / 2) as usize),
             None if sends_from_other_mac => 1,
             None => 0,
         }
@@ -571,8 +572,8 @@ impl LimitTracker {
     pub(super) fn limit_for_extra_requests(&self, pings: &PingComparison<'_>) -> Option<Limit> {
         let lacks_row =
             pings.bound_mac_with_agent().is_none() && pings.bound_mac_without_agent().is_some();
-        if !lacks_row || !self.steered_addresses.contains(&pings.address) || pings.network == SOURCE
-        {
+        let lacks_steered_row = lacks_row && self.steered_addresses.contains(&pings.address);
+        if !lacks_steered_row || pings.network == SOURCE {
             None
         } else if self.missed_updates.contains(&pings.address) {
             Some(Limit::AgentDead)

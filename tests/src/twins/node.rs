@@ -231,7 +231,7 @@ impl Node {
         let text = self
             .lab
             .ofctl_on("br-int", &["-OOpenFlow15", "meter-stats"], &[])?;
-        // Each section of the output starts with the meter ID.
+        // Each section of the output starts with the meter ID. Band 0 counts the drops.
         let is_ovn_meter = |meter: &&str| {
             let id = meter.split(' ').next().and_then(|id| id.parse().ok());
             id.is_some_and(|id| !neighsteer_ovn::shared_lookup::is_meter(id))
@@ -403,8 +403,8 @@ impl Node {
         }
         self.settle()?;
         // Start every step with full buckets so that meter drops are comparable between labs.
-        let learning = self.wire.state().learning_meter;
-        learning.wait_until_full();
+        let learning_meter = self.wire.state().learning_meter;
+        learning_meter.wait_until_full();
         self.resolve_meter.wait_until_full();
         observation.requests = mem::take(&mut self.wire.state().requests);
         observation.has_replied = mem::take(&mut self.wire.state().has_replied);
@@ -459,8 +459,8 @@ impl Node {
     fn delete_rows(&self, networks: &Networks, ips: &[String]) -> Result<()> {
         let deletions = external_ports(networks).flat_map(|port| {
             ips.iter().map(move |ip| {
-                let row = json!([["logical_port", "==", port], ["ip", "==", ip]]);
-                json!({"op": "delete", "table": "MAC_Binding", "where": row})
+                let conditions = json!([["logical_port", "==", port], ["ip", "==", ip]]);
+                json!({"op": "delete", "table": "MAC_Binding", "where": conditions})
             })
         });
         self.lab.with_database(Daemon::Southbound, |database| {
@@ -521,6 +521,7 @@ impl Node {
         let Some(owner) = owner else {
             return Ok(());
         };
+        // At `DISPUTE_INTERVAL`, each host announces twice per second.
         let claimants = [Owner::plain(other), owner].repeat(2 * usize::from(seconds));
         for (index, &claimant) in claimants.iter().enumerate() {
             thread::sleep(DISPUTE_INTERVAL);

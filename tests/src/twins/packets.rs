@@ -22,6 +22,9 @@ use crate::lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, NODE_IPV4, NODE_IPV6};
 const OTHER_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 const OTHER_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77);
 
+/// The TTL or hop limit of echo replies.
+const HOP_LIMIT: u8 = 64;
+
 /// Number of hosts that send [`noise`].
 const NOISY_HOSTS: u32 = 32;
 
@@ -34,7 +37,8 @@ pub(super) struct Numbering {
 
 impl Numbering {
     pub(super) fn next(self) -> Self {
-        // Wrap around so that the third IPv4 octets of addresses and blocks never overlap.
+        // Wrap around so that the third IPv4 octets of addresses (10 to 129) and blocks (130 to
+        // 249) never overlap.
         Self {
             run: (self.run + 1) % 120,
         }
@@ -129,7 +133,7 @@ impl Numbering {
         if Mac(link.source()) != BRIDGE_MAC {
             return None;
         }
-        let to = Mac(link.destination());
+        let destination_mac = Mac(link.destination());
         // Anything other than an ARP request or NS may be a ping.
         let Some((sender, target)) = parse_request(&packet) else {
             // Answer a ping only if it was sent to a MAC that the address's owner accepts.
@@ -137,7 +141,8 @@ impl Numbering {
             let gateway = [Address::Gateway4, Address::Gateway6]
                 .into_iter()
                 .find(|gateway| self.destination(*gateway) == ip);
-            let owner = hosts.receiver(gateway.or_else(|| self.address_of(ip))?, to)?;
+            let owner =
+                hosts.receiver(gateway.or_else(|| self.address_of(ip))?, destination_mac)?;
             // Fill in the reply's destination and source MACs.
             let macs = [BRIDGE_MAC.0, owner.host.mac().0].concat();
             let rest = reply.get(macs.len()..)?;
@@ -156,13 +161,13 @@ impl Numbering {
         };
 
         let replies = hosts
-            .on_request(address, to)
+            .on_request(address, destination_mac)
             .into_iter()
             .filter_map(|owner| reply(address, owner, sender, target))
             .collect();
         let proxy_reply = hosts
             .proxy(address)
-            .filter(|proxy| to.is_multicast() || to == proxy.mac())
+            .filter(|proxy| destination_mac.is_multicast() || destination_mac == proxy.mac())
             .and_then(|proxy| reply(address, Owner::plain(proxy), sender, target));
         Some(Reaction::Request {
             target: Some(address),
@@ -327,7 +332,7 @@ fn echo_reply(packet: &SlicedPacket<'_>) -> Option<(IpAddr, Vec<u8>)> {
                 return None;
             };
             let header = ip.header();
-            link.ipv4(header.destination(), header.source(), 64)
+            link.ipv4(header.destination(), header.source(), HOP_LIMIT)
                 .icmpv4_echo_reply(echo.id, echo.seq)
                 .write(&mut frame, icmp.payload())
                 .ok()?;
@@ -338,7 +343,7 @@ fn echo_reply(packet: &SlicedPacket<'_>) -> Option<(IpAddr, Vec<u8>)> {
                 return None;
             };
             let header = ip.header();
-            link.ipv6(header.destination(), header.source(), 64)
+            link.ipv6(header.destination(), header.source(), HOP_LIMIT)
                 .icmpv6_echo_reply(echo.id, echo.seq)
                 .write(&mut frame, icmp.payload())
                 .ok()?;

@@ -43,8 +43,8 @@ impl Pace {
         stops_at_reply: true,
     };
 
-    /// Sends five pings per second, which stays below OVN's rate limit of 25 per second even if no
-    /// router has a MAC binding.
+    /// The pace of a `talk` step: five pings per second. This stays below OVN's rate limit of 25
+    /// per second even if no router has a MAC binding.
     pub(super) fn talk(seconds: u8) -> Self {
         Self {
             interval: Duration::from_millis(200),
@@ -93,10 +93,10 @@ impl Pods {
             for ipv6 in [false, true] {
                 // All pod traffic leaves with the node's address, so the ICMP identifiers must be
                 // unique.
-                let open = |connection_index| {
+                let open = |connection_number| {
                     ping_socket(
                         ipv6,
-                        1000 * u16::from(connection_index) + u16::from(network),
+                        1000 * u16::from(connection_number) + u16::from(network),
                     )
                 };
                 let pod_sockets: nix::Result<_> =
@@ -147,9 +147,9 @@ impl Pods {
         let start = Instant::now();
         let mut round = 0;
         while start.elapsed() < time_limit
-            && !connections
+            && connections
                 .iter()
-                .all(|connection| connection.is_done(pace))
+                .any(|connection| !connection.is_done(pace))
         {
             // Send the next round of requests if it is due.
             if round < pace.count && start.elapsed() >= pace.interval * round {

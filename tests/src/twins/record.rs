@@ -50,6 +50,7 @@ pub(super) struct Observation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Echo {
     pub(super) sent: Duration,
+    /// When the first reply arrived, if any did.
     pub(super) answered: Option<Duration>,
 }
 
@@ -104,10 +105,7 @@ impl fmt::Display for Observation {
 
         let mut parts = Vec::new();
         if !self.rows.is_empty() {
-            let last_network = self
-                .rows
-                .keys()
-                .fold(DEFAULT_UDNS, |last, network| last.max(*network));
+            let last_network = self.rows.keys().copied().fold(DEFAULT_UDNS, u8::max);
             let rows: Vec<_> = (0..=last_network).map(row_label).collect();
             parts.push(format!("rows {}", rows.join(" ")));
         }

@@ -25,7 +25,7 @@ fn reduce(
 ) -> Option<()> {
     // Each run takes seconds, so never try the same candidate twice.
     let mut rejected = Vec::new();
-    // Adopts `candidate` if it still fails. Returns whether it did, or `None` on a timeout.
+    // Adopts `candidate` if it still fails. Returns `true` if adopted, or `None` on a timeout.
     let mut try_candidate = |history: &mut History, candidate: History| {
         if candidate == *history || rejected.contains(&candidate) {
             return Some(false);
@@ -68,13 +68,13 @@ fn reduce(
             let first_agent_step = history
                 .steps
                 .iter()
-                .take_while(|step| !matches!(step, Step::Agent(_)))
-                .count();
-            let no_later_agent_step = !history.steps[end..]
+                .position(|step| matches!(step, Step::Agent(_)));
+            let has_later_agent_step = history.steps[end..]
                 .iter()
                 .any(|step| matches!(step, Step::Agent(_)));
             let should_keep = |index, _: &Step| {
-                !removed.contains(&index) || (no_later_agent_step && index == first_agent_step)
+                let is_required = Some(index) == first_agent_step && !has_later_agent_step;
+                is_required || !removed.contains(&index)
             };
             try_candidate(history, history.filter_steps(should_keep))?;
             end = removed.start;
@@ -187,12 +187,12 @@ mod tests {
     #[test]
     fn timeout_returns_shortest_history_so_far() {
         let long: History = LONG.parse().unwrap();
-        let mut plays = 0;
+        let mut runs = 0;
         let short = shrink(long.clone(), |history| {
-            plays += 1;
-            (plays <= 3).then(|| multicast_is_lost(history))
+            runs += 1;
+            (runs <= 3).then(|| multicast_is_lost(history))
         });
-        assert_eq!(plays, 4);
+        assert_eq!(runs, 4);
         assert!(multicast_is_lost(&short));
         assert!(short.steps.len() < long.steps.len());
     }

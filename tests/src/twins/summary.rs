@@ -112,10 +112,14 @@ impl Summary {
     /// enough to be noise.
     #[must_use]
     pub fn passes(&self) -> bool {
-        self.differences().next().is_none() && self.unconfirmed_plays() <= self.max_unconfirmed()
+        let has_confirmed = self
+            .outcomes
+            .iter()
+            .any(|outcome| outcome.finding.is_some());
+        !has_confirmed && self.unconfirmed_runs() <= self.max_unconfirmed()
     }
 
-    fn unconfirmed_plays(&self) -> usize {
+    fn unconfirmed_runs(&self) -> usize {
         self.outcomes
             .iter()
             .map(|outcome| outcome.unconfirmed_plays)
@@ -180,7 +184,7 @@ impl fmt::Display for Summary {
         writeln!(
             f,
             "plays with an unconfirmed difference: {} (at most {}); histories with a control: {}",
-            self.unconfirmed_plays(),
+            self.unconfirmed_runs(),
             self.max_unconfirmed(),
             self.outcomes
                 .iter()

@@ -149,12 +149,12 @@ impl History {
     fn parse_line(&mut self, words: &mut Words<'_>) -> Result<()> {
         match words.remaining.next() {
             None => {}
-            Some("threshold") => self.threshold = words.next()?.parse()?,
+            Some("threshold") => self.threshold = words.argument()?.parse()?,
             Some("fabric") => self.fabric = true,
             Some("crowd") => self.crowd = true,
             Some("udns") => {
                 ensure!(self.steps.is_empty(), "it must come before all steps");
-                self.udns = words.next()?.parse()?;
+                self.udns = words.argument()?.parse()?;
                 ensure!(
                     (1..=MAX_UDNS).contains(&self.udns),
                     "a lab has 1 to {MAX_UDNS} UDNs"
@@ -179,39 +179,45 @@ impl Words<'_> {
         Ok(match verb {
             "agent" => Step::Agent(self.variant()?),
             "replace-flows" => Step::ReplaceFlows,
-            "churn" => Step::Churn(self.next()?.parse()?),
+            "churn" => Step::Churn(self.argument()?.parse()?),
             "move" => Step::Move(self.variant()?, self.owner()?),
             "share" => Step::Share(self.variant()?, self.owner()?),
             "balance" => Step::Balance(self.variant()?, self.host()?),
             "proxy" => Step::Proxy(self.variant()?, self.host()?),
             "stray" => Step::Stray(self.variant()?, self.host()?, self.variant()?),
             "drain" => Step::Drain(self.variant()?),
-            "connect" => {
-                Step::Connect(self.variant()?, self.networks(udns)?, self.next()?.parse()?)
-            }
+            "connect" => Step::Connect(
+                self.variant()?,
+                self.networks(udns)?,
+                self.argument()?.parse()?,
+            ),
             "leave" => Step::Leave(self.variant()?, self.host()?),
             "send" => Step::Send(self.variant()?, self.host()?, self.variant()?),
-            "dispute" => Step::Dispute(self.variant()?, self.host()?, self.next()?.parse()?),
+            "dispute" => Step::Dispute(self.variant()?, self.host()?, self.argument()?.parse()?),
             "ping" => Step::Ping(self.variant()?, self.networks(udns)?, self.connections()?),
-            "talk" => Step::Talk(self.variant()?, self.networks(udns)?, self.next()?.parse()?),
+            "talk" => Step::Talk(
+                self.variant()?,
+                self.networks(udns)?,
+                self.argument()?.parse()?,
+            ),
             "age" => Step::Age(self.variant()?, self.networks(udns)?),
             "learn" => Step::Learn(self.variant()?, self.networks(udns)?),
-            "noise" => Step::Noise(self.next()?.parse()?),
-            "wait" => Step::Wait(self.next()?.parse()?),
+            "noise" => Step::Noise(self.argument()?.parse()?),
+            "wait" => Step::Wait(self.argument()?.parse()?),
             _ => bail!("no such step"),
         })
     }
 
-    fn next(&mut self) -> Result<&str> {
+    fn argument(&mut self) -> Result<&str> {
         self.remaining.next().context("missing argument")
     }
 
     fn variant<T: ValueEnum>(&mut self) -> Result<T> {
-        variant(self.next()?)
+        variant(self.argument()?)
     }
 
     fn host(&mut self) -> Result<Host> {
-        let word = self.next()?;
+        let word = self.argument()?;
         (1..=HOSTS)
             .map(Host)
             .find(|host| host.to_string() == word)
@@ -239,7 +245,7 @@ impl Words<'_> {
 
     fn networks(&mut self, udns: u8) -> Result<Networks> {
         let mut networks = Networks::new();
-        for part in self.next()?.split(',') {
+        for part in self.argument()?.split(',') {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
             let first: u8 = first.parse()?;
             let last: u8 = last.parse()?;

@@ -143,10 +143,8 @@ impl Wire {
 
     /// Fails if the responder thread has exited, since the comparison would then pass trivially.
     pub(super) fn check(&mut self) -> Result<()> {
-        if let Some(Ok(result)) = self
-            .thread
-            .take_if(|thread| thread.is_finished())
-            .map(JoinHandle::join)
+        if let Some(finished) = self.thread.take_if(|thread| thread.is_finished())
+            && let Ok(result) = finished.join()
         {
             result?;
         }
@@ -201,8 +199,8 @@ impl Shared {
                 POLL_INTERVAL
             };
             // No router learns from these, so they do not count against the meter.
-            for nth in noise_frames.unwrap_or_default() {
-                self.send_unmetered(&noise(nth))?;
+            for sequence in noise_frames.unwrap_or_default() {
+                self.send_unmetered(&noise(sequence))?;
             }
 
             let timeout = replies.front().map_or(poll_interval, |(due, _)| *due - now);
@@ -246,12 +244,12 @@ impl Shared {
 fn is_reply(frame: &[u8]) -> bool {
     let has = |offset: usize, bytes: &[u8]| frame.get(offset..offset + bytes.len()) == Some(bytes);
     // Offsets: 12 is the EtherType, 20 the ARP opcode or IPv6 next header, and 54 the ICMPv6 type.
-    let is_arp = has(12, &ETHERTYPE_ARP.to_be_bytes()) && has(20, &arp::REPLY.to_be_bytes());
+    let is_arp_reply = has(12, &ETHERTYPE_ARP.to_be_bytes()) && has(20, &arp::REPLY.to_be_bytes());
     let is_advertisement = has(12, &ETHERTYPE_IPV6.to_be_bytes())
         && has(20, &[ipv6::ICMPV6])
         && has(54, &[ndp::NEIGHBOR_ADVERTISEMENT]);
     let is_unicast = frame.first().is_some_and(|byte| byte & 1 == 0);
-    is_unicast && (is_arp || is_advertisement)
+    is_unicast && (is_arp_reply || is_advertisement)
 }
 
 /// Returns once a socket is readable, or after the timeout.

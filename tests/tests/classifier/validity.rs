@@ -120,7 +120,7 @@ fn parse(frame: &[u8]) -> Parsed {
         });
     };
 
-    // The fixed sizes of RS, RA, NS and NA, and Redirect.
+    // The fixed sizes of RS (133), RA (134), NS (135), NA (136) and Redirect.
     let min_length = match kind {
         133 => 8,
         134 => 16,
@@ -196,10 +196,10 @@ fn frame_is_dropped_iff_it_violates_a_rule() {
                     let is_beyond_limits = verdict.kind == Kind::NotNeighbour
                         && !verdict.notes.contains(Notes::FRAGMENTED);
                     let invalid = Notes(verdict.notes.0 & Notes::INVALID.0);
-                    if !is_beyond_limits {
-                        prop_assert_eq!(invalid, violations.notes(), "{:?}", violations);
-                    } else {
+                    if is_beyond_limits {
                         prop_assert!(!verdict.is_invalid());
+                    } else {
+                        prop_assert_eq!(invalid, violations.notes(), "{:?}", violations);
                     }
                     if verdict.is_invalid() {
                         dropped.update(|count| count + 1);
@@ -288,6 +288,7 @@ fn valid_ndp() -> impl Strategy<Value = Vec<u8>> {
         }),
     ];
     let tags = vec((any::<bool>(), any::<u16>()), 0..3);
+    // Pick a range, then a length from that range, so that half of the frames have no padding.
     let padding = prop_oneof![Just(0..1), Just(1..60usize)].prop_flat_map(|range| range);
     (
         message.boxed(),

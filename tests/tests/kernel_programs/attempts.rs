@@ -42,6 +42,7 @@ fn send_syn(node: &str, host: &str, port: u16) {
     PacketSocket::open(UPLINK).unwrap().send(&frame).unwrap();
 }
 
+/// Delivers a segment from `host` to the node.
 fn receive_segment(node: &str, host: &str, port: u16, flags: u8) {
     send(&segment(
         (SENDER_MAC, host, port),
@@ -135,12 +136,11 @@ fn reply_is_only_expected_from_known_open_ports() {
             wait_for_syns(&pair, host, Unanswered::NONE);
             send_syn(node, host, 80);
             let counts = unanswered_syns(&pair, host);
-            if counts
-                == Some(Unanswered {
-                    total: 1,
-                    to_open_ports: 0,
-                })
-            {
+            let expected = Unanswered {
+                total: 1,
+                to_open_ports: 0,
+            };
+            if counts == Some(expected) {
                 Ok(())
             } else {
                 Err(format!("{counts:?}"))
@@ -212,6 +212,7 @@ fn unsolicited_syn_ack_does_not_mark_port_as_open() {
 fn attempts_outside_gateway_vlan_are_ignored() {
     let Some(pair) = VethPair::new() else { return };
     let uplink = PacketSocket::open(UPLINK).unwrap();
+    // IPv4 runs without a gateway VLAN, and IPv6 with VLAN 5.
     for (gateway_vlan, [node, _, host, _]) in [None, Some(5)].into_iter().zip(FAMILIES) {
         let mut options = pair.options(Hook::Tc);
         options.policy.as_mut().unwrap().gateway_vlan = gateway_vlan;

@@ -129,8 +129,9 @@ fn headers_in_nonlinear_data_are_parsed() {
     ndp.extend([0xfd; 32]);
 
     // Two destination options of 2,048 bytes, then a Neighbor Advertisement.
-    for next in [ipv6::DESTINATION_OPTIONS, ipv6::ICMPV6] {
-        ndp.extend([next, 255]);
+    for next_header in [ipv6::DESTINATION_OPTIONS, ipv6::ICMPV6] {
+        // The length field counts 8-byte units after the first.
+        ndp.extend([next_header, 255]);
         ndp.extend([0; 2046]);
     }
     let next_header_offset = 20;

@@ -32,6 +32,7 @@ fn attach_mounts_bpffs_creates_pins_and_counts_frames() {
 
     for counter in counters {
         assert_eq!(counter.interface_index, attached.interface_index);
+        // One ARP frame is 42 bytes long.
         assert_eq!(counter.bytes, 42);
         let age = datapath::read::now_ns() - counter.last_seen_ns;
         assert!(age < 60_000_000_000, "{age} ns");
@@ -240,8 +241,8 @@ fn attach_recovers_pins_after_crash() {
         send(&arp_reply(BRIDGE_MAC));
         pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         let _ = fs::remove_file(pins.join("link"));
-        // The kernel frees a link some time after its pin is removed. After a real crash, it is
-        // long gone.
+        // The kernel frees a link some time after its pin is removed. After a real crash, the
+        // link is long gone.
         wait_until(TIMEOUT, "the link to be freed", || {
             let tcx = SchedClassifier::query_tcx(UPLINK, TcAttachType::Ingress);
             let has_xdp = run("ip", &["link", "show", UPLINK]).contains("xdp");

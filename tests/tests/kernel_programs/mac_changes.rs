@@ -86,7 +86,7 @@ fn take_reports(pair: &VethPair, count: usize) -> Vec<MacChange> {
 fn expect_reports(pair: &VethPair, expected: &[Vec<u8>]) {
     let frames: Vec<_> = take_reports(pair, expected.len())
         .into_iter()
-        .map(|event| event.frame)
+        .map(|change| change.frame)
         .collect();
     assert_eq!(frames, expected);
 }
@@ -171,7 +171,8 @@ fn changes_lost_to_overflow_are_reported_on_next_frame() {
         .map(|number| frames::who_has(MAC_A, address(number), OTHER_IPV4))
         .collect();
     deliver_to_uplink(&pair, &requests);
-    let changes = take_reports(&pair, 6_000);
+    let min_buffered_reports = 6_000;
+    let changes = take_reports(&pair, min_buffered_reports);
     let lost = &requests[changes.len()..];
     assert!(!lost.is_empty());
     // Only the first report that is read carries the number of lost reports.

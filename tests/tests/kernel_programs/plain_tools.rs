@@ -46,7 +46,7 @@ fn bpftool_loads_object_and_decodes_counters() {
         ],
     );
     send(&arp_reply(BRIDGE_MAC));
-    let map_dump = dump(&format!("{pins}/maps/COUNTERS"));
+    let map_dump = wait_for_dump(&format!("{pins}/maps/COUNTERS"));
     let entry = &map_dump[0]["formatted"];
     let key = &entry["key"];
     assert_eq!(key["kind"], "ArpReply", "{map_dump}");
@@ -72,7 +72,7 @@ fn bpftool_loads_object_and_decodes_counters() {
     };
     let frame = routed_na.frame(HOST_MAC, Mac(BRIDGE_MAC));
     send(&frame.to_bytes());
-    let map_dump = dump(&format!("{pins}/maps/CHECKS"));
+    let map_dump = wait_for_dump(&format!("{pins}/maps/CHECKS"));
     let values = map_dump[0]["formatted"]["values"].as_array().unwrap();
     let sum = |field: &str| -> u64 {
         let per_cpu_count = |value: &serde_json::Value| value["value"][field].as_u64();
@@ -88,7 +88,7 @@ fn bpftool_loads_object_and_decodes_counters() {
 }
 
 /// Waits until a map has an entry, and returns bpftool's dump of it.
-fn dump(pin: &str) -> serde_json::Value {
+fn wait_for_dump(pin: &str) -> serde_json::Value {
     let map_dump = wait_until(Duration::from_secs(10), "a counted frame", || {
         match run("bpftool", &["-j", "map", "dump", "pinned", pin]) {
             empty if empty.trim() == "[]" => Err(empty),

@@ -1,7 +1,7 @@
 //! Checks that pins and counters stay with the right interface when interfaces are renamed or swap
 //! names while the agent is not running.
 //!
-//! The tests create their own veth pairs and identify each by its index, which survives renames.
+//! The tests create their own veth pairs and identify each by its order of creation.
 //! They use the `VethPair` fixture only for its private namespaces and bpffs.
 
 use neighsteer::datapath::packet::PacketSocket;
@@ -276,6 +276,7 @@ fn pins_moved_aside_are_recovered_after_crash() {
         for name in ["p0", "p1"] {
             assert!(was_taken_over(&attach(&bpffs, name, *hook)), "{name}");
         }
+        // Pair 0, now p1, gets its second frame. Pair 1, now p0, has already counted two.
         send_frame_on_pair(0);
         wait_for_count(&bpffs, "p1", 2);
         wait_for_count(&bpffs, "p0", 2);

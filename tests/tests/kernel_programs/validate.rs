@@ -78,7 +78,7 @@ fn advertisement(hop_limit: u8, index: u16) -> Vec<u8> {
     .to_bytes()
 }
 
-fn check_counters(pair: &VethPair, interface: &str) -> Checks {
+fn validation_counters(pair: &VethPair, interface: &str) -> Checks {
     datapath::checks(interface, &pair.bpffs()).unwrap()
 }
 
@@ -155,7 +155,7 @@ fn drop_mode_only_drops_invalid_advertisements() {
             let is_generic = attached.mode == Mode::XdpGeneric;
             assert_eq!(is_generic, setup.interface == "lo", "{}", attached.mode);
             let case = format!("{} {validate}", attached.mode);
-            let before = check_counters(&pair, setup.interface);
+            let before = validation_counters(&pair, setup.interface);
             let receiver = Receiver::open(setup.interface);
 
             let invalid = advertisement(ROUTED_HOP_LIMIT, 1);
@@ -168,7 +168,7 @@ fn drop_mode_only_drops_invalid_advertisements() {
             // Delivery is in order, so this also proves that a dropped frame never arrived.
             assert_eq!(receiver.next().unwrap(), valid, "{case}");
 
-            let after = check_counters(&pair, setup.interface);
+            let after = validation_counters(&pair, setup.interface);
             let expected_failures = u64::from(validate != Validate::Off);
             assert_eq!(
                 hop_limit_failures(&after) - hop_limit_failures(&before),
@@ -202,10 +202,10 @@ fn counters_survive_validation_mode_change() {
         // Once the valid frame arrives, the invalid one has been processed too.
         while receiver.next().unwrap() != advertisement(VALID_HOP_LIMIT, 2) {}
         assert_eq!(
-            hop_limit_failures(&check_counters(&pair, UPLINK)),
+            hop_limit_failures(&validation_counters(&pair, UPLINK)),
             round,
             "{validate}"
         );
     }
-    assert_eq!(check_counters(&pair, UPLINK).dropped, 1);
+    assert_eq!(validation_counters(&pair, UPLINK).dropped, 1);
 }

@@ -29,13 +29,13 @@ const SEEDS: &str = concat!(
 );
 
 /// `TC_ACT_UNSPEC`: the next program runs.
-const NEXT_ON_TC: u32 = u32::MAX;
+const PASSED_ON_TC: u32 = u32::MAX;
 /// `TC_ACT_SHOT`: the frame is dropped.
 const DROPPED_ON_TC: u32 = 2;
 /// `XDP_DROP`.
 const DROPPED_ON_XDP: u32 = 1;
 /// `XDP_PASS`.
-const NEXT_ON_XDP: u32 = 2;
+const PASSED_ON_XDP: u32 = 2;
 
 const GATEWAY_VLAN: u16 = 5;
 /// The policy is fixed at load time, so test cases pick from this list.
@@ -69,6 +69,7 @@ const BASIC: usize = 1;
 const WITH_VLAN: usize = 2;
 const WITH_NODE_ADDRESSES: usize = 4;
 
+/// Returns `true` and reports a skip if this machine cannot run the test.
 fn skip_if_unsupported() -> bool {
     match kernel::unsupported_reason() {
         Some(reason) => {
@@ -124,9 +125,13 @@ fn tc_and_xdp_match_native_on_generated_frames() {
         kernel::can_run(frame)
     });
     runner(12_000)
-        .run(&(frames, 0..POLICIES.len()), |(frame, policy)| {
-            let expected = Some(native_verdict(&frame, None, POLICIES[policy].as_ref()));
-            let [tc, xdp] = kernel_verdicts(&programs[policy], &frame);
+        .run(&(frames, 0..POLICIES.len()), |(frame, policy_index)| {
+            let expected = Some(native_verdict(
+                &frame,
+                None,
+                POLICIES[policy_index].as_ref(),
+            ));
+            let [tc, xdp] = kernel_verdicts(&programs[policy_index], &frame);
             prop_assert_eq!(tc, expected, "tc (left) differs for {}", hex(&frame));
             prop_assert_eq!(xdp, expected, "XDP (left) differs for {}", hex(&frame));
             Ok(())
@@ -226,10 +231,10 @@ fn shipped_programs_count_and_pass_frames() {
             continue;
         }
         let tc = programs.run_tc("tc_ingress", &frame).unwrap();
-        assert_eq!(tc.returned, NEXT_ON_TC, "{}", entry.name);
+        assert_eq!(tc.returned, PASSED_ON_TC, "{}", entry.name);
         assert_eq!(tc.mark, 0, "{}", entry.name);
         let xdp = programs.run_xdp("xdp_ingress", &frame).unwrap();
-        assert_eq!(xdp.returned, NEXT_ON_XDP, "{}", entry.name);
+        assert_eq!(xdp.returned, PASSED_ON_XDP, "{}", entry.name);
         let verdict = native_verdict(&frame, None, policy.as_ref());
         if verdict.kind != Kind::NotNeighbour {
             let key = (verdict.kind as u8, verdict.decision as u8);
@@ -294,7 +299,7 @@ fn unconfigured_object_counts_frames_as_undecided() {
     }
     let mut programs = Programs::open_plain(SHIPPED).unwrap();
     programs.load_tc("tc_ingress").unwrap();
-    let mut kinds: BTreeMap<u8, u64> = BTreeMap::new();
+    let mut packets_by_kind: BTreeMap<u8, u64> = BTreeMap::new();
     for entry in corpus::load().unwrap() {
         let frame = entry.case.on_the_wire();
         if !kernel::can_run(&frame) {
@@ -303,7 +308,7 @@ fn unconfigured_object_counts_frames_as_undecided() {
         assert_eq!(programs.run_tc("tc_ingress", &frame).unwrap().mark, 0);
         let kind = native_verdict(&frame, None, None).kind;
         if kind != Kind::NotNeighbour {
-            *kinds.entry(kind as u8).or_default() += 1;
+            *packets_by_kind.entry(kind as u8).or_default() += 1;
         }
     }
 
@@ -317,7 +322,7 @@ fn unconfigured_object_counts_frames_as_undecided() {
         .iter()
         .map(|(key, value)| (key.kind, value.packets))
         .collect();
-    assert_eq!(actual, kinds);
+    assert_eq!(actual, packets_by_kind);
 }
 
 #[test]
@@ -341,7 +346,7 @@ fn validation_drops_and_counters_match_native() {
             let (expected_tc, expected_xdp) = if is_dropped {
                 (DROPPED_ON_TC, DROPPED_ON_XDP)
             } else {
-                (NEXT_ON_TC, NEXT_ON_XDP)
+                (PASSED_ON_TC, PASSED_ON_XDP)
             };
             let tc = programs.run_tc("tc_ingress", frame).unwrap().returned;
             let xdp = programs.run_xdp("xdp_ingress", frame).unwrap().returned;

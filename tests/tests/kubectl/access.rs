@@ -146,7 +146,8 @@ fn credential_errors_do_not_leak_secrets() {
     let plugin = Plugin::new(Cluster::new(|_, _| unreachable!()));
     let valid_config = fs::read_to_string(plugin.server.kubeconfig()).unwrap();
     let (config_before_users, _) = valid_config.split_once("users:").unwrap();
-    // A credential plugin that prints the secret. Its cases append the exit code.
+    // A credential plugin that prints the secret. The cases below append the exit code and the
+    // closing brackets.
     let exec = "exec: {apiVersion: client.authentication.k8s.io/v1, command: /bin/sh, args: [-c, 'echo hunter2; exit $0'";
     for (user, text) in [
         (

@@ -20,6 +20,7 @@ fn archive(path: &str, kind: EntryType, size: u64, content: &[u8]) -> Vec<u8> {
     header.set_size(size);
     header.set_cksum();
     let mut tar = [header.as_bytes(), content].concat();
+    // Pad to a full 512-byte block, then add the two empty blocks that end an archive.
     tar.resize(tar.len().next_multiple_of(512) + 1_024, 0);
     let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
     gzip.write_all(&tar).unwrap();
@@ -50,12 +51,14 @@ fn only_complete_and_safe_archives_are_saved() {
             4 => archive("node/link", EntryType::Symlink, 0, b""),
             5 => archive("././@LongLink", EntryType::GNULongName, 8, b"../evil\0"),
             6 => archive("node/large", EntryType::Regular, 1 << 40, b""),
+            // The gzip trailer is truncated.
             7 => valid_archive[..valid_archive.len() - 4].to_vec(),
             8 => [valid_archive, archive_with_file(r"..\hidden")].concat(),
             9 => return Exec::Disconnects(valid_archive),
             10 => return Exec::Endless,
             11 => return error_reply("no database answers"),
             12 => b"not an archive".to_vec(),
+            // One entry over the limit.
             13 => valid_archive.repeat(4_097),
             _ => valid_archive,
         };

@@ -27,6 +27,7 @@ const EXCLUDED: u8 = 0xa1;
 
 // Other DER tags and values.
 const OBJECT_IDENTIFIER: u8 = 0x06;
+const SEQUENCE: u8 = 0x30;
 const REQUIRE_EXPLICIT_POLICY: u8 = 0x80;
 const NULL: &[u8] = b"\x05\x00";
 
@@ -47,7 +48,7 @@ fn der(tag: u8, content: &[u8]) -> Vec<u8> {
 }
 
 fn sequence(content: &[u8]) -> Vec<u8> {
-    der(0x30, content)
+    der(SEQUENCE, content)
 }
 
 /// Adds the extension 2.5.29.`id`.
@@ -91,6 +92,7 @@ fn unknown_extensions_and_critical_policies_are_accepted() {
     let unknown = with_extension(UNKNOWN_EXTENSION, NON_CRITICAL, NULL);
     assert_chain_outcome(&[&[CA, &unknown], &[CA, &unknown], &[&unknown]], Accepted);
 
+    // `[42, 1]` encodes the arbitrary policy OID 1.2.1.
     let policy = with_extension(
         CERTIFICATE_POLICIES,
         CRITICAL,

@@ -34,18 +34,19 @@ pub const PLAIN: Property<'_> = &|_| {};
 pub const CA: Property<'_> = &|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
 const NOT_CA: Property<'_> = &|params| params.is_ca = IsCa::ExplicitNoCa;
 const EXPIRED: Property<'_> = &|params| params.not_after = date_time_ymd(2001, 1, 1);
-const FUTURE: Property<'_> = &|params| params.not_before = date_time_ymd(3000, 1, 1);
+const NOT_YET_VALID: Property<'_> = &|params| params.not_before = date_time_ymd(3000, 1, 1);
 /// Keeps only `api.invalid`, so the certificate does not cover 127.0.0.1.
 const OTHER_NAME: Property<'_> = &|params| params.subject_alt_names.truncate(1);
 const FOR_CLIENTS: Property<'_> =
     &|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
 const FOR_ANYTHING: Property<'_> =
     &|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any];
-const NOT_FOR_SIGNING: Property<'_> =
+const CANNOT_SIGN_CERTS: Property<'_> =
     &|params| params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
 const PATH_LEN_0: Property<'_> =
     &|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
 const UNKNOWN_CRITICAL: Property<'_> = &|params| {
+    // 32473 is the enterprise number reserved for examples. The value is a DER NULL.
     let mut extension = CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 32473], vec![5, 0]);
     extension.set_criticality(true);
     params.custom_extensions.push(extension);
@@ -60,6 +61,7 @@ const OTHER_DOMAIN: Property<'_> = &|params| {
 /// A certificate chain, ordered from the root to the server certificate.
 pub struct Chain {
     certificates: Vec<rcgen::Certificate>,
+    /// The server's private key, in DER.
     key: Vec<u8>,
     /// Certificates that the server sends after its chain.
     pub unrelated: Vec<CertificateDer<'static>>,
@@ -172,7 +174,13 @@ fn pinned_certificate_only_needs_valid_dates_name_and_usage() {
     for kind in [CA, NOT_CA] {
         assert_chain_outcome(&[&[kind]], Accepted);
     }
-    for fault in [EXPIRED, FUTURE, OTHER_NAME, FOR_CLIENTS, UNKNOWN_CRITICAL] {
+    for fault in [
+        EXPIRED,
+        NOT_YET_VALID,
+        OTHER_NAME,
+        FOR_CLIENTS,
+        UNKNOWN_CRITICAL,
+    ] {
         assert_chain_outcome(&[&[CA, fault]], Rejected);
     }
     let chain = Chain::new(&[&[CA], &[PLAIN]]);
@@ -219,10 +227,10 @@ fn every_issuer_must_be_a_valid_ca() {
     assert_chain_outcome(&[&[PLAIN], &[PLAIN]], Rejected);
     assert_chain_outcome(&[&[CA], &[PLAIN], &[PLAIN]], Rejected);
     assert_chain_outcome(&[&[CA], &[PATH_LEN_0], &[CA], &[PLAIN]], Rejected);
-    for fault in [NOT_CA, EXPIRED, FOR_CLIENTS, NOT_FOR_SIGNING] {
+    for fault in [NOT_CA, EXPIRED, FOR_CLIENTS, CANNOT_SIGN_CERTS] {
         assert_chain_outcome(&[&[CA, fault], &[PLAIN]], Rejected);
     }
-    assert_chain_outcome(&[&[CA], &[CA, NOT_FOR_SIGNING], &[PLAIN]], Rejected);
+    assert_chain_outcome(&[&[CA], &[CA, CANNOT_SIGN_CERTS], &[PLAIN]], Rejected);
 }
 
 #[test]

@@ -132,7 +132,7 @@ fn why_distinguishes_node_faults_from_segment_faults() {
         assert_eq!(args[1], if number == 7 { "shop/web" } else { "default" });
         let destination = args[2];
         match (destination, number) {
-            // These fail on the pod's node only, on every node, and on all but node 0.
+            // .1 fails only on the pod's node, .77 on every node, and .3 on all but node 0.
             ("172.18.0.1", 7) | ("172.18.0.77", _) | ("172.18.0.3", 1..) => {
                 json_reply(&recorded("why-wrong"), EXIT_FAULT)
             }

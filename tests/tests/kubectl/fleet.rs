@@ -135,12 +135,13 @@ fn healthy_cluster_reports_no_problems() {
 #[test]
 fn control_characters_from_nodes_are_escaped() {
     const CONTROL_TEXT: &str = "a\u{1b}]0;x\u{7}\r\n\u{9b}2J\u{202e}b";
+    fn is_address_or_version(text: &str) -> bool {
+        text.contains(['.', ':']) && !text.contains(' ')
+    }
     /// Appends `CONTROL_TEXT` to every string that does not look like an address or a version.
     fn append_control_text(value: &mut Value) {
         match value {
-            Value::String(text) if !text.contains(['.', ':']) || text.contains(' ') => {
-                text.push_str(CONTROL_TEXT)
-            }
+            Value::String(text) if !is_address_or_version(text) => text.push_str(CONTROL_TEXT),
             Value::Array(items) => {
                 for item in items {
                     append_control_text(item);
@@ -263,8 +264,8 @@ fn parallel_flag_sets_concurrency() {
         let is_too_many = running.fetch_add(1, Ordering::SeqCst) >= PARALLEL;
         // The first nodes reply only after eight requests have started.
         started.fetch_add(1, Ordering::SeqCst);
-        let end = Instant::now() + Duration::from_mins(1);
-        while started.load(Ordering::SeqCst) < PARALLEL && Instant::now() < end {
+        let deadline = Instant::now() + Duration::from_mins(1);
+        while started.load(Ordering::SeqCst) < PARALLEL && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(10));
         }
         running.fetch_sub(1, Ordering::SeqCst);

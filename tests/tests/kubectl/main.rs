@@ -78,7 +78,7 @@ fn incident(cause: &str, subject: &str, what: &str) -> Value {
 
 fn incidents_reply(open: impl IntoIterator<Item = Value>) -> Exec {
     let open: Vec<_> = open.into_iter().collect();
-    let exit_code = i32::from(!open.is_empty());
+    let exit_code = if open.is_empty() { EXIT_OK } else { EXIT_FAULT };
     json_reply(&json!({"left_out": 0, "open": open}), exit_code)
 }
 

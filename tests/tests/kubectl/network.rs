@@ -240,10 +240,10 @@ impl MockNetwork {
 
         // The agent would keep retrying, so stop at the warning it logs when its first attempt
         // finds no nodes.
-        let mut errors = String::new();
+        let mut stderr = String::new();
         for line in BufReader::new(child.stderr.take().unwrap()).lines() {
-            errors += &line.unwrap();
-            if errors.contains("cannot watch objects") {
+            stderr += &line.unwrap();
+            if stderr.contains("cannot watch objects") {
                 break;
             }
         }
@@ -255,8 +255,8 @@ impl MockNetwork {
         requests.sort();
         requests.dedup();
         let config = fs::read_to_string(self.folder().join("config")).unwrap_or_default();
-        assert_eq!(requests, expected, "{client:?}\n{config}\n{errors}");
-        errors
+        assert_eq!(requests, expected, "{client:?}\n{config}\n{stderr}");
+        stderr
     }
 
     /// Runs kubectl and the plugin with `flags`, and checks their requests.
@@ -328,6 +328,7 @@ impl Drop for MockNetwork {
     }
 }
 
+/// Builds the plugin's `status` command.
 pub fn plugin() -> Command {
     let mut plugin = Command::new(binary());
     plugin.arg("status");
@@ -336,7 +337,8 @@ pub fn plugin() -> Command {
 
 fn read_bytes(stream: &mut impl Read, length: usize) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; length];
-    stream.read_exact(&mut bytes).map(|()| bytes)
+    stream.read_exact(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Reads a string with a one-byte length prefix.

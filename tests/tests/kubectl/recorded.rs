@@ -25,8 +25,8 @@ fn bundle_dir() -> TempDir {
         .position(|window| window == name)
         .unwrap();
     // The digit comes just before the closing quote.
-    let last_digit = offset + name.len() - 2;
-    tar[last_digit] = b'8';
+    let digit_offset = offset + name.len() - 2;
+    tar[digit_offset] = b'8';
     fs::write(dir.path().join("other.tar"), tar).unwrap();
     dir
 }

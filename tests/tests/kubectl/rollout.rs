@@ -211,7 +211,8 @@ fn status_reads_json_problems_and_flags_failing_old_agents() {
 fn neighbors_reports_nodes_with_unread_routers() {
     let plugin = Plugin::new(cluster(2, |number, _| {
         let mut neighbors = recorded("neighbors");
-        neighbors[0]["routers_not_read"] = json!(499 * number);
+        let unread_routers = if number == 0 { 0 } else { 499 };
+        neighbors[0]["routers_not_read"] = json!(unread_routers);
         json_reply(&neighbors, EXIT_OK)
     }));
     let caveat = "br-ex: gateway routers whose rows were not read or compared: 499";

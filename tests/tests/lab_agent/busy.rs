@@ -107,9 +107,11 @@ fn cpu_cost_per_pod_does_not_scale_with_zone_size() {
         agent.cpu().unwrap() - before
     };
 
-    let small_zone_cpu = cost_of_pods(10);
+    let first_marker = 10;
+    let second_marker = 20;
+    let small_zone_cpu = cost_of_pods(first_marker);
     add_transit_switches(&rig);
-    let big_zone_cpu = cost_of_pods(20);
+    let big_zone_cpu = cost_of_pods(second_marker);
     println!(
         "CPU for 30 pods: {small_zone_cpu:?} in the small zone, {big_zone_cpu:?} in the big one"
     );

@@ -160,6 +160,7 @@ fn systemd_keepalives_continue_while_other_daemons_hang() {
         let length = socket.recv(&mut buffer).unwrap();
         String::from_utf8_lossy(&buffer[..length]).trim().to_owned()
     };
+    // Up to nine keepalives may precede the readiness message.
     let mut other_messages = (0..10)
         .map(|_| next_message())
         .filter(|message| message != "WATCHDOG=1");

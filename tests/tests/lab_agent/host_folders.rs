@@ -59,6 +59,7 @@ fn start_in_pod(rig: &Rig, pod: &Pod, missing: Option<&str>, arguments: &[&str])
     command.args(["--mount", "sh", "-euc", POD_SCRIPT, "sh"]);
     for (dir, mount_point) in pod.host_folders() {
         let lab_dir = match dir {
+            // `POD_SCRIPT` mounts an empty, read-only tmpfs for an empty path.
             _ if Some(dir) == missing => Path::new(""),
             "/var/run/openvswitch" => &*ovs_run_dir,
             "/sys/fs/bpf" => rig.bpffs(),

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use crate::rig::{self, COOKIE, Rig, STEER, eventually};
 
-const HOST: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x09]);
+const HOST_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x09]);
 
 /// Reruns `command` until it exits with `code` and its output contains `text`.
 fn wait_for_output(rig: &Rig, command: &[&str], code: i32, text: &str) {
@@ -169,7 +169,7 @@ fn access_port_ignores_other_vlans_and_reflected_frames() {
     // node's own broadcasts, which the switch floods back to the other bond member.
     let other_vlan_ip = [172, 18, 6, 1].into();
     let same_vlan_ip = [172, 18, 6, 2].into();
-    let other_vlan = Arp::announcement(HOST, other_vlan_ip).frame(Mac::BROADCAST);
+    let other_vlan = Arp::announcement(HOST_MAC, other_vlan_ip).frame(Mac::BROADCAST);
     let other_vlan = other_vlan.tagged(Tag::customer(200)).to_bytes();
     let probe = Arp::probe(BRIDGE_MAC, same_vlan_ip).frame(Mac::BROADCAST);
     for (interface, frame) in [
@@ -184,10 +184,10 @@ fn access_port_ignores_other_vlans_and_reflected_frames() {
     }
     eventually("the node's own probe to come back", || {
         let probes = frames_per_member(&rig, "arp-probe", "flood");
-        if probes != [0, 0] {
-            Ok(())
-        } else {
+        if probes == [0, 0] {
             Err("none")
+        } else {
+            Ok(())
         }
     });
 
@@ -195,7 +195,7 @@ fn access_port_ignores_other_vlans_and_reflected_frames() {
     let claims = |neighbour: &Value| neighbour["claims"].as_array().cloned().unwrap_or_default();
     // A host on the access VLAN must be recorded, with the uplink as its port.
     let listing = eventually("a host that announces itself", || {
-        let frame = arp_announcement(HOST, same_vlan_ip);
+        let frame = arp_announcement(HOST_MAC, same_vlan_ip);
         rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
         let (listing, _) = rig.query_json(&["neighbors"]);
         let listing = listing.as_array().cloned().unwrap_or_default();

@@ -255,9 +255,10 @@ fn unanswered_requests_expire_while_lock_is_lost() {
     rig.wait_for_lease_removal();
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
+    let discard_port = 9;
     // Nobody has this address, so the router's Neighbor Solicitation stays unanswered.
     rig.wait_until_status("the request", |status| {
-        socket.send_to(b"absent", (HOST6, 9)).unwrap();
+        socket.send_to(b"absent", (HOST6, discard_port)).unwrap();
         status["mirror"]["br-ex"]["unanswered"] == 1
     });
     rig.wait_until_status("no request", |status| {

@@ -99,7 +99,7 @@ fn idle_connections_do_not_block_probes() {
                 .unwrap();
             let response = http_get(rig.lab.node_netns(), HTTP, "/healthz").unwrap();
             assert!(response.contains("200 OK"), "{response}");
-            let closed = idle.iter().take_while(|stream| !is_open(stream)).count();
+            let closed = idle.iter().position(is_open).unwrap_or(idle.len());
             let open = idle.iter().filter(|stream| is_open(stream)).count();
             if closed == 23 && open == 127 {
                 Ok(())

@@ -13,7 +13,7 @@ use neighsteer_tests::{
 use crate::rig::{COOKIE, Rig, TIMEOUT, eventually, packets};
 
 /// The source MAC for the test stream. No other traffic uses it.
-const NEIGHBOUR: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
+const NEIGHBOUR_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
 /// The capture on the host is considered complete once it has been idle for this long.
 const QUIET: Duration = Duration::from_millis(500);
 
@@ -35,7 +35,7 @@ fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
     lab.set_flows(FlowSet::Legacy).unwrap();
     let before = lab.bridge_state().unwrap();
     let neighbour = Ipv4Addr::new(172, 18, 7, 7);
-    let reply = arp_reply(NEIGHBOUR, neighbour, BRIDGE_MAC, NODE_IPV4);
+    let reply = arp_reply(NEIGHBOUR_MAC, neighbour, BRIDGE_MAC, NODE_IPV4);
     let host_capture = lab.capture(lab.node_netns(), BRIDGE).unwrap();
 
     let mut first_agent = rig.steering_agent();
@@ -62,7 +62,8 @@ fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
         || {
             let (steered, flows) = lab.flow_counters(&[COOKIE, "priority=52,arp"]).unwrap();
             let counted = packets(&rig, "arp-reply", "steer-arp");
-            if steered >= 1 && flows == 1 && counted == sent {
+            let is_steered = steered >= 1 && flows == 1;
+            if is_steered && counted == sent {
                 Ok(())
             } else {
                 Err(format!(

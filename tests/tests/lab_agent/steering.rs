@@ -107,7 +107,7 @@ fn agent_writes_nothing_on_idle_node() {
         status["steering"][0]["flows_added"] == FLOWS
     });
 
-    let write_counters = || {
+    let change_counts = || {
         let status = rig.status();
         let steering = &status["steering"][0];
         let writes = status["mirror"]["br-ex"]["counters"]["transaction"]["count"].clone();
@@ -119,17 +119,17 @@ fn agent_writes_nothing_on_idle_node() {
         )
     };
 
-    let check_count = || rig.status()["steering"][0]["checks"].as_u64().unwrap();
+    let completed_checks = || rig.status()["steering"][0]["checks"].as_u64().unwrap();
     // The routers' startup announcements are mirrored. After that, nothing needs to be written.
     eventually("two checks that write nothing", || {
-        let before = write_counters();
-        let checks_before = check_count();
+        let before = change_counts();
+        let checks_before = completed_checks();
         rig.wait_until_status("two more checks", |status| {
             status["steering"][0]["checks"]
                 .as_u64()
                 .is_some_and(|checks| checks >= checks_before + 2)
         });
-        let after = write_counters();
+        let after = change_counts();
         if after == before {
             Ok(())
         } else {

@@ -71,7 +71,8 @@ fn documented_examples_and_pins_match_actual_output() {
     let mut comparisons = 0;
 
     // Each `console` block is a script, and any other block is the output of the last script.
-    for block in examples.split("```").skip(1).step_by(2) {
+    let code_blocks = examples.split("```").skip(1).step_by(2);
+    for block in code_blocks {
         let (language, text) = block.split_once('\n').unwrap();
         if language == "console" {
             script = text;

@@ -119,12 +119,12 @@ impl Laptop {
     }
 
     /// Records bundles until each command produces the same output from the bundle as on the live
-    /// node. `lines` pairs each command with its expected exit code.
+    /// node. `cases` pairs each command with its expected exit code.
     fn assert_matches_live(
         &self,
         rig: &Rig,
         flags: &str,
-        lines: &[(&str, i32)],
+        cases: &[(&str, i32)],
     ) -> Vec<CommandResult> {
         // `--address` comes last, and only the `bundle` command accepts it.
         let (common_flags, _) = flags.split_once("--address").unwrap_or((flags, ""));
@@ -136,7 +136,7 @@ impl Laptop {
             if warnings.lines().any(is_stall) {
                 return Err(warnings);
             }
-            let live_results = lines.iter().map(|(line, code)| {
+            let live_results = cases.iter().map(|(line, code)| {
                 let live = run_normalised(json_command(rig, &format!("{line} {common_flags}")));
                 let recorded = self.run_on_bundle(line);
                 let (live_code, live_json) = &live;
@@ -195,7 +195,7 @@ fn unprivileged_offline_replay_matches_live_output() {
     rig.lab.vsctl(["set", "open", ".", &secret]).unwrap();
     let agent = rig.steering_agent_with(&[&STEER[..], &["--node-name", NODE]].concat());
     generate_traffic(&rig);
-    let lines = [
+    let cases = [
         ("topology", EXIT_OK),
         ("audit", EXIT_OK),
         ("bindings --all", EXIT_OK),
@@ -204,7 +204,7 @@ fn unprivileged_offline_replay_matches_live_output() {
         ("why default 2001:db8::8 --passive", EXIT_OK),
         ("why tenant-2 172.18.0.99 --passive", EXIT_OK),
     ];
-    let live_results = laptop.assert_matches_live(&rig, "--address 172.18.0.99", &lines);
+    let live_results = laptop.assert_matches_live(&rig, "--address 172.18.0.99", &cases);
 
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(!text(&laptop.extract("*")).contains(SECRET));
@@ -243,7 +243,7 @@ fn unprivileged_offline_replay_matches_live_output() {
 
     // The bundles must still give the same results after the node is gone.
     drop((agent, rig));
-    for ((line, _), live) in lines.iter().zip(live_results) {
+    for ((line, _), live) in cases.iter().zip(live_results) {
         assert_eq!(laptop.run_on_bundle(line), live, "{line}");
     }
     assert_eq!(second_laptop.run_on_bundle("incidents --all"), incidents);
@@ -271,13 +271,13 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
     let port = ports[&Network(1).patch_port()];
     let flow = format!("priority=900,ip,in_port={port},nw_dst=8.8.8.8,actions=drop");
     rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
-    let lines = [
+    let cases = [
         ("audit", EXIT_FAULT),
         ("bindings", EXIT_FAULT),
         ("why tenant-1 172.18.0.9 --passive", EXIT_OK),
         ("why tenant-1 9.9.9.9 --passive", EXIT_OK),
     ];
-    laptop.assert_matches_live(&rig, "", &lines);
+    laptop.assert_matches_live(&rig, "", &cases);
     assert!(!laptop.extract("*/mac-bindings-later.jsonl").is_empty());
 
     let (code, error) = laptop.run_on_bundle("incidents");
@@ -312,15 +312,15 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
 
     // `bundle` must not overwrite an existing file.
     let file = rig.lab.directory().join("case.tar.gz");
-    let to_file = format!("bundle {}", file.display());
+    let bundle_to_file = format!("bundle {}", file.display());
     fs::write(&file, "kept").unwrap();
-    let (code, _) = run_normalised(json_command(&rig, &to_file));
+    let (code, _) = run_normalised(json_command(&rig, &bundle_to_file));
     assert_eq!(code, Some(EXIT_ERROR));
     assert_eq!(fs::read_to_string(&file).unwrap(), "kept");
 
     fs::remove_file(&file).unwrap();
     rig.lab.stop_daemon(Daemon::OvsDatabase).unwrap();
-    let (code, error) = run_normalised(json_command(&rig, &to_file));
+    let (code, error) = run_normalised(json_command(&rig, &bundle_to_file));
     assert!(error.to_string().contains("nothing to record"), "{error}");
     assert_eq!(code, Some(EXIT_ERROR));
     assert!(!file.exists());
@@ -457,13 +457,14 @@ fn all_json_output_includes_node_name() {
             let answer = get(&path.replace("/why", "/why?from=default&address=172.18.0.1"));
             let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
             let is_json = head.contains("application/json");
-            if !head.contains(" 200 ")
-                || is_json && !head.contains(&format!("neighsteer-node: {NODE}"))
-            {
+            if !head.contains(" 200 ") {
                 return Err(answer);
             }
             if !is_json {
                 return Ok(false);
+            }
+            if !head.contains(&format!("neighsteer-node: {NODE}")) {
+                return Err(answer);
             }
             match path {
                 // This object is keyed by bridge name.

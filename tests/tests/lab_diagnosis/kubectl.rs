@@ -95,6 +95,7 @@ fn plugin_commands_work_with_real_agent() {
         wait_until(TIMEOUT, arguments, || {
             setup();
             let outcome = plugin.run(arguments);
+            // `check` decides whether to retry, and `expect` returns the output.
             outcome
                 .check(code, expected)
                 .map(|()| outcome.expect(code, expected))

@@ -27,6 +27,8 @@ use serde_json::Value;
 use crate::rig::{Rig, STEER, eventually};
 
 const UDNS: u16 = 3;
+/// The IDs of the default network and the UDNs.
+const ALL_NETWORKS: [u16; 4] = [0, 1, 2, 3];
 const ETHERNET_HEADER_LEN: usize = 14;
 /// The MAC that the traced frames claim for the gateway.
 const FORGED_MAC: Mac = Mac([0x02, 0xee, 0, 0, 0, 1]);
@@ -86,7 +88,8 @@ fn snapshot_state(rig: &Rig) -> BTreeSet<String> {
     let without_age = |text: String| {
         text.lines()
             .map(str::trim_end)
-            .filter_map(|line| Some(line.rsplit_once(' ')?.0.trim().to_owned()))
+            .filter_map(|line| line.rsplit_once(' '))
+            .map(|(entry, _age)| entry.trim().to_owned())
             .collect::<Vec<_>>()
     };
     for (remote, database) in [
@@ -157,25 +160,32 @@ fn run_read_only(rig: &Rig, mut command: Command) {
 
 /// Traces each kind of frame from each kind of ingress port, and in each input format.
 fn run_all_traces(rig: &Rig) {
-    let from_v4 = format!("{GATEWAY_IPV4}/{FORGED_MAC}");
-    let from_v6 = format!("{GATEWAY_IPV6}/{FORGED_MAC}");
+    let ipv4_sender = format!("{GATEWAY_IPV4}/{FORGED_MAC}");
+    let ipv6_sender = format!("{GATEWAY_IPV6}/{FORGED_MAC}");
     let patch = Network(1).patch_port();
     for in_port in [&rig.lab.uplink(), &patch, BRIDGE] {
         for (message, from) in [
-            ("--arp-reply", &from_v4),
-            ("--arp-request", &from_v4),
-            ("--na", &from_v6),
-            ("--ns", &from_v6),
-            ("--ra", &from_v6),
+            ("--arp-reply", &ipv4_sender),
+            ("--arp-request", &ipv4_sender),
+            ("--na", &ipv6_sender),
+            ("--ns", &ipv6_sender),
+            ("--ra", &ipv6_sender),
         ] {
             let arguments = ["trace", message, "--from", from, "--in-port", in_port];
             run_read_only(rig, rig.command(&arguments));
         }
     }
 
-    let to_all = ["trace", "--na", "--from", &from_v6, "--to", "ff02::1"];
+    let to_all = ["trace", "--na", "--from", &ipv6_sender, "--to", "ff02::1"];
     run_read_only(rig, rig.command(&to_all));
-    let in_vlan = ["trace", "--arp-reply", "--from", &from_v4, "--vlan", "5"];
+    let in_vlan = [
+        "trace",
+        "--arp-reply",
+        "--from",
+        &ipv4_sender,
+        "--vlan",
+        "5",
+    ];
     run_read_only(rig, rig.command(&in_vlan));
     run_read_only(rig, rig.command(&["trace", "--hex", IGMP_REPORT]));
     let lines: String = corpus::load()
@@ -204,14 +214,18 @@ fn learn_host(rig: &Rig, mac: Mac, ip: Ipv4Addr, networks: &[u16]) {
 /// Returns the state that changed while `action` ran. `learners` are the networks that learn from a
 /// new host's reply.
 fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<String> {
-    learn_host(rig, GATEWAY_MAC, GATEWAY_IPV4, &[0, 1, 2, 3]);
+    learn_host(rig, GATEWAY_MAC, GATEWAY_IPV4, &ALL_NETWORKS);
     eventually("flows for all four bindings", || {
         // Table 66 of br-int holds OVN's MAC bindings.
         let is_binding =
             |flow: &&String| flow.contains("table=66") && flow.contains(&GATEWAY_MAC.to_string());
         let flows = rig.lab.flows("br-int").unwrap();
         let bindings = flows.iter().filter(is_binding).count();
-        if bindings == 4 { Ok(()) } else { Err(bindings) }
+        if bindings == ALL_NETWORKS.len() {
+            Ok(())
+        } else {
+            Err(bindings)
+        }
     });
 
     let before = snapshot_state(rig);
@@ -231,7 +245,7 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
         // address and the routers' masquerade addresses.
         // These flows match only the low 10 bits of the address.
         let is_announced = |octet: u8| line.contains(&format!("arp_spa=0.0.0.{octet}/0.0.3.255"));
-        let last_octets = [0, 1, 2, 3].map(|id| Network(id).snat_ipv4().octets()[3]);
+        let last_octets = ALL_NETWORKS.map(|id| Network(id).snat_ipv4().octets()[3]);
         let is_learned_flow = line.starts_with("br-ex: cookie=0x6e656967")
             && line.contains("table=52")
             && last_octets.into_iter().any(is_announced);
@@ -248,7 +262,7 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
 fn assert_read_only_without_agent(version: OvnVersion) {
     let rig = start_rig(version);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    let changes = changes_during(&rig, &[0, 1, 2, 3], || {
+    let changes = changes_during(&rig, &ALL_NETWORKS, || {
         run_all_read_only_commands(&rig);
         run_all_traces(&rig);
     });

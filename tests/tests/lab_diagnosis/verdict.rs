@@ -190,7 +190,7 @@ enum Updated {
 fn move_addresses(lab: &Lab, address_count: u8, need: &Value) -> Updated {
     let routers = need["routers"].as_u64().unwrap();
     let rate = need["meter_rate"].as_u64().unwrap();
-    let at_once = need["addresses_at_once"].as_u64().unwrap();
+    let max_simultaneous_moves = need["addresses_at_once"].as_u64().unwrap();
     let refill = wait_until(Duration::from_secs(90), "an undisturbed trial", || {
         announce_new_mac(lab, address_count, rate)
     })
@@ -210,18 +210,19 @@ fn move_addresses(lab: &Lab, address_count: u8, need: &Value) -> Updated {
         previous_count = Some(count);
         if is_settled { Ok(count) } else { Err(count) }
     });
-    let rows = routers * u64::from(address_count);
-    let result = format!("{routers} routers, {address_count} addresses: {updated} of {rows} rows");
-    println!("{result}");
+    let row_count = routers * u64::from(address_count);
+    let summary =
+        format!("{routers} routers, {address_count} addresses: {updated} of {row_count} rows");
+    println!("{summary}");
     assert!(
-        (rate.min(rows)..=rate + refill).contains(&updated),
-        "{result}"
+        (rate.min(row_count)..=rate + refill).contains(&updated),
+        "{summary}"
     );
-    if u64::from(address_count) <= at_once {
-        assert_eq!(updated, rows, "{result}");
+    if u64::from(address_count) <= max_simultaneous_moves {
+        assert_eq!(updated, row_count, "{summary}");
         Updated::All
     } else {
-        assert_ne!(updated, rows, "{result}");
+        assert_ne!(updated, row_count, "{summary}");
         Updated::Partly
     }
 }

@@ -76,8 +76,9 @@ fn node_without_udns_heals_behind_ovs_bond() {
             .start()
             .unwrap(),
     );
+    let vlan = Some(100);
     rig.lab
-        .bond_uplink(BondOn::PhysicalBridge(Some(100)), FlowSet::Legacy)
+        .bond_uplink(BondOn::PhysicalBridge(vlan), FlowSet::Legacy)
         .unwrap();
     let _agent = healing_agent(&rig, &["--heal"]);
     healing::move_gateway(&rig, Network::DEFAULT);

@@ -146,9 +146,11 @@ fn moved_host_wins_over_later_proxy_reply() {
                         .len()
                 };
                 eventually("four seconds of packets to the new MAC", || {
-                    match sent_to(OWNER_MAC) {
-                        count if count >= 4 * PACKETS_PER_SECOND => Ok(()),
-                        few => Err(few),
+                    let count = sent_to(OWNER_MAC);
+                    if count >= 4 * PACKETS_PER_SECOND {
+                        Ok(())
+                    } else {
+                        Err(count)
                     }
                 });
                 assert!(sent_to(PROXY_MAC) <= 3, "{ip}: {}", sent_to(PROXY_MAC));

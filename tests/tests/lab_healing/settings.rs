@@ -80,8 +80,10 @@ fn status_and_doctor_explain_why_healing_is_unavailable() {
                 .unwrap();
         }
         let mut agent = rig.agent(&["--heal", flag]);
-        rig.wait_for_status(reason, |status| {
-            status["healing"][BRIDGE]["reason"].as_str()?.find(reason)
+        rig.wait_until_status(reason, |status| {
+            status["healing"][BRIDGE]["reason"]
+                .as_str()
+                .is_some_and(|text| text.contains(reason))
         });
         assert_eq!(status(&rig)["state"], "unavailable");
         for output in [

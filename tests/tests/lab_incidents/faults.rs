@@ -40,8 +40,9 @@ pub(crate) fn start_node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
     };
     // Wait for two counter readings: rates need two samples, and the agent reads the meters in
     // between.
-    sync_with_marker(&rig, 1);
-    sync_with_marker(&rig, 2);
+    for marker_id in [1, 2] {
+        sync_with_marker(&rig, marker_id);
+    }
     (rig, agent)
 }
 
@@ -73,6 +74,7 @@ pub(crate) fn send(rig: &Rig, frames: &[Vec<u8>]) {
 
 /// Sends one UDP packet from the network's pod to each address.
 pub(crate) fn send_from_pod(rig: &Rig, network: Network, addresses: &[IpAddr]) {
+    const DISCARD_PORT: u16 = 9;
     let send = || {
         for address in addresses {
             let bind_address = if address.is_ipv4() {
@@ -82,7 +84,7 @@ pub(crate) fn send_from_pod(rig: &Rig, network: Network, addresses: &[IpAddr]) {
             };
             UdpSocket::bind(bind_address)
                 .unwrap()
-                .send_to(b"", (*address, 9))
+                .send_to(b"", (*address, DISCARD_PORT))
                 .unwrap();
         }
     };
@@ -155,6 +157,9 @@ pub(crate) fn provoke_incidents<const N: usize>(
     })
 }
 
+/// Stands in for the repeated action when the fault is already in place.
+pub(crate) fn do_nothing() {}
+
 /// Returns the addresses that are the subject of an open or closed incident.
 pub(crate) fn incident_addresses(rig: &Rig) -> BTreeSet<IpAddr> {
     all_incidents(rig)
@@ -191,9 +196,10 @@ fn check_unanswered_requests(mode: Mode) {
     rig.lab.clear_mac_bindings().unwrap();
     let remote_ips = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().unwrap());
     let expected = next_hops.map(|hop| (format!("no-answer {hop}"), "whole networks are cut off"));
-    for incident in provoke_incidents(&rig, expected, || {
+    let incidents = provoke_incidents(&rig, expected, || {
         send_from_pod(&rig, Network::DEFAULT, &remote_ips)
-    }) {
+    });
+    for incident in incidents {
         let figures = &incident["figures"];
         assert!(
             incident["what"].as_str().unwrap().contains("the next hop"),

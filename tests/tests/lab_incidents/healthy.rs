@@ -73,7 +73,9 @@ fn assert_no_incidents(mode: Mode) {
     // Change a host's MAC while ovs-vswitchd is stalled, then stall the agent.
     let moved_ip = Ipv4Addr::new(172, 18, 6, 100);
     send(&rig, &[arp_reply(MAC_A, moved_ip, BRIDGE_MAC, NODE_IPV4)]);
-    sync_with_marker(&rig, 3);
+    // `start_node` has used the marker IDs 1 and 2.
+    let marker_id = 3;
+    sync_with_marker(&rig, marker_id);
     rig.lab
         .signal_daemon(Daemon::Vswitchd, Signal::SIGSTOP)
         .unwrap();
@@ -89,8 +91,9 @@ fn assert_no_incidents(mode: Mode) {
     // Stall the agent long enough to miss several counter readings.
     thread::sleep(STALL);
     agent.signal(Signal::SIGCONT).unwrap();
-    for marker in 4..8 {
-        sync_with_marker(&rig, marker);
+    // Let four more counter readings pass.
+    for reading in 1..=4 {
+        sync_with_marker(&rig, marker_id + reading);
     }
 
     let (report, _) = rig.query_json(&["incidents", "--all"]);

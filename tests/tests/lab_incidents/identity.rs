@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::{
     HOST_IP,
-    faults::{Mode, all_incidents, provoke_incidents, send, sync_with_marker},
+    faults::{Mode, all_incidents, do_nothing, provoke_incidents, send, sync_with_marker},
     rig::{Rig, STEER, eventually},
 };
 
@@ -28,7 +28,8 @@ fn start_node(mode: Mode) -> (Rig, Manifests, AgentProcess) {
         Mode::Observing => rig.agent(&nodes_flag),
         Mode::Steering => rig.steering_agent_with(&[&STEER[..], &nodes_flag].concat()),
     };
-    sync_with_marker(&rig, 1);
+    let marker_id = 1;
+    sync_with_marker(&rig, marker_id);
     (rig, manifests, agent)
 }
 
@@ -48,7 +49,7 @@ fn cloned_node_mac_is_detected_from_node_object_and_frames() {
         // A clone of the disk image also has the same chassis ID.
         let clone = node_manifest("clone", &rig.lab.chassis(), BRIDGE_MAC, HOST_IP, ipv6);
         manifests.write("clone", &clone).unwrap();
-        provoke_incidents(&rig, [(key.clone(), "the node clone, at")], || {});
+        provoke_incidents(&rig, [(key.clone(), "the node clone, at")], do_nothing);
         let why = rig.run(&["why", "tenant-1", &HOST_IP.to_string()]);
         let text = String::from_utf8(why.stdout).unwrap();
         assert!(text.contains("another host has this node's MAC"), "{text}");

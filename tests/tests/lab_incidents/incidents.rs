@@ -13,7 +13,7 @@ use crate::{
     ChildGuard, HOST_IP, MAC_A, MAC_B, add_vm_port, arping, arping_at, failing_step,
     ordinary::run_on_host,
     rig::{LockHolder, PING, Rig, STEER},
-    wait_for_incidents,
+    wait_for_incidents, wait_for_incidents_to_close,
 };
 
 #[test]
@@ -60,7 +60,7 @@ fn stale_mac_fails_why_only_for_affected_networks() {
     assert_eq!(failed_step("tenant-1").as_deref(), Some("binding"));
     assert_eq!(failed_step("default"), None);
     drop(holder);
-    wait_for_incidents(&rig, &[], || {});
+    wait_for_incidents_to_close(&rig);
 }
 
 #[test]
@@ -68,9 +68,11 @@ fn drop_flows_raise_answer_lost_and_not_learnt() {
     let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
     let _agent = rig.steering_agent();
     rig.lab.add_external_host(HOST_IP.into()).unwrap();
-    let flow = format!("priority=200,arp,arp_op=2,arp_spa={HOST_IP},actions=drop");
+    let drop_replies = format!("priority=200,arp,arp_op=2,arp_spa={HOST_IP},actions=drop");
     let drop_mac = format!("priority=200,dl_src={MAC_A},actions=drop");
-    rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
+    rig.lab
+        .ofctl_on("br-ex", &["add-flow"], &[&drop_replies])
+        .unwrap();
     rig.lab
         .ofctl_on("br-ex", &["add-flow"], &[&drop_mac])
         .unwrap();
@@ -175,5 +177,5 @@ fn full_tables_and_rate_limits_are_reported() {
     let size = "other_config:mac-table-size=8192";
     rig.lab.vsctl(["set", "bridge", "br-ex", size]).unwrap();
     rig.lab.clear_mac_bindings().unwrap();
-    wait_for_incidents(&rig, &[], || {});
+    wait_for_incidents_to_close(&rig);
 }

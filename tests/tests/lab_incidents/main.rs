@@ -60,12 +60,12 @@ fn open_incidents(rig: &Rig) -> Vec<String> {
         .collect()
 }
 
-/// Repeats `fault` until exactly the `expected` incidents are open, and prints the time taken.
+/// Repeats `action` until exactly the `expected` incidents are open, and prints the time taken.
 /// An empty list waits for all incidents to close.
-fn wait_for_incidents(rig: &Rig, expected: &[String], fault: impl Fn()) {
+fn wait_for_incidents(rig: &Rig, expected: &[String], action: impl Fn()) {
     let start = Instant::now();
     eventually(format!("{expected:?}"), || {
-        fault();
+        action();
         let open = open_incidents(rig);
         if open == expected {
             Ok(())
@@ -74,6 +74,10 @@ fn wait_for_incidents(rig: &Rig, expected: &[String], fault: impl Fn()) {
         }
     });
     println!("{expected:?} after {:.1} s", start.elapsed().as_secs_f32());
+}
+
+fn wait_for_incidents_to_close(rig: &Rig) {
+    wait_for_incidents(rig, &[], faults::do_nothing);
 }
 
 /// Runs `why` and returns the name of its first failing step.
@@ -418,7 +422,7 @@ fn scans_and_floods_are_reported() {
         });
     });
     assert_eq!(failed_step("172.18.0.99").as_deref(), Some("incident"));
-    wait_for_incidents(&rig, &[], || {});
+    wait_for_incidents_to_close(&rig);
 }
 
 #[test]

@@ -302,7 +302,7 @@ fn stopped_ovn_controller_makes_why_fail_or_report_unknown() {
 fn removed_or_renumbered_uplink_is_reported() {
     let (rig, _agent) = start_v1_3_node(Mode::Steering);
     let uplink = rig.lab.uplink();
-    let old = rig.lab.ofport(&uplink).unwrap();
+    let old_port = rig.lab.ofport(&uplink).unwrap();
     let assert_why_reports = |expected: &str| {
         let output = rig.run(&["why", "tenant-1", "172.18.0.1"]);
         let text = String::from_utf8_lossy(&output.stderr);
@@ -320,7 +320,8 @@ fn removed_or_renumbered_uplink_is_reported() {
     wait_for_outage(&rig, &format!("is not steering: the uplink {uplink} "));
     assert_why_reports(&format!("the uplink {uplink} is not a working port"));
     rig.lab.vsctl(["add-port", BRIDGE, &uplink]).unwrap();
-    assert_reported_everywhere(&rig, "stale-flows", &format!("stale port number {old},"));
+    let expected = format!("stale port number {old_port},");
+    assert_reported_everywhere(&rig, "stale-flows", &expected);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_recovery(&rig);
 }
@@ -359,14 +360,14 @@ fn follower_without_egress_flows_is_reported() {
     let (rig, _agent) = start_v1_3_node(Mode::Steering);
     let udn1_port = rig.lab.ofport(&Network(1).patch_port()).unwrap();
     let udn2_port = rig.lab.ofport(&Network(2).patch_port()).unwrap();
-    let delete = |port| {
+    let delete_flows_from = |port| {
         // 0xdeff105 is ovnkube-node's cookie, and the mask -1 matches it exactly.
         let flows = format!("cookie=0xdeff105/-1,in_port={port}");
         rig.lab.ofctl_on(BRIDGE, &["del-flows"], &[&flows]).unwrap();
     };
-    delete(udn2_port);
+    delete_flows_from(udn2_port);
     assert_prints(&rig, &["doctor"], EXIT_FAULT, "of network tenant-2");
-    delete(udn1_port);
+    delete_flows_from(udn1_port);
     assert_reported_everywhere(&rig, "stale-flows", "of networks tenant-1, tenant-2");
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_recovery(&rig);
@@ -418,18 +419,18 @@ fn no_forward_and_no_receive_ports_are_reported() {
         (Network(1).patch_port(), "receive"),
     ] {
         let port = rig.lab.ofport(&name).unwrap().to_string();
-        let set = |action: &str| {
+        let mod_port = |action: &str| {
             rig.lab
                 .ofctl_on(BRIDGE, &["mod-port"], &[&port, action])
                 .unwrap()
         };
-        set(&format!("no-{action}"));
+        mod_port(&format!("no-{action}"));
         assert_reported_everywhere(
             &rig,
             "frames-dropped",
             &format!("mod-port br-ex {port} {action}"),
         );
-        set(action);
+        mod_port(action);
         wait_for_recovery(&rig);
     }
 }

@@ -29,6 +29,8 @@ use crate::{
 
 /// The address that keepalived assigns to one host at a time.
 const VIRTUAL_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 1);
+const MASTER_PRIORITY: u8 = 200;
+const BACKUP_PRIORITY: u8 = 100;
 /// The interval between frames, for 500 frames a second.
 const PACE: Duration = Duration::from_millis(2);
 
@@ -111,9 +113,9 @@ fn busy_network_raises_no_incidents() {
         scope.spawn(|| rig.lab.send_from_outside(&frames, PACE).unwrap());
 
         // The virtual IP fails over to the second host when the first one stops.
-        let master_daemon = start_keepalived(&rig, &vrrp_master, 200);
+        let master_daemon = start_keepalived(&rig, &vrrp_master, MASTER_PRIORITY);
         wait_for_host(&rig, VIRTUAL_IP.into(), vrrp_master.mac());
-        let _backup_daemon = start_keepalived(&rig, &vrrp_backup, 100);
+        let _backup_daemon = start_keepalived(&rig, &vrrp_backup, BACKUP_PRIORITY);
         let pid = i32::try_from(master_daemon.0.id()).unwrap();
         kill(Pid::from_raw(pid), Signal::SIGTERM).unwrap();
         wait_for_host(&rig, VIRTUAL_IP.into(), vrrp_backup.mac());

@@ -25,7 +25,8 @@ use serde_json::{Value, json};
 use crate::{
     HOST_IP, failing_step,
     faults::{
-        Mode, all_incidents, provoke_incidents, send, send_from_pod, start_node, sync_with_marker,
+        Mode, all_incidents, do_nothing, provoke_incidents, send, send_from_pod, start_node,
+        sync_with_marker,
     },
     ordinary::run_on_host,
     rig::{PING, Rig, eventually},
@@ -164,8 +165,8 @@ fn check_load_sharing(mode: Mode) {
             assert!(output.status.success(), "{report}");
         }
         // Wait long enough for a spurious `old-mac` incident to open.
-        for marker in 3..8 {
-            sync_with_marker(&rig, marker);
+        for marker_id in 3..8 {
+            sync_with_marker(&rig, marker_id);
         }
         ping_all(&rig);
     });
@@ -227,7 +228,7 @@ fn duplicate_replies_report_both_hosts() {
         ping_all(&rig);
         let message = format!("{one}, {other}: each replies to the same request");
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), &*message));
-        provoke_incidents(&rig, expected, || {});
+        provoke_incidents(&rig, expected, do_nothing);
         for address in ADDRESSES.map(|address| address.to_string()) {
             let failed_step = failing_step(&rig, &["tenant-1", &address]);
             assert_eq!(failed_step.as_deref(), Some("wire"));
@@ -241,7 +242,7 @@ fn check_dual_interface_advice(macs: [[u8; 6]; 2], advice: &str) {
     with_alternating_replies(&rig, TWO_REPLIES, macs.map(Mac), || {
         send_from_pod(&rig, Network(1), &ADDRESSES);
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), advice));
-        provoke_incidents(&rig, expected, || {});
+        provoke_incidents(&rig, expected, do_nothing);
     });
 }
 
@@ -265,15 +266,17 @@ fn vrrp_load_balancing_is_healthy_even_if_requests_are_unseen() {
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     // XDP sees only incoming frames, so the agent cannot see the node's requests.
     let _agent = rig.agent(&["--datapath", "xdp"]);
-    sync_with_marker(&rig, 1);
-    sync_with_marker(&rig, 2);
+    // Wait for two counter readings.
+    for marker_id in [1, 2] {
+        sync_with_marker(&rig, marker_id);
+    }
     // The virtual MACs of two routers in VRRP load-balancing mode.
     let replies = [0x11, 0x12]
         .map(|last| Mac([0, 0x0f, 0xe2, 0xff, 0, last]))
         .map(|mac| arp_reply(mac, HOST_IP, BRIDGE_MAC, NODE_IPV4));
-    for marker in 3..7 {
+    for marker_id in 3..7 {
         send(&rig, &replies);
-        sync_with_marker(&rig, marker);
+        sync_with_marker(&rig, marker_id);
     }
     assert_eq!(all_incidents(&rig), Vec::<Value>::new());
 }

@@ -23,6 +23,8 @@ use crate::{
     rig::{PING, Rig, TIMEOUT, eventually},
 };
 
+/// `start_node` uses the marker IDs 1 and 2.
+const FIRST_FREE_MARKER_ID: u8 = 3;
 const SERVICE_PORT: u16 = 80;
 const FILTERED_PORT: u16 = 81;
 
@@ -50,7 +52,8 @@ fn wait_for_ping_replies(rig: &Rig, addresses: &[IpAddr]) {
 fn is_syn_answered(rig: &Rig, address: IpAddr, port: u16) -> bool {
     let connect = || TcpStream::connect_timeout(&(address, port).into(), Duration::from_secs(1));
     let result = rig.lab.pod_netns(Network(1)).enter(connect).unwrap();
-    !result.is_err_and(|error| error.kind() == std::io::ErrorKind::TimedOut)
+    let timed_out = result.is_err_and(|error| error.kind() == std::io::ErrorKind::TimedOut);
+    !timed_out
 }
 
 fn run_ip(namespace: &Namespace, arguments: &str) {
@@ -123,7 +126,7 @@ fn check_changed_mac_incidents(mode: Mode) {
     rig.lab.add_external_host(remote_ip).unwrap();
     let [ipv4, ipv6] = peer.addresses();
     wait_for_ping_replies(&rig, &[ipv4, ipv6, remote_ip]);
-    sync_with_marker(&rig, 3);
+    sync_with_marker(&rig, FIRST_FREE_MARKER_ID);
 
     // The peer changes its MAC. The other targets never answered, so they raise no incident.
     let old_mac = peer.mac();
@@ -307,7 +310,7 @@ fn dead_host_incident_stays_open_until_host_replies() {
             }
         });
     }
-    crate::wait_for_incidents(&rig, &[], || {});
+    crate::wait_for_incidents_to_close(&rig);
 }
 
 #[test]
@@ -363,13 +366,13 @@ fn hardware_offload_suppresses_silent_host_incidents_with_note() {
     rig.lab
         .vsctl(["--no-wait"].into_iter().chain(offload))
         .unwrap();
-    sync_with_marker(&rig, 3);
+    sync_with_marker(&rig, FIRST_FREE_MARKER_ID);
 
     // Offloaded replies bypass the eBPF program. Simulate that by not replying at all.
     ignore_pings(peer.namespace());
-    for marker in 4..11 {
+    for marker_id in 4..11 {
         ping_each(&rig, &peer.addresses());
-        sync_with_marker(&rig, marker);
+        sync_with_marker(&rig, marker_id);
     }
     assert_eq!(incident_addresses(&rig), [].into());
     eventually("the note about hardware offload", || {
@@ -429,11 +432,11 @@ fn forwarding_gateway_may_drop_pings_without_incident() {
     add_permanent_node_entries(rig.lab.external_netns(), EXTERNAL_INTERFACE);
     wait_for_ping_replies(&rig, &gateways);
     ignore_pings(rig.lab.external_netns());
-    for marker in 3..8 {
+    for marker_id in 3..8 {
         ping_each(&rig, &gateways);
         // Only the traffic matters here: it shows that the gateway still forwards.
         is_syn_answered(&rig, remote_ip, SERVICE_PORT);
-        sync_with_marker(&rig, marker);
+        sync_with_marker(&rig, marker_id);
     }
     assert_eq!(incident_addresses(&rig), [].into());
 }

@@ -11,10 +11,10 @@ use nix::sys::signal::{SigSet, Signal};
 
 use crate::{
     HOST_IP, UNUSED_IP,
-    faults::{Mode, all_incidents, provoke_incidents, send_from_pod, start_node},
+    faults::{Mode, all_incidents, do_nothing, provoke_incidents, send_from_pod, start_node},
     open_incidents,
     rig::{TIMEOUT, eventually},
-    wait_for_incidents,
+    wait_for_incidents_to_close,
 };
 
 #[test]
@@ -23,7 +23,7 @@ fn incident_stays_open_while_check_cannot_run() {
     let flow = "priority=998,arp,arp_op=2,actions=drop";
     rig.lab.ofctl_on(BRIDGE, &["add-flow"], &[flow]).unwrap();
     let key = "frames-dropped ARP replies".to_owned();
-    provoke_incidents(&rig, [(key.clone(), "priority=998")], || {});
+    provoke_incidents(&rig, [(key.clone(), "priority=998")], do_nothing);
     // Disable the OpenFlow version that the agent needs to read the flows.
     rig.lab
         .vsctl(["set", "bridge", BRIDGE, "protocols=OpenFlow13"])
@@ -77,7 +77,7 @@ fn southbound_write_failure_is_reported_with_io_error() {
     provoke_incidents(
         &rig,
         [("daemon-down OVN_Southbound".to_owned(), expected_error)],
-        || {},
+        do_nothing,
     );
     let output = rig.run(&["why", "tenant-1", &UNUSED_IP.to_string()]);
     let text = String::from_utf8(output.stdout).unwrap();
@@ -88,7 +88,7 @@ fn southbound_write_failure_is_reported_with_io_error() {
     assert!(!text.contains("ovn-controller runs"), "{text}");
 
     set_file_size_limit("unlimited");
-    wait_for_incidents(&rig, &[], || {});
+    wait_for_incidents_to_close(&rig);
 }
 
 #[test]

@@ -16,7 +16,9 @@ use neighsteer_tests::{
 
 use crate::{
     MAC_A, UNUSED_IP, failing_step,
-    faults::{Mode, provoke_incidents, send, send_from_pod, start_node, sync_with_marker},
+    faults::{
+        Mode, do_nothing, provoke_incidents, send, send_from_pod, start_node, sync_with_marker,
+    },
     get_from_agent, open_incidents,
     ordinary::run_on_host,
     rig::{PING, eventually},
@@ -47,9 +49,9 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
     });
 
     // The incident must outlast the alert's one-minute delay. Readings are 2 s apart.
-    for marker in 3..36 {
+    for marker_id in 3..36 {
         ping();
-        sync_with_marker(&rig, marker);
+        sync_with_marker(&rig, marker_id);
         assert!(
             get_from_agent(&rig, "/metrics")
                 .contains("neighsteer_next_hop_incidents{cause=\"address-disputed\"} 1")
@@ -88,7 +90,7 @@ fn no_answer_incident_appears_in_passive_why_and_status() {
         }
     };
     with_background_task(send_until_done, || {
-        wait_for_incidents(&rig, &[format!("no-answer {UNUSED_IP}")], || {});
+        wait_for_incidents(&rig, &[format!("no-answer {UNUSED_IP}")], do_nothing);
         assert!(rig.run(&["bundle", &bundle]).status.success());
         for flag in ["--passive", &format!("--from={bundle}")] {
             assert_eq!(

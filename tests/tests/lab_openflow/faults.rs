@@ -11,6 +11,7 @@ use tokio::{
 use crate::{BRIDGE, Ovs, client};
 
 const CLIENT_HELLO_LEN: usize = 16;
+const BUNDLE_OPEN_LEN: usize = 24;
 const DUMP_REQUEST_LEN: usize = 56;
 const FLOW_ENTRY_LEN: u8 = 56;
 
@@ -89,7 +90,7 @@ async fn fake_bridge<F: Future<Output = ()> + Send>(
 async fn connection_closed_mid_bundle_is_an_error() {
     let (_directory, switch) = fake_bridge(async |mut stream: UnixStream| {
         // Read the HELLO and the bundle open request, then hang up.
-        let mut received = [0; CLIENT_HELLO_LEN + 24];
+        let mut received = [0; CLIENT_HELLO_LEN + BUNDLE_OPEN_LEN];
         stream.read_exact(&mut received).await.unwrap();
     })
     .await;

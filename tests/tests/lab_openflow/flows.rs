@@ -9,9 +9,8 @@ use crate::{BRIDGE, Ovs, client};
 
 const COOKIE: Cookie = Cookie(0x6e65_6967);
 
-/// Examples of each kind of flow in the design, covering steering, the overlay and the complete
-/// set.
-const DESIGN_FLOWS: &[&str] = &[
+/// Examples of each kind of flow, covering steering, the overlay and the complete set.
+const EXAMPLE_FLOWS: &[&str] = &[
     "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, arp, \
      actions=output:2,NORMAL",
     "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, icmp6, \
@@ -41,8 +40,8 @@ const DESIGN_FLOWS: &[&str] = &[
     "cookie=0x6e656967, priority=0, table=0, actions=NORMAL",
 ];
 
-fn design_flows() -> Vec<Flow> {
-    DESIGN_FLOWS
+fn example_flows() -> Vec<Flow> {
+    EXAMPLE_FLOWS
         .iter()
         .map(|text| text.parse().unwrap())
         .collect()
@@ -52,16 +51,16 @@ fn design_flows() -> Vec<Flow> {
 async fn design_flows_install_identically_to_ovs_ofctl() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
-    for text in DESIGN_FLOWS {
+    for text in EXAMPLE_FLOWS {
         ovs.ofctl(&["add-flow"], &[text]);
     }
     let expected = ovs.dump();
-    assert_eq!(expected.len(), DESIGN_FLOWS.len(), "{expected:#?}");
+    assert_eq!(expected.len(), EXAMPLE_FLOWS.len(), "{expected:#?}");
     ovs.ofctl(&["del-flows"], &[]);
     assert!(ovs.dump().is_empty());
 
     client(&ovs)
-        .add_flows(BRIDGE, &design_flows())
+        .add_flows(BRIDGE, &example_flows())
         .await
         .unwrap();
     assert_eq!(ovs.dump(), expected);
@@ -144,14 +143,14 @@ async fn flow_dump_round_trips_and_matches_ovs_ofctl() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     let client = client(&ovs);
-    client.add_flows(BRIDGE, &design_flows()).await.unwrap();
+    client.add_flows(BRIDGE, &example_flows()).await.unwrap();
     ovs.ofctl(
         &["add-flow"],
         &["cookie=0xdeff105,table=3,priority=7,actions=NORMAL"],
     );
 
     let mut listed: Vec<Flow> = dump_flows(&client, Some(COOKIE)).await;
-    let mut wanted = design_flows();
+    let mut wanted = example_flows();
     listed.sort_by_key(Flow::key);
     wanted.sort_by_key(Flow::key);
     assert_eq!(listed, wanted);
@@ -249,7 +248,7 @@ async fn bad_flow_aborts_bundle_and_is_reported() {
         "cookie=0x1, priority=60, table=255, arp, actions=NORMAL",
     ] {
         let bad: Flow = bad.parse().unwrap();
-        let mut add = design_flows();
+        let mut add = example_flows();
         add.insert(add.len() / 2, bad.clone());
         let changes = FlowChanges {
             delete: vec![existing_flow.clone()],
@@ -283,14 +282,14 @@ async fn full_table_fails_commit_and_reports_flow() {
         "flow_tables:0=@t",
     ]);
     let error = client(&ovs)
-        .add_flows(BRIDGE, &design_flows())
+        .add_flows(BRIDGE, &example_flows())
         .await
         .unwrap_err();
     let SwitchError::Rejected { request, error, .. } = error else {
         panic!("{error:?}")
     };
     assert_eq!(error, "OFPFMFC_TABLE_FULL");
-    assert_eq!(request, format!("the flow `{}`", DESIGN_FLOWS[2]));
+    assert_eq!(request, format!("the flow `{}`", EXAMPLE_FLOWS[2]));
     assert!(ovs.dump().is_empty(), "{:#?}", ovs.dump());
 }
 
@@ -299,14 +298,14 @@ async fn deletion_requires_exact_match_and_cookie() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     let client = client(&ovs);
-    let ours: Flow = DESIGN_FLOWS[0].parse().unwrap();
+    let ours: Flow = EXAMPLE_FLOWS[0].parse().unwrap();
 
     // Install the same flow under OVN-Kubernetes' cookie. Deleting ours must not remove it.
     ovs.ofctl(
         &["add-flow"],
-        &[&DESIGN_FLOWS[0].replace("0x6e656967", "0xdeff105")],
+        &[&EXAMPLE_FLOWS[0].replace("0x6e656967", "0xdeff105")],
     );
-    let flow_with_our_cookie = DESIGN_FLOWS[10];
+    let flow_with_our_cookie = EXAMPLE_FLOWS[10];
     ovs.ofctl(&["add-flow"], &[flow_with_our_cookie]);
     let before = ovs.dump();
 
@@ -379,7 +378,7 @@ async fn large_bundles_and_multipart_dumps_are_handled() {
     assert_eq!(error, "OFPBMC_BAD_PREREQ");
 
     let started = Instant::now();
-    let single_flow: Flow = DESIGN_FLOWS[0].parse().unwrap();
+    let single_flow: Flow = EXAMPLE_FLOWS[0].parse().unwrap();
     client
         .add_flows(BRIDGE, std::slice::from_ref(&single_flow))
         .await

@@ -9,6 +9,7 @@ use neighsteer::{
 use neighsteer_tests::dummy_switch::DummySwitch;
 
 pub const BRIDGE: &str = "br-ex";
+const PORTS_PER_BATCH: usize = 125;
 
 /// An ovs-vswitchd with one bridge.
 pub struct Ovs(DummySwitch);
@@ -37,7 +38,7 @@ impl Ovs {
             .iter()
             .map(|(name, number)| (name.as_str(), *number))
             .collect();
-        for batch in ports.chunks(125) {
+        for batch in ports.chunks(PORTS_PER_BATCH) {
             self.0.add_ports(BRIDGE, batch).unwrap();
         }
     }

@@ -173,9 +173,9 @@ async fn foreign_flows_are_left_untouched() {
 
     let plan = steering_plan(None);
     apply_plan(&vswitch, &switch, &plan).await;
-    let gate_off = neighsteer::plan::plan(&group(None), Gates::default(), Install::Overlay);
+    let gate_off_plan = neighsteer::plan::plan(&group(None), Gates::default(), Install::Overlay);
     assert_eq!(
-        apply_plan(&vswitch, &switch, &gate_off).await,
+        apply_plan(&vswitch, &switch, &gate_off_plan).await,
         PLANNED_FLOWS
     );
     let after = switch.dump_flows(BRIDGE, None).await.unwrap();
@@ -239,19 +239,19 @@ async fn no_flood_blocks_broadcasts_and_can_be_cleared() {
     // they take effect.
     let applied = async { while receiver_count().await != 3 {} };
     tokio::time::timeout(TIMEOUT, applied).await.unwrap();
-    let no_flood = |ports: Vec<neighsteer::openflow::PortDescription>| {
+    let no_flood_ports = |ports: Vec<neighsteer::openflow::PortDescription>| {
         ports
             .into_iter()
             .filter(|port| port.no_flood)
             .map(|port| port.ofport.get())
             .collect::<Vec<_>>()
     };
-    assert_eq!(no_flood(switch.ports(BRIDGE).await.unwrap()), [3, 4]);
+    assert_eq!(no_flood_ports(switch.ports(BRIDGE).await.unwrap()), [3, 4]);
 
     // Promoting one follower clears its flag without affecting the other follower.
     let flags = BTreeMap::from([(ofport(3), false)]);
     switch.set_no_flood(BRIDGE, &flags).await.unwrap();
-    assert_eq!(no_flood(switch.ports(BRIDGE).await.unwrap()), [4]);
+    assert_eq!(no_flood_ports(switch.ports(BRIDGE).await.unwrap()), [4]);
 
     let flags = BTreeMap::from([(ofport(99), true)]);
     let error = switch.set_no_flood(BRIDGE, &flags).await.unwrap_err();

@@ -24,6 +24,7 @@ use proptest::{
     test_runner::TestRunner,
 };
 
+const ETHERNET_HEADER_LEN: usize = 14;
 const STEERING_PRIORITY: u16 = 52;
 const GATEWAY_VLAN: u16 = 5;
 
@@ -150,7 +151,7 @@ async fn traced_decision(session: &mut UnixCtlSession, case: &Case) -> Option<De
     Some(decision)
 }
 
-fn steering_decision(decision: Decision) -> Option<Decision> {
+fn decision_if_steered(decision: Decision) -> Option<Decision> {
     if decision.is_steered() {
         Some(decision)
     } else {
@@ -160,7 +161,7 @@ fn steering_decision(decision: Decision) -> Option<Decision> {
 
 /// Returns `true` if the frame has a complete Ethernet header, as required by `ofproto/trace`.
 fn is_traceable(case: &Case) -> bool {
-    case.frame.len() >= 14
+    case.frame.len() >= ETHERNET_HEADER_LEN
 }
 
 #[tokio::test]
@@ -181,7 +182,7 @@ async fn corpus_steering_matches_open_vswitch() {
         let switch_decision = traced_decision(&mut session, &entry.case).await;
         assert_eq!(
             switch_decision,
-            steering_decision(expected),
+            decision_if_steered(expected),
             "switch disagrees with corpus entry {}: {}",
             entry.name,
             entry.description
@@ -215,11 +216,11 @@ async fn generated_frame_steering_matches_open_vswitch() {
             frame: &case.frame,
             outer_tag: case.outer_tag,
         };
-        let decision = steering_decision(classify(&frame, Some(&case.policy)).decision);
+        let decision = decision_if_steered(classify(&frame, Some(&case.policy)).decision);
         let decision_for = |datapath| {
             let frame = &case.frame;
             let tag = case.outer_tag;
-            steering_decision(oracle::decision(frame, tag, &case.policy, datapath))
+            decision_if_steered(oracle::decision(frame, tag, &case.policy, datapath))
         };
         let kernel = decision_for(Datapath::Kernel);
         let userspace = decision_for(Datapath::Userspace);

@@ -190,13 +190,13 @@ async fn lagging_flow_watch_does_not_miss_deletions() {
     // The watch is not polled during this call, so the events overflow both the socket buffer and
     // the switch's queue.
     ovs.ofctl(&["--bundle", "replace-flows"], &[path]);
-    let mut added = 0;
+    let mut added_count = 0;
     let mut deleted = false;
     let mut paused = false;
     let mut resumed = false;
-    while added < 20_000 || !deleted || !resumed {
+    while added_count < 20_000 || !deleted || !resumed {
         match next_flow_event(&mut watch).await {
-            FlowEvent::Added(flow) if flow.priority == 7 => added += 1,
+            FlowEvent::Added(flow) if flow.priority == 7 => added_count += 1,
             FlowEvent::Deleted(flow) => deleted |= flow == ours,
             FlowEvent::Paused => paused = true,
             // A resume only counts if a pause came first.

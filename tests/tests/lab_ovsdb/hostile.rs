@@ -15,7 +15,7 @@ use crate::peer::Peer;
 
 /// Index of the last seen transaction ID in the params of `monitor_cond_since`.
 const LAST_TRANSACTION_PARAM: usize = 3;
-const NIL: &str = "00000000-0000-0000-0000-000000000000";
+const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
 const ROW: &str = "550e8400-e29b-41d4-a716-446655440000";
 const TRANSACTION: &str = "11111111-1111-4111-8111-111111111111";
 
@@ -89,7 +89,7 @@ impl Connection {
     /// Reads the next request, and asserts that it calls `method`.
     async fn expect_request(&mut self, method: &str) -> serde_json::Value {
         let request = self
-            .next()
+            .next_request()
             .await
             .unwrap_or_else(|| panic!("client disconnected before sending {method}"));
         assert_eq!(request["method"], method);
@@ -99,7 +99,7 @@ impl Connection {
     /// Replies to echo requests until the client disconnects, and returns how many were answered.
     async fn answer_echoes(&mut self) -> usize {
         let mut echoes = 0;
-        while let Some(request) = self.next().await {
+        while let Some(request) = self.next_request().await {
             assert_eq!(request["method"], "echo");
             let id = &request["id"];
             let answer = format!(r#"{{"id":{id},"result":[],"error":null}}"#);
@@ -112,7 +112,7 @@ impl Connection {
     }
 
     /// Reads the next request. Returns `None` once the client has disconnected.
-    async fn next(&mut self) -> Option<serde_json::Value> {
+    async fn next_request(&mut self) -> Option<serde_json::Value> {
         loop {
             let mut values =
                 serde_json::Deserializer::from_slice(&self.input).into_iter::<serde_json::Value>();
@@ -163,12 +163,13 @@ async fn bad_messages_disconnect_with_specific_errors() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let oversized = format!("{{\"x\":\"{}", "y".repeat(200_000));
+    // Any UUID other than `ROW` will do.
     let unknown_uuid = TRANSACTION;
     let unknown_row = format!(
-        r#"{{"id":null,"method":"update3","params":["monitor","{NIL}",{{"T":{{"{unknown_uuid}":{{"modify":{{"a":1}}}}}}}}]}}"#
+        r#"{{"id":null,"method":"update3","params":["monitor","{NIL_UUID}",{{"T":{{"{unknown_uuid}":{{"modify":{{"a":1}}}}}}}}]}}"#
     );
     let wrong_type = format!(
-        r#"{{"id":null,"method":"update3","params":["monitor","{NIL}",{{"T":{{"{ROW}":{{"modify":{{"a":"x"}}}}}}}}]}}"#
+        r#"{{"id":null,"method":"update3","params":["monitor","{NIL_UUID}",{{"T":{{"{ROW}":{{"modify":{{"a":"x"}}}}}}}}]}}"#
     );
     let canceled = r#"{"id":null,"method":"monitor_canceled","params":["monitor"]}"#;
     type Check = fn(&SessionError) -> bool;
@@ -258,7 +259,7 @@ async fn reconnect_applies_incremental_update_to_cache() {
         server.accept_monitor(snapshot_reply()),
         peer.wait_until(|peer| peer.sync_count == 1)
     );
-    assert_eq!(params[LAST_TRANSACTION_PARAM], NIL);
+    assert_eq!(params[LAST_TRANSACTION_PARAM], NIL_UUID);
     drop(connection);
     // The leading `true` marks a delta. `ROW` doubles as the new transaction ID.
     let delta = format!(r#"[true,"{ROW}",{{"T":{{"{ROW}":{{"modify":{{"a":2}}}}}}}}]"#);

@@ -9,12 +9,12 @@ use tokio::time::timeout;
 use crate::peer::{DEADLINE, Peer, southbound_options};
 
 async fn wait_for_state(lock: &mut Lock, wanted: LockState) {
-    let waited = timeout(DEADLINE, async {
+    let wait = timeout(DEADLINE, async {
         while lock.state() != wanted {
             lock.changed().await;
         }
     });
-    if waited.await.is_err() {
+    if wait.await.is_err() {
         panic!("expected lock state {wanted:?}, found {:?}", lock.state());
     }
 }

@@ -20,6 +20,9 @@ use tokio::{task::JoinHandle, time::timeout};
 /// A generous timeout that passing tests should never reach.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
+/// The `timestamp` of a newly inserted binding.
+pub(crate) const INITIAL_TIMESTAMP: i64 = 1_700_000_000_000;
+
 /// Returns an unused tunnel key. The schema requires unique keys.
 pub(crate) fn next_tunnel_key() -> i64 {
     static NEXT: AtomicI64 = AtomicI64::new(1);
@@ -111,13 +114,13 @@ impl Peer {
 
     /// Returns the values in a string column, sorted and concatenated.
     pub(crate) fn joined_values(&self, column: &str) -> String {
-        let mut joined_values: Vec<_> = self
+        let mut values: Vec<_> = self
             .rows
             .values()
             .map(|row| row.string(column).unwrap())
             .collect();
-        joined_values.sort_unstable();
-        joined_values.concat()
+        values.sort_unstable();
+        values.concat()
     }
 
     /// Inserts a datapath for bindings to refer to.
@@ -177,6 +180,6 @@ pub(crate) fn new_binding_insert(datapath: Uuid, port: &str, ip: &str) -> (Uuid,
         .set("ip", ip)
         .set("mac", "02:00:00:00:00:01")
         .set("datapath", datapath)
-        .set("timestamp", 1_700_000_000_000);
+        .set("timestamp", INITIAL_TIMESTAMP);
     (uuid, insert.into())
 }

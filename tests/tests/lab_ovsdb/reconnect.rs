@@ -49,6 +49,7 @@ async fn reconnect_reports_only_changed_rows() {
     server.kill().unwrap();
     reader.wait_until(|peer| !peer.errors.is_empty()).await;
     server.start_again().unwrap();
+    // Delete binding "a", change "b" and leave "c" alone.
     let writer = Peer::connect_and_sync(southbound_options(&server)).await;
     writer
         .client

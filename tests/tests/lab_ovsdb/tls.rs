@@ -1,7 +1,7 @@
 //! Tests TLS connections to ovsdb-server, including key formats, certificate verification and error
 //! messages.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, process::Command};
 
 use neighsteer::ovsdb::{
     ConnectError, Operation, Options, Remote, SessionError, TlsError, TlsFiles,
@@ -16,14 +16,14 @@ use crate::{
     writer::{self, Writer},
 };
 
-const LOCALHOST_SANS: &str = "DNS:localhost,IP:127.0.0.1";
+const LOCALHOST_ALT_NAMES: &str = "DNS:localhost,IP:127.0.0.1";
 
 fn issue_valid(authority: &Authority, file: &str) -> TlsFiles {
     authority
         .issue(
             file,
             file,
-            Some(LOCALHOST_SANS),
+            Some(LOCALHOST_ALT_NAMES),
             Key::EcPkcs8,
             Validity::Valid,
         )
@@ -96,7 +96,7 @@ async fn all_key_formats_are_supported() {
     for key in [Key::EcPkcs8, Key::EcSec1, Key::RsaPkcs8, Key::RsaPkcs1] {
         let issue = |file| {
             authority
-                .issue(file, file, Some(LOCALHOST_SANS), key, Validity::Valid)
+                .issue(file, file, Some(LOCALHOST_ALT_NAMES), key, Validity::Valid)
                 .unwrap()
         };
         let client_files = issue("client");
@@ -120,30 +120,30 @@ async fn server_name_is_verified_against_names_of_same_kind() {
     let authority = Authority::new("authority").unwrap();
     let client_files = issue_valid(&authority, "client");
 
-    let case = |common_name, alt_names, accepted_by| NameCase {
+    let name_case = |common_name, alt_names, accepted_by| NameCase {
         common_name,
         alt_names,
         accepted_by,
     };
 
     for case in [
-        case("ovnsb", Some(LOCALHOST_SANS), AcceptedBy::Both),
+        name_case("ovnsb", Some(LOCALHOST_ALT_NAMES), AcceptedBy::Both),
         // Without a usable name, the CA's signature is enough, as in Open vSwitch.
-        case("ovnsb", None, AcceptedBy::Both),
-        case("ovnsb id:1234", None, AcceptedBy::Both),
-        case("ovnsb id:1234", Some("DNS:ovnsb id:1234"), AcceptedBy::Both),
-        case("ovnsb", Some("DNS:ovnsb"), AcceptedBy::Address),
-        case(
+        name_case("ovnsb", None, AcceptedBy::Both),
+        name_case("ovnsb id:1234", None, AcceptedBy::Both),
+        name_case("ovnsb id:1234", Some("DNS:ovnsb id:1234"), AcceptedBy::Both),
+        name_case("ovnsb", Some("DNS:ovnsb"), AcceptedBy::Address),
+        name_case(
             "x",
             Some("DNS:central.example,DNS:localhost"),
             AcceptedBy::Both,
         ),
-        case("x", Some("DNS:central.example"), AcceptedBy::Address),
-        case("x", Some("IP:10.9.9.9"), AcceptedBy::HostName),
-        case("127.0.0.1", Some("IP:10.9.9.9"), AcceptedBy::HostName),
-        case("127.0.0.1", None, AcceptedBy::Address),
-        case("10.9.9.9", None, AcceptedBy::Neither),
-        case("central.example", None, AcceptedBy::Neither),
+        name_case("x", Some("DNS:central.example"), AcceptedBy::Address),
+        name_case("x", Some("IP:10.9.9.9"), AcceptedBy::HostName),
+        name_case("127.0.0.1", Some("IP:10.9.9.9"), AcceptedBy::HostName),
+        name_case("127.0.0.1", None, AcceptedBy::Address),
+        name_case("10.9.9.9", None, AcceptedBy::Neither),
+        name_case("central.example", None, AcceptedBy::Neither),
     ] {
         let server_files = authority
             .issue(
@@ -220,7 +220,13 @@ async fn untrusted_peer_error_includes_reason() {
         (Validity::NotYet, "not valid yet"),
     ] {
         let bad = authority
-            .issue("bad", "bad", Some(LOCALHOST_SANS), Key::EcPkcs8, validity)
+            .issue(
+                "bad",
+                "bad",
+                Some(LOCALHOST_ALT_NAMES),
+                Key::EcPkcs8,
+                validity,
+            )
             .unwrap();
         let (error, message) = first_error(options(&start_tls_server(&bad), &client_files)).await;
         assert!(
@@ -333,7 +339,13 @@ async fn client_connects_once_expired_certificates_are_renewed() {
     let authority = Authority::new("authority").unwrap();
     let issue = |file, validity| {
         authority
-            .issue(file, file, Some(LOCALHOST_SANS), Key::EcPkcs8, validity)
+            .issue(
+                file,
+                file,
+                Some(LOCALHOST_ALT_NAMES),
+                Key::EcPkcs8,
+                validity,
+            )
             .unwrap()
     };
     let client_files = issue("client", Validity::Expired);
@@ -386,7 +398,7 @@ async fn ovs_pki_certificates_are_accepted() {
         TlsFiles {
             private_key: path(format!("{name}-privkey.pem")),
             certificate: path(format!("{name}-cert.pem")),
-            ca_cert: Path::new(directory.path()).join("pki/switchca/cacert.pem"),
+            ca_cert: directory.path().join("pki/switchca/cacert.pem"),
         }
     };
     let client_files = issue("chassis", "switch");

@@ -7,7 +7,7 @@ use neighsteer::ovsdb::{
 use neighsteer_tests::database::DatabaseServer;
 use tokio::time::timeout;
 
-use crate::peer::{DEADLINE, Peer, new_binding_insert, southbound_options};
+use crate::peer::{DEADLINE, INITIAL_TIMESTAMP, Peer, new_binding_insert, southbound_options};
 
 #[tokio::test]
 async fn updates_are_queued_before_transaction_reply() {
@@ -26,7 +26,7 @@ async fn updates_are_queued_before_transaction_reply() {
     assert_eq!(&*row.string("logical_port").unwrap(), "rtoe-GR_a");
     assert_eq!(&*row.string("mac").unwrap(), "02:00:00:00:00:01");
     assert_eq!(row.uuid("datapath").unwrap(), datapath);
-    assert_eq!(row.integer("timestamp").unwrap(), 1_700_000_000_000);
+    assert_eq!(row.integer("timestamp").unwrap(), INITIAL_TIMESTAMP);
 }
 
 #[tokio::test]
@@ -63,7 +63,7 @@ async fn tcp_client_receives_updates_mutations_and_deletions() {
         .wait_until(|peer| {
             peer.rows.get(&uuid).is_some_and(|row| {
                 &*row.string("mac").unwrap() == "02:00:00:00:00:02"
-                    && row.integer("timestamp").unwrap() == 1_700_000_000_005
+                    && row.integer("timestamp").unwrap() == INITIAL_TIMESTAMP + 5
             })
         })
         .await;
@@ -199,7 +199,7 @@ async fn pipelined_transactions_execute_in_order() {
                 // This fails unless exactly `number` earlier transactions have run.
                 let wait = Operation::wait("MAC_Binding", ["timestamp"])
                     .by_uuid(uuid)
-                    .row([("timestamp", (1_700_000_000_000 + number).into())]);
+                    .row([("timestamp", (INITIAL_TIMESTAMP + number).into())]);
                 let add = Operation::mutate("MAC_Binding").by_uuid(uuid).change(
                     "timestamp",
                     Mutator::Add,
@@ -249,7 +249,7 @@ async fn dedicated_writer_uses_separate_connection() {
 
     for round in 1..=2_usize {
         let datapath = peer.insert_datapath().await;
-        let (good, insert) = new_binding_insert(datapath, &round.to_string(), "10.0.0.1");
+        let (uuid, insert) = new_binding_insert(datapath, &round.to_string(), "10.0.0.1");
         // Send a request on the monitor connection whose ID collides with a transaction's.
         let condition = Clause::new("logical_port", Function::NotEqual, format!("-{round}"));
         let condition_sequence = peer
@@ -257,7 +257,7 @@ async fn dedicated_writer_uses_separate_connection() {
             .set_condition("MAC_Binding", MonitorCondition::AnyOf(vec![condition]))
             .unwrap();
         let results = peer.client.transact(std::slice::from_ref(&insert)).await;
-        assert_eq!(results.unwrap(), [OperationResult::Inserted(good)]);
+        assert_eq!(results.unwrap(), [OperationResult::Inserted(uuid)]);
         let error = peer.client.transact(&[insert]).await.unwrap_err();
         assert!(matches!(error, TransactError::Aborted(_)), "{error:?}");
         peer.wait_until(|peer| {

@@ -28,7 +28,7 @@ pub(crate) struct WriteOutcomes {
 impl Writer {
     pub(crate) fn start(client: Client, datapath: Uuid) -> Self {
         let (stop, stopped) = watch::channel(false);
-        let (count, committed) = watch::channel(0);
+        let (count_sender, committed) = watch::channel(0);
         let task = tokio::spawn(async move {
             let mut outcomes = WriteOutcomes {
                 datapath,
@@ -43,7 +43,7 @@ impl Writer {
                 match client.transact(&[insert]).await {
                     Ok(_) => {
                         outcomes.committed.insert(uuid);
-                        count.send_replace(outcomes.committed.len());
+                        count_sender.send_replace(outcomes.committed.len());
                     }
                     Err(error) => {
                         if error.changed_nothing() {

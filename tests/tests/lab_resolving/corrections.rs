@@ -40,8 +40,8 @@ fn send(rig: &Rig, frame: Vec<u8>) {
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
 }
 
-fn wait_for_mac(rig: &Rig, ip: IpAddr, mac: Mac, deadline: Duration) {
-    wait_until(deadline, format_args!("{mac} in all rows for {ip}"), || {
+fn wait_for_mac(rig: &Rig, ip: IpAddr, mac: Mac, timeout: Duration) {
+    wait_until(timeout, format_args!("{mac} in all rows for {ip}"), || {
         let rows = rig.lab.mac_bindings(ip).unwrap();
         let all_updated = !rows.is_empty() && rows.iter().all(|row| row.mac == mac.to_string());
         if all_updated {
@@ -87,13 +87,16 @@ pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion
     eventually("the neighbour to be reported as moving", || {
         send(&rig, arp_announcement(macs.next().unwrap(), IP));
         let moving = rig.status()["mirror"]["br-ex"]["moving"].clone();
-        if moving.get(0).is_some() {
+        if moving
+            .as_array()
+            .is_some_and(|neighbours| !neighbours.is_empty())
+        {
             Ok(())
         } else {
             Err(moving)
         }
     });
-    // Updates for a flapping address are paused for at least 10 s, so use a shorter deadline. Keep
+    // Updates for a flapping address are paused for at least 10 s, so use a shorter timeout. Keep
     // resending the announcement in case OVN's meter drops it.
     wait_until(Duration::from_secs(7), "the last MAC in both rows", || {
         send(&rig, arp_announcement(THIRD_MAC, IP));

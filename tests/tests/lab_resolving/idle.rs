@@ -24,7 +24,7 @@ use crate::{
     rig::{Rig, STEER, is_request},
 };
 
-/// The agent's extra fextra_allowances, or `None` to run the node without an agent.
+/// The agent's extra flags, or `None` to run the node without an agent.
 type Mode = Option<&'static [&'static str]>;
 
 const NO_AGENT: Mode = None;
@@ -78,9 +78,9 @@ fn start_node(version: OvnVersion, udns: u16, mode: Mode) -> (Option<AgentProces
         .version(version)
         .udns(udns)
         .pods_on_networks([1]);
-    let age = age_threshold().as_secs().try_into().unwrap();
-    let rig = Rig::from_lab(builder.age_threshold(age).start().unwrap());
-    let agent = mode.map(|mode| rig.steering_agent_with(&[&STEER, mode].concat()));
+    let threshold_seconds = age_threshold().as_secs().try_into().unwrap();
+    let rig = Rig::from_lab(builder.age_threshold(threshold_seconds).start().unwrap());
+    let agent = mode.map(|flags| rig.steering_agent_with(&[&STEER, flags].concat()));
     (agent, rig)
 }
 

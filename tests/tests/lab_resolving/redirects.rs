@@ -189,14 +189,14 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
         rig.lab.ofctl_on(BRIDGE, &["add-flow"], &[&flow]).unwrap();
     }
 
-    let families = [
+    let ip_fields = [
         format!("udp,nw_src={NODE_IPV4},nw_dst={}", REMOTE[0]),
         format!("udp6,ipv6_src={NODE_IPV6},ipv6_dst={}", REMOTE[1]),
     ];
     let ports = ["LOCAL".to_owned(), rig.lab.uplink()];
     let geneve_packets = ports.iter().flat_map(|port| {
         let ethernet = format!("in_port={port},dl_src={BRIDGE_MAC},dl_dst={GATEWAY_MAC}");
-        families
+        ip_fields
             .iter()
             .map(move |ip| format!("{ethernet},{ip},udp_dst=6081"))
     });
@@ -213,7 +213,7 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
         .expect(&moved, POD_NETWORK, &with_mac(&REMOTE, MAC_A))
         .unwrap();
     for (before, packet) in baselines {
-        let during = eventually("a trace through a redirect's flow", || {
+        let redirected_trace = eventually("a trace through a redirect's flow", || {
             failovers.announce(&moved)?;
             let trace = trace_packet(&packet);
             anyhow::ensure!(trace.contains(&COOKIE.to_string()), "{trace}");
@@ -221,10 +221,10 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
         });
         let matches_destination =
             |megaflow: &str| megaflow.contains("nw_dst") || megaflow.contains("ipv6_dst");
-        let flow = DatapathFlow::from_trace(&during);
+        let flow = DatapathFlow::from_trace(&redirected_trace);
         assert!(!matches_destination(&before.megaflow), "{before:?}");
-        assert!(!matches_destination(&flow.megaflow), "{during}");
-        assert_eq!(flow.actions, before.actions, "{during}");
+        assert!(!matches_destination(&flow.megaflow), "{redirected_trace}");
+        assert_eq!(flow.actions, before.actions, "{redirected_trace}");
     }
 }
 
@@ -327,11 +327,11 @@ pub fn redirect_tracks_repeated_moves_on_gateway_vlan(version: OvnVersion) {
     let _agent = rig.steering_agent_with(&FLAGS);
     failovers.expect(&[], POD_NETWORK, &before).unwrap();
     failovers.stop_controller().unwrap();
-    for owners in [
+    for moves in [
         [(first, MAC_B), (second, MAC_A), (third, MAC_C)],
         [(first, MAC_C), (second, MAC_B), (third, MAC_B)],
     ] {
-        failovers.expect(&owners, POD_NETWORK, &owners).unwrap();
+        failovers.expect(&moves, POD_NETWORK, &moves).unwrap();
     }
 }
 

@@ -63,14 +63,14 @@ fn assert_all_learn(rig: &Rig, ip: IpAddr, send_reply: impl FnOnce()) {
                     .unwrap()
             });
         }
-        let all_sent = || {
+        let check_all_sent = || {
             if pending_requests() == Some(5) && request_count() > 0 {
                 Ok(())
             } else {
                 Err(request_count())
             }
         };
-        eventually("five requests", all_sent);
+        eventually("five requests", check_all_sent);
     });
     assert_eq!(
         rig.lab.mac_bindings(ip).unwrap().len(),

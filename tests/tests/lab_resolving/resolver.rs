@@ -138,7 +138,7 @@ pub fn scan_does_not_revalidate_per_address(version: OvnVersion) {
 /// ovn-controller.
 fn send_ns_burst(rig: &Rig, network: Network) {
     let port = rig.lab.ofport(&network.patch_port()).unwrap();
-    let line = |host| {
+    let packet_out_line = |host| {
         let packet = hex(&neighbor_solicitation(
             BRIDGE_MAC,
             NODE_IPV6,
@@ -147,7 +147,11 @@ fn send_ns_burst(rig: &Rig, network: Network) {
         format!("packet-out in_port={port} packet={packet} actions=table\n")
     };
     let file = rig.lab.directory().join("burst");
-    fs::write(&file, (1_000..2_000).map(line).collect::<String>()).unwrap();
+    fs::write(
+        &file,
+        (1_000..2_000).map(packet_out_line).collect::<String>(),
+    )
+    .unwrap();
     let file = file.display().to_string();
     rig.lab
         .ofctl_on(BRIDGE, &["-OOpenFlow14", "bundle"], &[&file])
@@ -383,8 +387,8 @@ pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
     rig.wait_for_lease();
     let check_has_new_mac = |ip: Ipv4Addr| {
         let rows = rig.lab.mac_bindings(ip.into()).unwrap();
-        let is_new = rows.iter().all(|row| row.mac == new_mac.to_string());
-        if is_new {
+        let all_updated = rows.iter().all(|row| row.mac == new_mac.to_string());
+        if all_updated {
             Ok(())
         } else {
             Err(format!("{rows:?}"))

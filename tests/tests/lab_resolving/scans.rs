@@ -107,8 +107,8 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
         let recreated = wait_until(TIMEOUT, "the limit to be restored", || {
             let current = policy_rows(lab).copps;
             // Expect the original policy and a new version of ours.
-            let is_new = current.len() == 2 && current != limited.copps;
-            if is_new {
+            let is_recreated = current.len() == 2 && current != limited.copps;
+            if is_recreated {
                 Ok(policy_rows(lab))
             } else {
                 Err(format!("{current:?}"))

@@ -59,8 +59,8 @@ pub fn followers_only_learn_hosts_they_contact(version: OvnVersion) {
     assert_eq!(mirror["counters"]["questions"], 3, "{mirror}");
 
     rig.wait_for_bindings(second_host, &[0, 4]);
-    let state = rig.lab.state_directory().display().to_string();
-    let bindings = rig.run(&["bindings", "--state-dir", &state]);
+    let state_directory = rig.lab.state_directory().display().to_string();
+    let bindings = rig.run(&["bindings", "--state-dir", &state_directory]);
     assert_eq!(bindings.status.code(), Some(0), "{bindings:?}");
 }
 
@@ -82,8 +82,12 @@ pub fn gateway_binding_and_mac_change_reach_all_routers(version: OvnVersion) {
         .unwrap();
     eventually("the new MAC on all routers", || {
         let macs = rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
-        let is_new = macs.iter().all(|mac| *mac == NEW_MAC.to_string());
-        if is_new { Ok(()) } else { Err(macs.join(", ")) }
+        let all_updated = macs.iter().all(|mac| *mac == NEW_MAC.to_string());
+        if all_updated {
+            Ok(())
+        } else {
+            Err(macs.join(", "))
+        }
     });
 }
 

@@ -202,11 +202,11 @@ fn judge_detects_missed_announcement() {
         text.parse().unwrap()
     };
     let mut node = Node::start(OvnVersion::V25_03, Mode::NoAgent).unwrap();
-    let announced = history_with("announcement");
-    let baseline = node.play(&announced).unwrap();
+    let announced_history = history_with("announcement");
+    let baseline = node.play(&announced_history).unwrap();
     // An ARP probe carries no sender address, so the routers learn nothing from it.
     let missed = node.play(&history_with("probe")).unwrap();
-    let verdict = judge(&announced, &baseline, &missed);
+    let verdict = judge(&announced_history, &baseline, &missed);
     let kinds: Vec<_> = verdict
         .differences
         .iter()

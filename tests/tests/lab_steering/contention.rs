@@ -80,8 +80,8 @@ fn repairs_continue_under_contention_and_steering_recovers() {
     rig.wait_for_lease();
 
     // A single later deletion is repaired without another contention warning.
-    let warnings = || agent.log().matches("times a second").count();
-    let before = warnings();
+    let warning_count = || agent.log().matches("times a second").count();
+    let before = warning_count();
     rig.lab
         .ofctl_on("br-ex", &["del-flows"], &[&format!("cookie={COOKIE}/-1")])
         .unwrap();
@@ -89,5 +89,5 @@ fn repairs_continue_under_contention_and_steering_recovers() {
     rig.wait_until_status("the agent to report that its flows get deleted", |status| {
         status["lasting_flows"]["br-ex"] == "no"
     });
-    assert_eq!(warnings(), before);
+    assert_eq!(warning_count(), before);
 }

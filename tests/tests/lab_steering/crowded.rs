@@ -66,8 +66,8 @@ fn receivers(lab: &Lab, trace: &Trace) -> Receivers {
         .skip(1)
         .any(|pipeline| {
             let first_lookup = pipeline.lines().nth(2).unwrap_or_default();
-            (first_lookup.contains(&peer) || first_lookup.contains(&in_port))
-                && !pipeline.contains("over 4096")
+            let is_source = first_lookup.contains(&peer) || first_lookup.contains(&in_port);
+            is_source && !pipeline.contains("over 4096")
         });
     Receivers {
         host: trace.outputs_to(BRIDGE),

@@ -75,10 +75,10 @@ fn no_flood_tracks_added_and_removed_networks() {
     wait_for_steered_udns(&rig, &[2, 3]);
     eventually("a state file without the removed port", || {
         let state = std::fs::read_to_string(rig.lab.state_directory().join("state.json")).unwrap();
-        if !state.contains(&Network(1).patch_port()) {
-            Ok(())
-        } else {
+        if state.contains(&Network(1).patch_port()) {
             Err(state)
+        } else {
+            Ok(())
         }
     });
 }
@@ -202,11 +202,8 @@ fn router_mac_change_updates_flows_and_ebpf_policy() {
         let has_fdb_entry = entries
             .lines()
             .any(|line| line.contains(new_mac) && line.contains("static"));
-        if new_mac_flows >= STEERING_FLOWS
-            && !has_old_mac
-            && has_fdb_entry
-            && ours.len() == flow_count
-        {
+        let flows_use_new_mac = new_mac_flows >= STEERING_FLOWS && !has_old_mac;
+        if flows_use_new_mac && has_fdb_entry && ours.len() == flow_count {
             return Ok(());
         }
         Err(format!("{ours:?} {entries}"))

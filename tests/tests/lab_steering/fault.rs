@@ -30,10 +30,11 @@ fn missing_management_socket_is_reported_and_retried() {
     let _agent = rig.agent(&STEER);
     let error = rig.wait_for_status("an error", |status| {
         let bridge = bridge(status, "br-ex")?;
-        if bridge["converged"] != false || bridge["watched"] != false {
-            return None;
+        if bridge["converged"] == false && bridge["watched"] == false {
+            bridge["last_error"].as_str().map(str::to_owned)
+        } else {
+            None
         }
-        bridge["last_error"].as_str().map(str::to_owned)
     });
     assert!(
         error.contains("br-ex.mgmt") && error.contains("does the bridge exist"),
@@ -47,11 +48,11 @@ fn missing_management_socket_is_reported_and_retried() {
 fn second_agent_exits_and_reports_running_pid() {
     let rig = unmanaged_rig_with_udns(1);
     let agent = start_event_driven_agent(&rig);
-    let other = tempfile::tempdir().unwrap();
+    let other_state_directory = tempfile::tempdir().unwrap();
     let mut command = rig.lab.neighsteer(&["agent"]).unwrap();
     let mut flags = rig.lab.agent_flags();
     let value_index = flags.iter().position(|flag| flag == "--state-dir").unwrap() + 1;
-    flags[value_index] = other.path().display().to_string();
+    flags[value_index] = other_state_directory.path().display().to_string();
     let output = command.args(flags).output().unwrap();
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let stderr = String::from_utf8_lossy(&output.stderr);

@@ -207,7 +207,11 @@ fn no_flood_ownership_tracks_ovnkube_upgrade_and_rollback() {
 #[test]
 fn unrecorded_flags_are_cleared_unless_only_observing() {
     let rig = start_rig(Lab::builder().release(Release::V1_3));
-    let set_flags = || UDNS.map(|network| rig.lab.set_no_flood(network, true).unwrap());
+    let set_flags = || {
+        for network in UDNS {
+            rig.lab.set_no_flood(network, true).unwrap();
+        }
+    };
     let no_flood_count = || rig.lab.no_flood_ports().unwrap().len();
 
     // An observer and a dry run leave the flags alone, but `cleanup` clears them.

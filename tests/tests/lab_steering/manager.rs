@@ -88,7 +88,7 @@ fn repair_does_not_trigger_reconcile_loop() {
     const ROUNDS: u64 = 5;
     let rig = unmanaged_rig_with_udns(2);
     let _agent = start_event_driven_agent_with(&rig, &[ORDINARY_FLOWS]);
-    let flows = bridge_counter(&rig, "flows");
+    let flow_count = bridge_counter(&rig, "flows");
     // `checks` counts the passes that compare the bridge's flows with the plan.
     let initial_checks = bridge_counter(&rig, "checks");
 
@@ -96,8 +96,8 @@ fn repair_does_not_trigger_reconcile_loop() {
         let before = bridge_counter(&rig, "checks");
         rig.lab.set_flows(FlowSet::Base).unwrap();
         rig.wait_for_bridge("the comparison after the repair", |bridge| {
-            let repaired = bridge["flows_lost"] == round * flows
-                && bridge["flows_added"] == (round + 1) * flows;
+            let repaired = bridge["flows_lost"] == round * flow_count
+                && bridge["flows_added"] == (round + 1) * flow_count;
             repaired
                 && bridge["checks"]
                     .as_u64()

@@ -122,8 +122,7 @@ fn pause_clears_flags_on_uplink_bridge() {
         let Some(bridge) = bridge(status, UPLINK_BRIDGE) else {
             return false;
         };
-        let flags = &bridge["no_flood_ports"];
-        status["settled"] == true && *flags == 1
+        status["settled"] == true && bridge["no_flood_ports"] == 1
     });
     assert_eq!(no_flood_count(), 1);
     run_subcommand(&rig, "pause");

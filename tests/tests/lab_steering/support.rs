@@ -60,8 +60,8 @@ pub fn check_steering(rig: &Rig, ingress_ports: usize, followers: &[u16]) -> Res
         .map_err(|error| error.to_string())?;
 
     // Each additional ingress port adds four steering flows, two shadow flows and two exemptions.
-    if ours.len() == FLOWS + 8 * (ingress_ports - 1) && no_flood == follower_ports && has_fdb_entry
-    {
+    let expected_flow_count = FLOWS + 8 * (ingress_ports - 1);
+    if ours.len() == expected_flow_count && no_flood == follower_ports && has_fdb_entry {
         return Ok(());
     }
     Err(format!(

@@ -87,10 +87,10 @@ fn send_reply_and_read_decision(rig: &Rig, tag: Option<Tag>) -> &'static str {
         .send_from_outside(&[reply(tag)], Duration::ZERO)
         .unwrap();
     let decision_index = wait_until(TIMEOUT, "the frame to be counted", || {
-        let now = counters();
+        let after = counters();
         (0..DECISIONS.len())
-            .find(|index| now[*index] > before[*index])
-            .ok_or_else(|| format!("{now:?}"))
+            .find(|index| after[*index] > before[*index])
+            .ok_or_else(|| format!("{after:?}"))
     });
     DECISIONS[decision_index.unwrap()]
 }

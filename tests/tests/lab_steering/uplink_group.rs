@@ -25,10 +25,11 @@ fn wait_for_source_name(rig: &Rig) -> String {
         let steering = bridge(status, UPLINK_BRIDGE)?;
         let follower_count = group["followers"].as_array()?.len();
         let is_steered = steering["flows"] != 0 && steering["no_flood_ports"] == follower_count;
-        if status["settled"] != true || !is_steered {
-            return None;
+        if status["settled"] == true && is_steered {
+            group["source"].as_str().map(str::to_owned)
+        } else {
+            None
         }
-        group["source"].as_str().map(str::to_owned)
     })
 }
 

@@ -231,13 +231,13 @@ impl Bridge {
         let senders: BTreeMap<_, _> = roles.iter().map(|(name, role)| (*role, name)).collect();
         let mut deliveries = BTreeMap::new();
         for (role, port) in senders {
-            let source = match role {
+            let source_mac = match role {
                 Role::Uplink | Role::Localnet => GATEWAY_MAC,
                 Role::Host | Role::DefaultRouter | Role::UdnRouter => BRIDGE_MAC,
             };
             for tag in ["", "dl_vlan=100,"] {
                 for frame in frames() {
-                    let flow = format!("in_port={port},dl_src={source},{tag}{frame}");
+                    let flow = format!("in_port={port},dl_src={source_mac},{tag}{frame}");
                     let trace = appctl(&switch, &["ofproto/trace", "--names", BRIDGE, &flow]);
                     let delivery = parse_delivery(&trace, &roles, !tag.is_empty());
                     deliveries.insert(format!("from {role:?}: {tag}{frame}"), delivery);

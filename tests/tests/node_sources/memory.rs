@@ -80,11 +80,11 @@ async fn serve() {
     println!("\nkubeconfig {}", server.kubeconfig().display());
     std::io::stdout().flush().unwrap();
     loop {
-        let bytes_read = tokio::task::spawn_blocking(|| {
+        let read_task = tokio::task::spawn_blocking(|| {
             let mut byte = [0];
             std::io::stdin().read(&mut byte).unwrap()
         });
-        if bytes_read.await.unwrap() == 0 {
+        if read_task.await.unwrap() == 0 {
             return;
         }
         revision += 1;
@@ -117,11 +117,11 @@ async fn wait_for_revision(feed: &mut NodeFeed, revision: u8) {
     let reached = async {
         loop {
             let inventory = feed.changed().await.unwrap();
-            let gateway = inventory
+            let last_gateway = inventory
                 .nodes
                 .last_key_value()
                 .map(|(_, node)| node.gateway.as_ref().unwrap());
-            if gateway.is_some_and(|gateway| gateway.mac.0[3] == revision) {
+            if last_gateway.is_some_and(|gateway| gateway.mac.0[3] == revision) {
                 return;
             }
         }

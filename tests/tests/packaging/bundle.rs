@@ -124,18 +124,19 @@ fn listed_bundle_paths_are_shell_quoted() {
         assert!(output.status.success(), "{script}: {output:?}");
     };
     // Create two nodes' bundles under paths that contain shell metacharacters.
-    let two_nodes = r#"mkdir "it's (1)" && cd "it's (1)" && cp "$0" '$node.tgz' && tar xzf "$0" --no-same-owner &&
+    let two_nodes_script = r#"mkdir "it's (1)" && cd "it's (1)" && cp "$0" '$node.tgz' && tar xzf "$0" --no-same-owner &&
                        sed -i s/worker-7/worker-8/ */manifest.json"#;
-    shell(two_nodes, &fixture());
+    shell(two_nodes_script, &fixture());
     let listing = command("topology", directory.path()).output().unwrap();
     let listing = String::from_utf8(listing.stderr).unwrap();
     let paths: Vec<_> = listing
         .lines()
         .filter_map(|line| line.split_once("--from="))
+        .map(|(_, path)| path)
         .collect();
     assert_eq!(paths.len(), 2, "{listing}");
     // Each suggested path must work when pasted into a shell.
-    for (_, path) in paths {
+    for path in paths {
         shell(
             &format!("\"$0\" topology --from={path}"),
             &binary().unwrap(),

@@ -137,6 +137,7 @@ fn carried_over_scenario_shows_original_commit() {
     let page = &run.documents().unwrap()["docs/reference/performance.md"];
     let versions = "commit third. Scenarios kept from commit abc1234: gateway, programs.";
     assert!(page.contains(versions), "{page}");
+    // The manual omits the table for `programs`, so it has one note fewer than the HTML report.
     let origin_note = "an earlier run: commit abc1234";
     assert_eq!(page.matches(origin_note).count(), 1);
     assert_eq!(run.html().unwrap().matches(origin_note).count(), 2);
@@ -219,7 +220,8 @@ fn every_committed_figure_is_charted() {
         .map(|chart| chart.name)
         .collect();
     for figure in &run.figures {
-        assert!(charts.contains(&&*figure.scenario), "{}", figure.scenario);
+        let chart: &str = &figure.scenario;
+        assert!(charts.contains(&chart), "{chart}");
     }
 }
 

@@ -91,10 +91,13 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
     } in released_flags()
     {
         // Split `--name=value`. A flag without a value is a boolean switch.
-        let (name, value) = flag[2..].split_once('=').unwrap_or((&flag[2..], "true"));
-        if !commands.contains(&"agent".to_owned())
-            || ["config", "dry-run", "log", "output"].contains(&name)
-        {
+        let without_dashes = &flag[2..];
+        let (name, value) = without_dashes
+            .split_once('=')
+            .unwrap_or((without_dashes, "true"));
+        let is_agent_setting = commands.contains(&"agent".to_owned())
+            && !["config", "dry-run", "log", "output"].contains(&name);
+        if !is_agent_setting {
             continue;
         }
 
@@ -205,9 +208,8 @@ fn flags_from_help() -> Vec<String> {
             // its values.
             let entry = entry.split("\n  -").next().unwrap();
             // Also stop at the next section heading, which is unindented and ends with a colon.
-            let entry_lines = entry.lines().take_while(|line| {
-                line.is_empty() || !line.ends_with(':') || line.starts_with(' ')
-            });
+            let is_heading = |line: &str| line.ends_with(':') && !line.starts_with(' ');
+            let entry_lines = entry.lines().take_while(|line| !is_heading(line));
             let lines: Vec<_> = entry_lines.map(str::trim).collect();
             // Documented values are listed one per line, as in `- tc: …`.
             let documented_values = lines

@@ -108,12 +108,16 @@ impl<'a> Steps<'a> {
                 Some(path) => current.iter().any(|other| other.starts_with(path)),
                 None => current.contains(*fact),
             };
-            let lost: String = released
+            let missing_facts: String = released
                 .iter()
                 .filter(|fact| !is_kept(fact))
                 .map(|fact| format!("\n  {fact}"))
                 .collect();
-            if lost.is_empty() { Ok(()) } else { Err(lost) }
+            if missing_facts.is_empty() {
+                Ok(())
+            } else {
+                Err(missing_facts)
+            }
         });
         if let Err(error) = result {
             self.failures.push(error.to_string());
@@ -242,9 +246,13 @@ fn commands_and_routes_keep_released_output() {
         .to_string();
 
     // Target an unrelated address so that the gateway routers do not learn from these requests.
-    let claims = [0xa, 0xb]
+    let conflicting_requests = [0xa, 0xb]
         .map(|host| frames::who_has(Mac([0x52, 0, 0, 0, 0, host]), CONTESTED_IP, UNUSED_IP));
-    fs::write(lab.directory().join("frame.hex"), frames::hex(&claims[0])).unwrap();
+    fs::write(
+        lab.directory().join("frame.hex"),
+        frames::hex(&conflicting_requests[0]),
+    )
+    .unwrap();
     rig.source_learns_next_hop("172.18.7.7");
 
     let mut steps = Steps::new(&rig);
@@ -342,7 +350,8 @@ fn commands_and_routes_keep_released_output() {
             while stop_signal.recv_timeout(Duration::from_millis(200))
                 == Err(RecvTimeoutError::Timeout)
             {
-                lab.send_from_outside(&claims, Duration::ZERO).unwrap();
+                lab.send_from_outside(&conflicting_requests, Duration::ZERO)
+                    .unwrap();
             }
         });
         wait_if_recording();

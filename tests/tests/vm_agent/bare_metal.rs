@@ -23,6 +23,7 @@ use super::{query, start_steering_agent};
 /// Environment variable that sets how many seconds to send traffic for. The default is twice as
 /// long as a false incident would take to open.
 const DURATION_VARIABLE: &str = "NEIGHSTEER_LAB_SECONDS";
+const DEFAULT_SECONDS: u64 = 20;
 /// Delay between rounds of traffic.
 const ROUND: Duration = Duration::from_secs(2);
 const DISCARD_PORT: u16 = 9;
@@ -174,7 +175,8 @@ fn vlan_traffic_and_bond_failovers_raise_no_incident() {
     let seconds = env::var(DURATION_VARIABLE)
         .ok()
         .filter(|text| !text.is_empty());
-    let duration = Duration::from_secs(seconds.map_or(20, |text| text.parse().unwrap()));
+    let duration =
+        Duration::from_secs(seconds.map_or(DEFAULT_SECONDS, |text| text.parse().unwrap()));
     thread::scope(|scope| {
         for steers in [false, true] {
             scope.spawn(move || assert_no_incident(steers, duration));

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{query, start_rig, start_steering_agent};
 
-const PING: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of ARP requests that each bond sends for this node.
 const REQUESTS: u64 = 3;
 /// The MAC addresses of the bond's ports.
@@ -69,12 +69,12 @@ fn wait_for_bond(lab: &Lab, bond_ip: Ipv4Addr, macs: &[&str]) {
         .collect();
     router_ports.sort();
     eventually("a binding on every router", || {
-        let round_trip = lab.ping(Network(1), bond_ip.into(), PING).unwrap();
+        let round_trip = lab.ping(Network(1), bond_ip.into(), PING_TIMEOUT).unwrap();
         let rows = lab.mac_bindings(bond_ip.into()).unwrap();
         let ports_with_row: Vec<_> = rows.iter().map(|row| row.logical_port.clone()).collect();
         let is_in_all_rows = |mac: &&str| rows.iter().all(|row| row.mac == *mac);
-        if ports_with_row == router_ports && macs.iter().any(is_in_all_rows) && round_trip.is_some()
-        {
+        let routers_agree = ports_with_row == router_ports && macs.iter().any(is_in_all_rows);
+        if routers_agree && round_trip.is_some() {
             Ok(())
         } else {
             Err(format!("{round_trip:?} {rows:?}"))

@@ -18,6 +18,8 @@ use neighsteer_tests::{
 use crate::bridge::*;
 
 const ETHERNET_HEADER_LEN: usize = 14;
+const ETHERTYPE_OFFSET: usize = 12;
+const VLAN_TAG_LEN: usize = 4;
 
 fn is_steered(decision: Decision) -> bool {
     matches!(
@@ -29,9 +31,9 @@ fn is_steered(decision: Decision) -> bool {
 /// Returns whether a frame reaches tc and Open vSwitch. To remove a VLAN tag, the kernel needs the
 /// inner EtherType and two more bytes.
 fn reaches_switch(frame: &[u8]) -> bool {
-    match frame.get(12..14) {
+    match frame.get(ETHERTYPE_OFFSET..ETHERNET_HEADER_LEN) {
         // The EtherTypes of 802.1Q and 802.1ad tags.
-        Some([0x81, 0x00] | [0x88, 0xa8]) => frame.len() >= 20,
+        Some([0x81, 0x00] | [0x88, 0xa8]) => frame.len() >= ETHERNET_HEADER_LEN + VLAN_TAG_LEN + 2,
         Some(_) => true,
         None => false,
     }

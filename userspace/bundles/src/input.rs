@@ -91,6 +91,7 @@ impl Input {
 
 fn read_pipe(pipe: impl Read) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
+    // Allow one extra byte, so that only oversized input uses up the limit.
     let mut pipe = pipe.take(MAX_PACKED_BYTES + 1);
     pipe.read_to_end(&mut bytes).map_err(Error::Io)?;
     if pipe.limit() == 0 {

@@ -1,7 +1,7 @@
 //! Loads the contents of the bundles returned by a search, enforcing the size and entry limits.
 //!
-//! An entry's path is relative to the input, with archives treated as directories. A bundle's
-//! `place` field is the path of its root, and a "part" is one file of a bundle.
+//! An entry's path is relative to the input, with archives treated as directories. A "part" is one
+//! file of a bundle.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,7 +55,7 @@ impl Input {
         // want.
         let usages = bundles
             .into_iter()
-            .map(|bundle| (bundle.place.clone(), BundleUsage::new(bundle)));
+            .map(|bundle| (bundle.root_entry.clone(), BundleUsage::new(bundle)));
         let mut check = LimitCheck {
             usages: usages.collect(),
         };
@@ -69,7 +69,7 @@ impl Input {
             } else if !usage.has_all_listed_parts() {
                 on_part(bundle, Err(Error::Incomplete));
             } else if usage.name_hashes.contains(&fingerprint(name)) {
-                unread.insert(join(&bundle.place, name), bundle);
+                unread.insert(join(&bundle.root_entry, name), bundle);
             }
         }
 
@@ -131,7 +131,7 @@ impl<'a> BundleUsage<'a> {
     /// Whether every file that the manifest lists has been seen.
     fn has_all_listed_parts(&self) -> bool {
         self.bundle
-            .parts
+            .part_hashes
             .iter()
             .all(|part_hash| self.name_hashes.contains(part_hash))
     }
@@ -142,7 +142,7 @@ impl<'a> BundleUsage<'a> {
         if self.rejection.is_some() {
             return;
         }
-        let name = relative_to(entry_path, &self.bundle.place).unwrap_or(entry_path);
+        let name = relative_to(entry_path, &self.bundle.root_entry).unwrap_or(entry_path);
         self.entries += 1;
         if self.entries > MAX_ENTRIES {
             self.rejection = Some(Error::ManyEntries);
@@ -156,7 +156,8 @@ impl<'a> BundleUsage<'a> {
             }
             EntryKind::File(size) => {
                 self.bytes = self.bytes.saturating_add(size);
-                if !self.name_hashes.insert(fingerprint(name)) {
+                let is_duplicate = !self.name_hashes.insert(fingerprint(name));
+                if is_duplicate {
                     Some(Error::Twice(name.to_owned()))
                 } else if self.bytes > MAX_UNPACKED_BYTES {
                     Some(Error::LargeBundle)
@@ -176,7 +177,7 @@ struct BundleReader<'a> {
 
 impl Visitor for BundleReader<'_> {
     fn visit(&mut self, entry_path: &str, kind: EntryKind) -> VisitAction {
-        let directory = &self.usage.bundle.place;
+        let directory = &self.usage.bundle.root_entry;
         // Descend through the directories and archives that lead to the bundle.
         if is_within(directory, entry_path) {
             return VisitAction::Enter;
@@ -195,7 +196,7 @@ impl Visitor for BundleReader<'_> {
     }
 
     fn read(&mut self, entry_path: &str, size: u64, content: &mut dyn Read) -> Result<(), Error> {
-        let name = relative_to(entry_path, &self.usage.bundle.place).unwrap_or(entry_path);
+        let name = relative_to(entry_path, &self.usage.bundle.root_entry).unwrap_or(entry_path);
         self.files
             .insert(name.to_owned(), read_exactly(size, content)?);
         Ok(())
@@ -203,11 +204,11 @@ impl Visitor for BundleReader<'_> {
 
     fn on_error(&mut self, entry_path: &str, error: Error) {
         let bundle = self.usage.bundle;
-        let concerns_bundle = if is_within(&bundle.place, entry_path) {
+        let concerns_bundle = if is_within(&bundle.root_entry, entry_path) {
             // An enclosing archive failed. Truncation after the bundle is harmless.
             bundle.is_damaged || !error.is_truncation()
         } else {
-            is_within(entry_path, &bundle.place)
+            is_within(entry_path, &bundle.root_entry)
         };
         if concerns_bundle {
             self.usage.rejection.get_or_insert(error);

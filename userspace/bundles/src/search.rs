@@ -1,7 +1,7 @@
 //! Scans an input for bundles, and reports anything that looks like a bundle but cannot be read.
 //!
-//! An entry's path is relative to the input, with archives treated as directories. A bundle's
-//! `place` field is the path of its root, and a "part" is one file of a bundle.
+//! An entry's path is relative to the input, with archives treated as directories. A "part" is one
+//! file of a bundle.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,9 +43,9 @@ pub struct BundleInfo {
     /// Whether an enclosing archive is corrupt, or truncated partway through this bundle.
     pub is_damaged: bool,
     /// The path of the bundle's root, relative to the input.
-    pub(crate) place: String,
+    pub(crate) root_entry: String,
     /// The hashes of the file paths that the manifest lists, to detect missing files.
-    pub(crate) parts: Vec<u64>,
+    pub(crate) part_hashes: Vec<u64>,
     /// A hash of the manifest. This identifies the recording, since the manifest includes a
     /// timestamp for each part.
     manifest_hash: u64,
@@ -138,7 +138,9 @@ impl Searcher<'_> {
     fn finish(mut self) -> Result<Search, Error> {
         if let Some(error) = self.fatal_error.take() {
             // A truncated input is still usable if it holds an intact bundle.
-            if !error.is_truncation() || self.bundles.iter().all(|bundle| bundle.is_damaged) {
+            let is_usable =
+                error.is_truncation() && self.bundles.iter().any(|bundle| !bundle.is_damaged);
+            if !is_usable {
                 return Err(error);
             }
             self.failures.push((String::new(), error));
@@ -151,7 +153,7 @@ impl Searcher<'_> {
                 bundle.node.clone(),
                 bundle.at_ms,
                 bundle.is_damaged,
-                bundle.place.clone(),
+                bundle.root_entry.clone(),
             )
         };
         self.bundles.sort_by_cached_key(sort_key);
@@ -195,7 +197,7 @@ impl Searcher<'_> {
             let mut damaged = self.bundles.iter().filter(|bundle| bundle.is_damaged);
             is_bundle
                 && error.is_corruption()
-                && !damaged.any(|bundle| is_within(&bundle.place, entry_path))
+                && !damaged.any(|bundle| is_within(&bundle.root_entry, entry_path))
         };
         self.failures
             .iter()
@@ -215,7 +217,7 @@ impl Searcher<'_> {
         });
         // A bundle may have been extracted into a directory named after its archive.
         for bundle in &self.bundles {
-            for entry_path in ancestors(&bundle.place).chain([&*bundle.place]) {
+            for entry_path in ancestors(&bundle.root_entry).chain([&*bundle.root_entry]) {
                 candidates.remove(entry_path);
             }
         }
@@ -231,14 +233,14 @@ impl Searcher<'_> {
         let mut conflicting = BTreeSet::new();
         for bundle in &self.bundles {
             let first_hash = *hash_by_path
-                .entry(&bundle.place)
+                .entry(&bundle.root_entry)
                 .or_insert(bundle.manifest_hash);
             if first_hash != bundle.manifest_hash {
-                conflicting.insert(bundle.place.clone());
+                conflicting.insert(bundle.root_entry.clone());
             }
         }
         self.bundles
-            .retain(|bundle| !conflicting.contains(&bundle.place));
+            .retain(|bundle| !conflicting.contains(&bundle.root_entry));
         for entry_path in conflicting {
             self.add_failure(&entry_path, Error::SamePlace);
         }
@@ -301,8 +303,8 @@ impl Visitor for Searcher<'_> {
             node: recording.node.chars().take(MAX_NODE_NAME_CHARS).collect(),
             at_ms: recording.at_ms,
             is_damaged: false,
-            place: directory.to_owned(),
-            parts: parts.map(fingerprint).collect(),
+            root_entry: directory.to_owned(),
+            part_hashes: parts.map(fingerprint).collect(),
             manifest_hash: fingerprint(&bytes),
         });
         Ok(())
@@ -311,11 +313,11 @@ impl Visitor for Searcher<'_> {
     fn on_error(&mut self, entry_path: &str, error: Error) {
         // The bundles inside the failed entry are the ones that were found last.
         let bundles = self.bundles.iter_mut().rev();
-        for bundle in bundles.take_while(|bundle| is_within(&bundle.place, entry_path)) {
+        for bundle in bundles.take_while(|bundle| is_within(&bundle.root_entry, entry_path)) {
             bundle.is_damaged |= match error {
                 Error::NoArchive | Error::NoEndMarker => false,
                 // Truncation only damages the bundle that was being read.
-                Error::CutOff => is_within(&self.last_visited, &bundle.place),
+                Error::CutOff => is_within(&self.last_visited, &bundle.root_entry),
                 _ => true,
             };
         }

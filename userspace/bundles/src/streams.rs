@@ -175,16 +175,16 @@ impl<R: Read> Read for LimitedReader<'_, R> {
         if let Some(Err(kind)) = self.final_state {
             return Err(kind.into());
         }
-        let read = self
+        let result = self
             .reader
             .read(buffer)
             .and_then(|length| self.quota.spend(length as u64).map(|()| length));
-        match &read {
+        match &result {
             Ok(0) if !buffer.is_empty() => self.final_state = Some(Ok(())),
             Ok(length) => self.position += *length as u64,
             Err(error) => self.final_state = Some(Err(error.kind())),
         }
-        read
+        result
     }
 }
 
@@ -241,7 +241,8 @@ impl<R: Read> Read for Gunzip<'_, R> {
             }
             // This member has ended. Charge one stream if another member follows.
             let has_more = compressed.fill_buf()?.first() == GZIP_MAGIC.first();
-            compressed.get_ref().stream_quota.spend(has_more.into())?;
+            let new_streams = u64::from(has_more);
+            compressed.get_ref().stream_quota.spend(new_streams)?;
             if let Some(finished) = self.member.take()
                 && has_more
             {

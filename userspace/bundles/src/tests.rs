@@ -102,9 +102,9 @@ fn read_one(input: &Input) -> Result<Files, Error> {
     // `read_part` must enforce the same limits as `read`.
     let mut error = None;
     input.read_part(&search.bundles, PART, |_, part| error = part.err());
-    if !search.bundles[0].is_damaged
-        && !matches!(files, Err(Error::Damaged | Error::Unsupported(_)))
-    {
+    let is_unreadable = search.bundles[0].is_damaged
+        || matches!(files, Err(Error::Damaged | Error::Unsupported(_)));
+    if !is_unreadable {
         assert_eq!(format!("{error:?}"), format!("{:?}", files.as_ref().err()));
     }
     files
@@ -465,7 +465,8 @@ fn truncated_archive_still_yields_earlier_bundle() {
             let input = Input::from_bytes(archive_bytes);
             // The first bundle is not known to be complete until the next header has been read in
             // full, unless an uncompressed archive ends exactly after that bundle.
-            if length < bundle_len + TAR_BLOCK && !(is_uncompressed && length == bundle_len) {
+            let ends_cleanly = is_uncompressed && length == bundle_len;
+            if length < bundle_len + TAR_BLOCK && !ends_cleanly {
                 assert!(matches!(input.search(), Err(Error::CutOff)), "{length}");
                 continue;
             }

@@ -58,7 +58,7 @@ pub(crate) fn open(pin: &Path) -> Result<Option<OpenLink>, LinkError> {
 
 /// The ingress link, if it is pinned and can be opened.
 pub(crate) fn open_ingress(pins: &Pins) -> Option<OpenLink> {
-    open(&pins.link(TcAttachType::Ingress)).ok()?
+    open(&pins.link(TcAttachType::Ingress)).ok().flatten()
 }
 
 impl OpenLink {
@@ -66,7 +66,7 @@ impl OpenLink {
     /// namespace. Without the permission to list TCX programs, only the index is compared.
     pub(crate) fn is_attached_to(&self, interface_index: u32) -> bool {
         self.interface_index == Some(interface_index)
-            && self.runs_on(interface_index) != Some(false)
+            && self.runs_on(interface_index).unwrap_or(true)
     }
 
     /// Checks whether the link's program runs on an interface in our network namespace. Returns

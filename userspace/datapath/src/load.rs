@@ -212,6 +212,7 @@ pub(crate) fn load_with_retries(
         }
         error => program_error(error),
     };
+    // The last attempt follows the loop.
     for _ in 1..ATTEMPTS {
         match load() {
             Err(error) if errno_of(&error) == Some(Errno::EAGAIN) => {}

@@ -61,7 +61,7 @@ pub struct MacChanges {
     ring: RingBuf<MapData>,
     losses: Array<MapData, u64>,
     /// The pin of [`abi::LAST_MACS`]. Each attachment replaces that map, and keeps the ring buffer.
-    last_macs: PathBuf,
+    last_macs_pin: PathBuf,
 }
 
 impl MacChanges {
@@ -74,7 +74,7 @@ impl MacChanges {
         Ok(Self {
             ring: read::open(interface, bpffs, abi::MAC_CHANGES, RingBuf::try_from)?,
             losses: read::open(interface, bpffs, abi::MAC_LOSSES, Array::try_from)?,
-            last_macs: Pins::new(bpffs, interface).map(abi::LAST_MACS),
+            last_macs_pin: Pins::new(bpffs, interface).map(abi::LAST_MACS),
         })
     }
 
@@ -116,7 +116,7 @@ impl MacChanges {
         let key = [&address[..], &vlan.to_ne_bytes()].concat();
         let key: [u8; size_of::<abi::AddressKey>()] = key.try_into().ok()?;
 
-        let mut last_macs = MapData::from_pin(&self.last_macs)
+        let mut last_macs = MapData::from_pin(&self.last_macs_pin)
             .and_then(Map::from_map_data)
             .and_then(HashMap::<_, _, u64>::try_from)
             .ok()?;
@@ -125,10 +125,14 @@ impl MacChanges {
 
     /// The number of lost frames that no reader has seen yet. Marks them as seen.
     fn take_losses(&mut self) -> Option<u32> {
-        let total = self.losses.get(&abi::MAC_LOSSES_ALL, 0).ok()?;
-        let unseen = total.saturating_sub(self.losses.get(&abi::MAC_LOSSES_READ, 0).ok()?);
+        let no_flags = 0;
+        let total = self.losses.get(&abi::MAC_LOSSES_ALL, no_flags).ok()?;
+        let seen = self.losses.get(&abi::MAC_LOSSES_READ, no_flags).ok()?;
+        let unseen = total.saturating_sub(seen);
         if unseen > 0 {
-            self.losses.set(abi::MAC_LOSSES_READ, total, 0).ok()?;
+            self.losses
+                .set(abi::MAC_LOSSES_READ, total, no_flags)
+                .ok()?;
         }
         Some(u32::try_from(unseen).unwrap_or(u32::MAX))
     }

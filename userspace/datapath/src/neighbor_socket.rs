@@ -16,6 +16,8 @@ use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 /// The capture length, enough for any ARP or NDP header and its link-layer option.
 const MAX_BYTES: u16 = 256;
+/// Room for the control message that carries `tpacket_auxdata`.
+const CONTROL_BYTES: usize = 64;
 /// `TP_STATUS_VLAN_VALID` in the status of `tpacket_auxdata`.
 const HAS_TAG: u32 = 1 << 4;
 /// The offset of `tp_vlan_tci` in `tpacket_auxdata`.
@@ -114,7 +116,7 @@ impl NeighborSocket {
 
     fn receive(&self) -> nix::Result<Option<CapturedFrame>> {
         let mut frame = vec![0; MAX_BYTES.into()];
-        let mut control = vec![0; 64];
+        let mut control = vec![0; CONTROL_BYTES];
         let mut buffers = [IoSliceMut::new(&mut frame)];
         let socket = self.0.as_raw_fd();
         let message =

@@ -58,7 +58,8 @@ pub(crate) fn reusable_maps(
         .into_iter()
         .filter_map(|(name, pin)| {
             // Our own required maps are always selected, so that loading reports a wrong shape.
-            if pin.exists() && (!Pins::is_optional(name) || is_compatible(name, &pin)) {
+            let is_required = !Pins::is_optional(name);
+            if pin.exists() && (is_required || is_compatible(name, &pin)) {
                 return Some((name, pin));
             }
             others

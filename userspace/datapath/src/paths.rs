@@ -103,8 +103,10 @@ impl Paths {
             ipv4: subnet(IpAddr::is_ipv4),
             ipv6: subnet(IpAddr::is_ipv6),
         };
+        let index = 0;
+        let no_flags = 0;
         self.scope
-            .set(0, scope, 0)
+            .set(index, scope, no_flags)
             .map_err(cannot("write the node's subnets to the eBPF program"))
     }
 

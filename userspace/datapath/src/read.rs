@@ -284,10 +284,11 @@ pub fn unanswered_attempts(
         .map(|attempts| {
             // Zero means "none", both as a MAC and as a time.
             let replier_mac = attempts.answered_by;
+            let has_replier = replier_mac != [0; 6];
             let silent_since_ns = silent
                 .get(&abi::silent_slot(replier_mac), 0)
                 .ok()
-                .filter(|ns| *ns > 0 && replier_mac != [0; 6]);
+                .filter(|ns| *ns > 0 && has_replier);
             (attempts, silent_since_ns)
         });
     Ok(unanswered.collect())
@@ -439,12 +440,12 @@ fn running_program(directory: &PinDirectory) -> Option<(Mode, u32)> {
         let mode = match link.link_type? {
             LinkType::Tcx => Mode::Tcx,
             _ => {
-                let (mode, _program_ids) = netlink::xdp(interface_index).ok()??;
+                let (mode, _program_ids) = netlink::xdp(interface_index).ok().flatten()?;
                 mode
             }
         };
         return Some((mode, link.program_id));
     }
     let program_id = filter::program_id(interface_index, TcAttachType::Ingress);
-    Some((Mode::Clsact, program_id.ok()??))
+    Some((Mode::Clsact, program_id.ok().flatten()?))
 }

@@ -30,7 +30,9 @@ pub fn kernel_release() -> String {
 #[must_use]
 pub fn kernel_version(release: &str) -> Option<(u32, u32)> {
     let mut parts = release.split(|character: char| !character.is_ascii_digit());
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+    let major = parts.next()?.parse().ok()?;
+    let minor = parts.next()?.parse().ok()?;
+    Some((major, minor))
 }
 
 /// Describes a load failure using the last meaningful line of the verifier `log`, and names the

@@ -93,7 +93,8 @@ pub(super) fn move_pins_to_current_names(
             continue;
         };
         tracing::info!(%interface, former = entry.name, "a program is attached under a former name");
-        if interfaces_with_pins.insert(interface.clone()) {
+        let is_first_directory = interfaces_with_pins.insert(interface.clone());
+        if is_first_directory {
             let temporary = Pins::temporary_for_rename(bpffs, &version, &entry.name);
             moves.push(PinMove {
                 from: entry.pins,

@@ -66,7 +66,8 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
         .token_file
         .as_ref()
         .and_then(|path| fs::metadata(path).ok());
-    if token_file.is_some_and(|file| file.is_file() && file.len() > 0) && user.token.is_some() {
+    let has_usable_token_file = token_file.is_some_and(|file| file.is_file() && file.len() > 0);
+    if has_usable_token_file && user.token.is_some() {
         user.token = None;
         warn(
             "the kubeconfig has token and tokenFile, and tokenFile is used: to use token, remove tokenFile",
@@ -83,7 +84,8 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     let has_tls = server.to_ascii_lowercase().starts_with("https://");
     let ca_pem = exec_cluster.certificate_authority_data.as_deref();
     let ca_certificates = ca_pem.map(|pem| decode_certificates(pem, warn));
-    if has_tls && !is_insecure && ca_certificates.as_ref().is_some_and(Vec::is_empty) {
+    let verifies_server = has_tls && !is_insecure;
+    if verifies_server && ca_certificates.as_ref().is_some_and(Vec::is_empty) {
         return Err(Error::Setting("the certificate authority is not valid PEM"));
     }
 
@@ -176,10 +178,10 @@ fn decode_certificates(pem: &[u8], warn: Warn) -> Vec<Vec<u8>> {
 /// Decodes one certificate. `before` and `block` are the text before and after its BEGIN marker.
 fn decode_block(before: &str, block: &str, warn: Warn) -> Option<Vec<u8>> {
     // The text on the marker's own line. A `#` there comments the block out.
-    let prefix = before
-        .rsplit('\n')
-        .next()
-        .filter(|text| !text.contains('#'))?;
+    let prefix = before.rsplit('\n').next()?;
+    if prefix.contains('#') {
+        return None;
+    }
     let (base64, _) = block.split_once("-----END CERTIFICATE-----")?;
     // Lines with a colon are PEM headers.
     let lines = base64.lines().filter(|line| !line.contains(':'));
@@ -218,11 +220,9 @@ fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
         unset_secret_if_empty(secret);
     }
     // Keep an empty password only if a username is the sole other credential.
-    if user.username.is_none()
-        || user.token.is_some()
-        || user.token_file.is_some()
-        || user.exec.is_some()
-    {
+    let has_token_or_plugin =
+        user.token.is_some() || user.token_file.is_some() || user.exec.is_some();
+    if user.username.is_none() || has_token_or_plugin {
         unset_secret_if_empty(&mut user.password);
     }
     // kubectl ignores a key without a certificate.

@@ -61,14 +61,14 @@ pub(crate) struct Connector {
 pub(crate) struct Stream {
     io: Box<dyn Io>,
     /// Whether the requests go to an HTTP proxy without a tunnel, and so must have absolute URLs.
-    is_to_proxy: bool,
+    needs_absolute_urls: bool,
 }
 
 impl Stream {
     fn new(io: impl Io + 'static) -> Self {
         Self {
             io: Box::new(io),
-            is_to_proxy: false,
+            needs_absolute_urls: false,
         }
     }
 }
@@ -148,7 +148,7 @@ impl Connector {
         let io = self.start_tls_if_https(io, &proxy.url).await?;
         if proxy.forwards_without_tunnel(&server) {
             return Ok(Stream {
-                is_to_proxy: true,
+                needs_absolute_urls: true,
                 ..io
             });
         }
@@ -221,7 +221,7 @@ impl tower::Service<Uri> for ExistingConnection {
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
-        Connected::new().proxy(self.is_to_proxy)
+        Connected::new().proxy(self.needs_absolute_urls)
     }
 }
 

@@ -118,8 +118,9 @@ impl CredentialPlugin {
 impl Status {
     /// The client certificate and its key, in PEM.
     fn certificate_and_key(&self) -> Option<(&str, &str)> {
-        non_empty(self.client_certificate_data.as_deref())
-            .zip(non_empty(self.client_key_data.as_deref()))
+        let certificate = non_empty(self.client_certificate_data.as_deref());
+        let key = non_empty(self.client_key_data.as_deref());
+        Some((certificate?, key?))
     }
 
     fn token(&self) -> Result<Token, AuthError> {

@@ -77,7 +77,8 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
     let plugin = Arc::new(plugin.map_err(|error| Error::Credentials(error.into()))?);
 
     let is_tls = |url: &http::Uri| url.scheme_str() == Some("https");
-    let needs_tls = is_tls(&config.cluster_url) || proxy.iter().any(|proxy| is_tls(&proxy.url));
+    let needs_tls =
+        is_tls(&config.cluster_url) || proxy.as_ref().is_some_and(|proxy| is_tls(&proxy.url));
     let tls = if needs_tls {
         Some(Tls::new(config.clone())?)
     } else {

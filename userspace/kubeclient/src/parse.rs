@@ -87,7 +87,8 @@ fn fill_defaults(value: &mut Value, key: &str) {
         // Extensions are opaque to us, so leave their fields untouched.
         Value::Object(fields) if key != "extension" => {
             fields.retain(|name, value| {
-                !value.is_null() && (name != "interactiveMode" || *value != "")
+                let is_unset = value.is_null() || (name == "interactiveMode" && *value == "");
+                !is_unset
             });
             let required: &[&str] = match key {
                 "clusters" | "contexts" | "users" | "auth-provider" => &["name"],

@@ -73,8 +73,10 @@ impl Proxy {
             url.insert_str(0, "http://");
         }
         // Like Go, ignore values that are not valid URLs.
-        let proxy = url.parse().ok().as_ref().map(Self::new).transpose();
-        proxy.map_err(|_| {
+        let Ok(url) = url.parse::<Uri>() else {
+            return Ok(None);
+        };
+        Self::new(&url).map(Some).map_err(|_| {
             Error::Setting(
                 "the proxy's protocol in HTTPS_PROXY or HTTP_PROXY is not supported: to connect \
                  directly, add the API server to NO_PROXY",
@@ -128,7 +130,11 @@ fn no_proxy_entry_matches(entry: &str, host: &str, port: u16) -> bool {
             .filter(|(_, port)| !port.contains(':')),
     };
     let (name, entry_port) = name_and_port.unwrap_or((entry, ""));
-    if name.is_empty() || !(entry_port.is_empty() || entry_port == port.to_string()) {
+    if name.is_empty() {
+        return false;
+    }
+    let port_matches = entry_port.is_empty() || entry_port == port.to_string();
+    if !port_matches {
         return false;
     }
 

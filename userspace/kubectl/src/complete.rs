@@ -23,8 +23,8 @@ use crate::{
 /// Passed as the first argument when `kubectl_complete-neighsteer` invokes the plugin.
 pub(crate) const SUBCOMMAND: &str = "__complete";
 // Cobra directives that control whether the shell also completes file names.
-const FILES: u8 = 0;
-const NO_FILES: u8 = 4;
+const DIRECTIVE_COMPLETE_FILES: u8 = 0;
+const DIRECTIVE_NO_FILES: u8 = 4;
 /// API server timeout, kept short because the user is waiting at a prompt.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -68,11 +68,11 @@ pub(crate) async fn run(words: &[String]) {
     };
 
     let value_names = pending_argument.and_then(|(argument, _)| argument.get_value_names());
-    let is_path = |kind: &clap::builder::Str| ["FILE", "FOLDER", "PATH"].contains(&kind.as_str());
+    let is_path = |name: &clap::builder::Str| ["FILE", "FOLDER", "PATH"].contains(&name.as_str());
     let directive = if value_names.is_some_and(|value_names| value_names.iter().any(is_path)) {
-        FILES
+        DIRECTIVE_COMPLETE_FILES
     } else {
-        NO_FILES
+        DIRECTIVE_NO_FILES
     };
     let mut lines: Vec<_> = candidates
         .into_iter()

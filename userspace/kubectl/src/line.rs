@@ -62,12 +62,16 @@ impl<'a> CommandLine<'a> {
             let (name, value) = long
                 .split_once('=')
                 .map_or((long, None), |(name, value)| (name, Some(value)));
-            return Some((flags.find(|flag| flag.get_long() == Some(name))?, value));
+            let flag = flags.find(|flag| flag.get_long() == Some(name))?;
+            return Some((flag, value));
         }
         let mut letters = word.strip_prefix('-')?.chars();
         let short = letters.next()?;
-        let value = Some(letters.as_str()).filter(|value| !value.is_empty());
-        let value = value.map(|value| value.trim_start_matches('='));
-        Some((flags.find(|flag| flag.get_short() == Some(short))?, value))
+        let value = match letters.as_str() {
+            "" => None,
+            rest => Some(rest.trim_start_matches('=')),
+        };
+        let flag = flags.find(|flag| flag.get_short() == Some(short))?;
+        Some((flag, value))
     }
 }

@@ -17,6 +17,8 @@ const VID_AND_PRESENT: u16 = 0x1fff;
 const LOWEST_PCP_BIT: u16 = 0x2000;
 const PCP: u16 = 0xe000;
 
+const UNASSIGNED_ARP_OPCODE: u16 = 255;
+
 /// Returns the hard timeout for a lasting flow in seconds, or 0 for no timeout.
 #[doc(hidden)]
 pub type HardTimeout = fn(&Flow) -> u16;
@@ -45,7 +47,10 @@ impl Tci {
     /// Returns the two matches that together cover all frames on `vlan`, or all frames if `vlan` is
     /// `None`.
     pub(crate) fn halves(vlan: Option<u16>) -> Vec<Self> {
-        let (value, mask) = vlan.map_or((0, 0), |vlan| (TAG_PRESENT | vlan, VID_AND_PRESENT));
+        let (value, mask) = match vlan {
+            Some(vlan) => (TAG_PRESENT | vlan, VID_AND_PRESENT),
+            None => (0, 0),
+        };
         let half = |bit| Self {
             value: value | bit,
             mask: mask | LOWEST_PCP_BIT,
@@ -79,7 +84,7 @@ pub fn pcp_flow(cookie: Cookie) -> Flow {
         priority: u16::MAX,
         matches: Match {
             protocol: Some(Protocol::Arp),
-            arp_op: Some(255),
+            arp_op: Some(UNASSIGNED_ARP_OPCODE),
             ..Match::default()
         },
         actions: Vec::new(),
@@ -105,22 +110,20 @@ pub(crate) fn strip_pcp_match(mut flow: Flow) -> Flow {
 /// Merges the two halves of each lasting flow in a dump, summing their counters.
 pub(crate) fn merge_halves(dump: impl Iterator<Item = InstalledFlow>) -> Vec<InstalledFlow> {
     let mut merged: Vec<InstalledFlow> = Vec::new();
-    let mut positions = HashMap::new();
+    let mut positions: HashMap<Flow, usize> = HashMap::new();
     for installed in dump {
         if !installed.flow.cookie.is_own() {
             merged.push(installed);
             continue;
         }
-        // A new flow gets the index just past the end, and is pushed below.
-        let index = *positions
-            .entry(installed.flow.clone())
-            .or_insert(merged.len());
-        match merged.get_mut(index) {
-            Some(first_half) => {
-                first_half.packets = first_half.packets.saturating_add(installed.packets);
-                first_half.bytes = first_half.bytes.saturating_add(installed.bytes);
-            }
-            None => merged.push(installed),
+        if let Some(&index) = positions.get(&installed.flow)
+            && let Some(first_half) = merged.get_mut(index)
+        {
+            first_half.packets = first_half.packets.saturating_add(installed.packets);
+            first_half.bytes = first_half.bytes.saturating_add(installed.bytes);
+        } else {
+            positions.insert(installed.flow.clone(), merged.len());
+            merged.push(installed);
         }
     }
     merged

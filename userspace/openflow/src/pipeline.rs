@@ -80,15 +80,17 @@ impl Pipeline {
 
     /// Waits until at least one event is queued. Cancel-safe.
     pub async fn changed(&mut self) -> Result<(), SwitchError> {
-        while self
-            .session
-            .pipeline_events
-            .as_ref()
-            .is_none_or(Vec::is_empty)
-        {
+        while self.is_queue_empty() {
             self.session.next_event().await?;
         }
         Ok(())
+    }
+
+    fn is_queue_empty(&self) -> bool {
+        self.session
+            .pipeline_events
+            .as_ref()
+            .is_none_or(Vec::is_empty)
     }
 
     /// Drains the events received since the last call.

@@ -1,9 +1,6 @@
 //! Installs and monitors a set of [`RewriteFlow`]s that share a cookie.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Cookie, FlowEvent, Mac, Rewrite, RewriteFlow, Switch, SwitchError,
@@ -137,10 +134,11 @@ impl RewriteTable {
     /// # Errors
     /// Fails if the connection is lost.
     pub async fn wait_for_deletion(&mut self) -> Result<(), SwitchError> {
-        while !mem::take(&mut self.has_deletion) {
+        while !self.has_deletion {
             let message = self.session.next_event().await?.message;
             self.record_deletions(&message);
         }
+        self.has_deletion = false;
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use crate::{
     Action, Cookie, Flow, FlowChanges, InstalledFlow, Mac, Match, Meter, OfPort, PACKET_IN_RATE,
     PortDescription, SwitchError,
     lasting::{self, HardTimeout, Tci, Timeouts},
-    session::Session,
+    session::{Rejection, Session},
     wire::{Message, Request, Version},
 };
 
@@ -165,7 +165,7 @@ impl Switch {
             session.send(Request::OutputNormal { from, frame })?;
         }
         match session.send_and_wait(Request::Barrier).await? {
-            Some((_, error)) => Err(session.rejection_error("a frame", &error)),
+            Some(Rejection { error, .. }) => Err(session.rejection_error("a frame", &error)),
             None => Ok(()),
         }
     }
@@ -179,7 +179,7 @@ impl Switch {
         let mut session = self.connect(bridge, "send frames", Version::V1_0).await?;
         session.send(Request::Resubmit { table, frame })?;
         match session.send_and_wait(Request::Barrier).await? {
-            Some((_, error)) => Err(session.rejection_error("a frame", &error)),
+            Some(Rejection { error, .. }) => Err(session.rejection_error("a frame", &error)),
             None => Ok(()),
         }
     }
@@ -252,7 +252,7 @@ impl Switch {
         // Open vSwitch would commit the rest of a bundle after rejecting one of its messages, so
         // check for errors before the commit. It discards an open bundle when the connection ends.
         for request in [Request::Barrier, Request::CommitBundle] {
-            if let Some((xid, error)) = session.send_and_wait(request).await? {
+            if let Some(Rejection { xid, error }) = session.send_and_wait(request).await? {
                 let request = match sent_by_xid.get(&xid) {
                     Some(flow) => format!("the flow `{flow}`"),
                     None => "the bundle".to_owned(),
@@ -323,7 +323,9 @@ impl Switch {
             session.send(Request::DeleteMeter(*meter))?;
         }
         match session.send_and_wait(Request::Barrier).await? {
-            Some((_, error)) => Err(session.rejection_error("to delete a meter", &error)),
+            Some(Rejection { error, .. }) => {
+                Err(session.rejection_error("to delete a meter", &error))
+            }
             None => Ok(()),
         }
     }
@@ -369,7 +371,7 @@ impl Switch {
             session.send(Request::Output { to, frame })?;
         }
         match session.send_and_wait(Request::Barrier).await? {
-            Some((_, error)) => Err(session.rejection_error("a packet-out", &error)),
+            Some(Rejection { error, .. }) => Err(session.rejection_error("a packet-out", &error)),
             None => Ok(()),
         }
     }
@@ -438,15 +440,19 @@ impl Switch {
                     first_error.get_or_insert(SwitchError::NoSuchPort { bridge, ofport });
                 }
                 Some((port, ..)) if port.no_flood == on => {}
-                Some(&&(_, mac, _)) => {
-                    let xid = session.send(Request::NoFlood { ofport, mac, on })?;
+                Some((_, mac, _)) => {
+                    let xid = session.send(Request::NoFlood {
+                        ofport,
+                        mac: *mac,
+                        on,
+                    })?;
                     sent_by_xid.insert(xid, ofport);
                 }
             }
         }
 
         if !sent_by_xid.is_empty()
-            && let Some((xid, error)) = session.send_and_wait(Request::Barrier).await?
+            && let Some(Rejection { xid, error }) = session.send_and_wait(Request::Barrier).await?
         {
             let request = match sent_by_xid.get(&xid) {
                 Some(port) => format!("the change to port {port}"),
@@ -482,7 +488,10 @@ fn ports_by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac
             _ => None,
         })
         .flatten()
-        .map(|entry @ (port, ..)| (port.ofport, entry))
+        .map(|entry| {
+            let (port, ..) = entry;
+            (port.ofport, entry)
+        })
         .collect()
 }
 

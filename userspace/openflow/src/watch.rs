@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::{
     Flow, FlowEvent, FrameCopy, Match, OfPort, PortDescription, PortEvent, Switch, SwitchError,
-    session::Session,
+    session::{Rejection, Session},
     switch,
     wire::{Events, Message, Request, Version},
 };
@@ -113,7 +113,7 @@ impl Switch {
         session.send(Request::ControllerId(id))?;
         session.send(Request::ChooseEvents(Events::Frames))?;
         session.send(Request::EnableEvents)?;
-        if let Some((_, error)) = session.send_and_wait(Request::Barrier).await? {
+        if let Some(Rejection { error, .. }) = session.send_and_wait(Request::Barrier).await? {
             return Err(session.rejection_error("to send frames", &error));
         }
         Ok(Watch::new(session, |message| match message {

@@ -82,14 +82,14 @@ impl WantedLocks {
 /// The OVSDB locks requested on a connection, whether granted or not.
 #[derive(Debug, Default)]
 pub(crate) struct RequestedLocks {
-    /// Each lock's pending request, or `None` once the server has replied.
-    by_name: BTreeMap<Arc<str>, Option<PendingRequest>>,
+    by_name: BTreeMap<Arc<str>, LockRequest>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct PendingRequest {
+struct LockRequest {
     id: u64,
     sent_at: Instant,
+    is_answered: bool,
 }
 
 impl RequestedLocks {
@@ -112,10 +112,11 @@ impl RequestedLocks {
                 let id = request("lock", name);
                 self.by_name.insert(
                     Arc::clone(name),
-                    Some(PendingRequest {
+                    LockRequest {
                         id,
                         sent_at: Instant::now(),
-                    }),
+                        is_answered: false,
+                    },
                 );
             }
         }
@@ -126,8 +127,8 @@ impl RequestedLocks {
         let (name, request) = self
             .by_name
             .iter_mut()
-            .find(|(_, request)| request.is_some_and(|pending| pending.id == id))?;
-        *request = None;
+            .find(|(_, request)| !request.is_answered && request.id == id)?;
+        request.is_answered = true;
         Some(Arc::clone(name))
     }
 
@@ -135,14 +136,16 @@ impl RequestedLocks {
     pub(crate) fn pending_send_times(&self) -> impl Iterator<Item = Instant> {
         self.by_name
             .values()
-            .flatten()
-            .map(|pending| pending.sent_at)
+            .filter(|request| !request.is_answered)
+            .map(|request| request.sent_at)
     }
 
     /// Returns `true` if the server has replied to the current request for this lock. Until then,
     /// any `locked` or `stolen` notification refers to an earlier request.
     pub(crate) fn is_answered(&self, name: &str) -> bool {
-        self.by_name.get(name).is_some_and(Option::is_none)
+        self.by_name
+            .get(name)
+            .is_some_and(|request| request.is_answered)
     }
 }
 

@@ -168,12 +168,12 @@ impl Remote {
     }
 
     async fn connect_tcp(&self, host: &str, port: u16) -> Result<TcpStream, ConnectError> {
-        let io = |source| ConnectError::Io {
+        let io_error = |source| ConnectError::Io {
             remote: self.clone(),
             source,
         };
-        let stream = TcpStream::connect((host, port)).await.map_err(io)?;
-        stream.set_nodelay(true).map_err(io)?;
+        let stream = TcpStream::connect((host, port)).await.map_err(io_error)?;
+        stream.set_nodelay(true).map_err(io_error)?;
         Ok(stream)
     }
 
@@ -214,7 +214,7 @@ impl FromStr for Remote {
         };
         let (scheme, rest) = match text.split_once(':') {
             Some(("unix", path)) if !path.is_empty() => return Ok(Self::Unix(path.into())),
-            Some(parts @ ("tcp" | "ssl", _)) => parts,
+            Some((scheme @ ("tcp" | "ssl"), rest)) => (scheme, rest),
             _ => return Err(error(BAD_SCHEME)),
         };
 

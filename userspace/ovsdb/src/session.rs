@@ -253,10 +253,11 @@ impl<'a> Session<'a> {
     /// Delivers a reply to the transaction or lock request with this ID.
     fn handle_reply(&mut self, id: u64, result: Result<Bytes, ServerError>) {
         let Some((transaction, _)) = self.in_flight.remove(&id) else {
-            return match self.locks.mark_answered(id) {
+            match self.locks.mark_answered(id) {
                 Some(name) => self.handle_lock_reply(&name, result),
                 None => tracing::debug!(id, "ignoring a reply with an unknown id"),
-            };
+            }
+            return;
         };
         let outcome = match result {
             Err(error) => Err(TransactError::Refused(error)),
@@ -294,12 +295,10 @@ impl<'a> Session<'a> {
             return;
         }
         let wanted = self.shared.wanted_conditions();
-        let changed_tables = self
-            .options
-            .monitor
-            .tables
-            .iter()
-            .zip(wanted.tables.iter().zip(&self.replica.conditions.tables))
+        let requests = self.options.monitor.tables.iter();
+        let wanted_and_current = wanted.tables.iter().zip(&self.replica.conditions.tables);
+        let changed_tables = requests
+            .zip(wanted_and_current)
             .filter(|(_, (wanted, current))| wanted != current)
             .map(|(request, (wanted, _))| (&*request.table, wanted));
         let changes = condition_changes(changed_tables);

@@ -64,7 +64,7 @@ impl Ord for Atom {
             (Self::Boolean(a), Self::Boolean(b)) => a.cmp(b),
             (Self::String(a), Self::String(b)) => a.cmp(b),
             (Self::Uuid(a), Self::Uuid(b)) => a.cmp(b),
-            _ => self.rank().cmp(&other.rank()),
+            _ => self.type_order().cmp(&other.type_order()),
         }
     }
 }
@@ -89,7 +89,7 @@ impl Eq for Atom {}
 
 impl Atom {
     /// Orders atoms of different types. A single column never mixes types.
-    const fn rank(&self) -> u8 {
+    const fn type_order(&self) -> u8 {
         match self {
             Self::Integer(_) => 0,
             Self::Real(_) => 1,

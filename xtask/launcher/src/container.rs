@@ -91,16 +91,20 @@ pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
         run.args(["--interactive", "--tty"]);
     }
 
-    for (from, to) in [
+    for (host_dir, container_dir) in [
         (repo.clone(), repo.clone()),
         // Binaries built on the host may need a newer C library than the container has.
         (target.join("container"), repo.join("target")),
         (target.join("package"), repo.join("target/package")),
         (target.join("crates"), "/usr/local/cargo/registry".into()),
     ] {
-        fs::create_dir_all(&from)
-            .map_err(|error| format!("cannot create {}: {error}", from.display()))?;
-        run.arg(format!("--volume={}:{}", from.display(), to.display()));
+        fs::create_dir_all(&host_dir)
+            .map_err(|error| format!("cannot create {}: {error}", host_dir.display()))?;
+        run.arg(format!(
+            "--volume={}:{}",
+            host_dir.display(),
+            container_dir.display()
+        ));
     }
 
     for (name, _) in env::vars_os() {

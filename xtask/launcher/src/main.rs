@@ -52,13 +52,13 @@ fn command() -> Result<Command, Vec<String>> {
     }
 
     let mut errors = Vec::new();
-    let missing = if needs.root == Root::NotNeeded {
+    let missing_privilege = if needs.root == Root::NotNeeded {
         None
     } else {
         MissingPrivilege::detect()
     };
     if needs.root == Root::Required
-        && let Some(missing) = &missing
+        && let Some(missing) = &missing_privilege
     {
         errors.push(missing.error(&command_line));
     }
@@ -67,7 +67,7 @@ fn command() -> Result<Command, Vec<String>> {
         needs.debian != Debian::NotNeeded && !container::is_disabled() && !is_debian();
     if needs_container {
         if errors.is_empty() {
-            let is_privileged = needs.root != Root::NotNeeded && missing.is_none();
+            let is_privileged = needs.root != Root::NotNeeded && missing_privilege.is_none();
             match container::prepare(is_privileged) {
                 Ok(command) => return Ok(command),
                 Err(error) if needs.debian == Debian::Preferred => eprintln!("warning: {error}"),
@@ -82,7 +82,7 @@ fn command() -> Result<Command, Vec<String>> {
 
     if errors.is_empty() {
         let mut command = host_command();
-        if let Some(missing) = &missing {
+        if let Some(missing) = &missing_privilege {
             command.env(privileges::VARIABLE, missing.name());
         }
         Ok(command)

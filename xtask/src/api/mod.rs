@@ -111,8 +111,8 @@ fn is_compatible(
 /// Returns the directory holding the last release's JSON. It is cached per rustdoc version, since
 /// the format is unstable.
 fn baseline(workspace: &Workspace) -> anyhow::Result<PathBuf> {
-    let rustdoc = exec::capture(Command::new("rustdoc").arg("--version"))?;
-    let version = rustdoc.split(' ').nth(1).unwrap_or_default();
+    let version_line = exec::capture(Command::new("rustdoc").arg("--version"))?;
+    let version = version_line.split(' ').nth(1).unwrap_or_default();
     let (cached, _lock) =
         tools::lock_cache_dir(workspace, &format!("api-{BASELINE}-rustdoc-{version}"))?;
     if cached.exists() {

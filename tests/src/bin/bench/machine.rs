@@ -12,9 +12,9 @@ pub(crate) fn read(ovnkube: Release) -> anyhow::Result<Machine> {
     let memory = lookup(&read_file("/proc/meminfo")?, "MemTotal", ':');
     let kilobytes = memory.split(' ').next().unwrap_or_default();
     Ok(Machine {
-        date: stdout("date", &["-u", "+%F"])?,
+        date: command_output("date", &["-u", "+%F"])?,
         version: Some(env!("CARGO_PKG_VERSION").to_owned()),
-        commit: stdout("git", &["describe", "--always", "--dirty"])
+        commit: command_output("git", &["describe", "--always", "--dirty"])
             .unwrap_or_else(|_| "unknown".to_owned()),
         processor: lookup(&read_file("/proc/cpuinfo")?, "model name", ':'),
         processors: thread::available_parallelism()?.get(),
@@ -40,7 +40,7 @@ fn lookup(text: &str, name: &str, separator: char) -> String {
 
 /// Samples CPU utilisation for one second and returns it as a percentage.
 fn cpu_busy_percent() -> anyhow::Result<f64> {
-    let times = || -> anyhow::Result<[f64; 2]> {
+    let read_ticks = || -> anyhow::Result<[f64; 2]> {
         let text = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
         // The columns are user, nice, system, idle, iowait, etc. See proc(5).
         let times: Vec<f64> = text
@@ -55,15 +55,15 @@ fn cpu_busy_percent() -> anyhow::Result<f64> {
         let idle_and_iowait = times.iter().skip(3).take(2).sum();
         Ok([total, idle_and_iowait])
     };
-    let [total, idle] = times()?;
+    let [total, idle] = read_ticks()?;
     // Sampling window.
     thread::sleep(Duration::from_secs(1));
-    let [total_now, idle_now] = times()?;
+    let [total_now, idle_now] = read_ticks()?;
     let busy = 1.0 - (idle_now - idle) / (total_now - total).max(1.0);
     Ok((busy * 100.0).round())
 }
 
-fn stdout(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
+fn command_output(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let output = Command::new(program)
         .args(arguments)
         .output()

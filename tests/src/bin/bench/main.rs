@@ -98,13 +98,13 @@ fn main() -> anyhow::Result<ExitCode> {
 
     let args = Args::parse_from(argv);
     let earlier = args.keep.as_deref().map(load_run).transpose()?;
-    let (mut run, mut data) = match &args.from {
+    let (mut run, mut json) = match &args.from {
         Some(file) => load_run(file)?,
         None => measure(&args)?,
     };
     if let Some((earlier, _)) = earlier {
         run.carry_over(&earlier);
-        data = to_json(&run)?;
+        json = to_json(&run)?;
     }
 
     // Print the results first so that they are not lost if the report directory is unwritable.
@@ -113,7 +113,7 @@ fn main() -> anyhow::Result<ExitCode> {
     }
     let wants_report = args.report || args.docs || args.to.is_some();
     let page = if wants_report {
-        Some(write_report(&args, &run, &data)?)
+        Some(write_report(&args, &run, &json)?)
     } else {
         None
     };
@@ -140,9 +140,9 @@ fn main() -> anyhow::Result<ExitCode> {
 /// Loads a previous run, returning both the parsed results and the raw JSON.
 fn load_run(file: &Path) -> anyhow::Result<(Run, String)> {
     let name = file.display();
-    let data = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
-    let run = Run::parse(&data).with_context(|| format!("{name} is not a benchmark run"))?;
-    Ok((run, data))
+    let json = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
+    let run = Run::parse(&json).with_context(|| format!("{name} is not a benchmark run"))?;
+    Ok((run, json))
 }
 
 /// Runs the benchmarks, returning both the results and their JSON encoding.
@@ -151,12 +151,10 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
     let mut scenarios = select(&names)?;
     if args.quick && names.is_empty() && args.networks.is_empty() {
         // These scenarios would exceed the 10-minute budget for `--quick`.
-        scenarios.retain(|name| {
-            ![
-                "hosts", "rest", "busy", "healing", "nodes", "churn", "zone", "files",
-            ]
-            .contains(name)
-        });
+        let slow_scenarios = [
+            "hosts", "rest", "busy", "healing", "nodes", "churn", "zone", "files",
+        ];
+        scenarios.retain(|name| !slow_scenarios.contains(name));
     }
     let ovn = match args.ovn {
         Some(ovn) => ovn,
@@ -164,8 +162,8 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
     };
     let checkpoint_file = args.output_dir().join(CHECKPOINT_FILE);
     let save_checkpoint = |run: &Run| {
-        let data = serde_json::to_string(run).map_err(anyhow::Error::from);
-        if let Err(error) = data.and_then(|data| write(&checkpoint_file, &data)) {
+        let json = serde_json::to_string(run).map_err(anyhow::Error::from);
+        if let Err(error) = json.and_then(|json| write(&checkpoint_file, &json)) {
             eprintln!("{error:#}");
         }
     };
@@ -174,8 +172,8 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
         scenarios,
         save_checkpoint,
     )?;
-    let data = to_json(&run)?;
-    Ok((run, data))
+    let json = to_json(&run)?;
+    Ok((run, json))
 }
 
 fn to_json(run: &Run) -> serde_json::Result<String> {
@@ -184,13 +182,13 @@ fn to_json(run: &Run) -> serde_json::Result<String> {
 
 /// Writes the HTML report, plus the Markdown docs if `--docs` is set. Returns the path to the
 /// report.
-fn write_report(args: &Args, run: &Run, data: &str) -> anyhow::Result<PathBuf> {
+fn write_report(args: &Args, run: &Run, json: &str) -> anyhow::Result<PathBuf> {
     let output_dir = args.output_dir();
     let page = output_dir.join("index.html");
-    write(&output_dir.join(DATA), data)?;
+    write(&output_dir.join(DATA), json)?;
     write(&page, &run.html()?)?;
     if args.docs {
-        write(&Path::new(FOLDER).join(DATA), data)?;
+        write(&Path::new(FOLDER).join(DATA), json)?;
         for (file, text) in run.documents()? {
             write(Path::new(&file), &text)?;
         }

@@ -48,7 +48,7 @@ impl MirrorKind {
         match self {
             Self::OnDemand => &["--mirror=asked"],
             Self::NoRedirect => &["--no-redirect"],
-            _ => &[],
+            Self::Legacy | Self::SteeringOnly | Self::Reference | Self::Default => &[],
         }
     }
 }
@@ -61,9 +61,12 @@ pub(crate) enum Mirror<'a> {
 }
 
 impl<'a> Mirror<'a> {
-    /// Resets the node, starts the mirror and waits until it is idle. `age` is the MAC binding age
-    /// threshold in seconds.
-    pub(crate) fn start(lab: &'a Lab, kind: MirrorKind, age: u32) -> anyhow::Result<Self> {
+    /// Resets the node, starts the mirror and waits until it is idle.
+    pub(crate) fn start(
+        lab: &'a Lab,
+        kind: MirrorKind,
+        age_threshold_secs: u32,
+    ) -> anyhow::Result<Self> {
         let flows = match kind {
             MirrorKind::SteeringOnly | MirrorKind::Reference => FlowSet::Steering,
             MirrorKind::Legacy
@@ -74,7 +77,7 @@ impl<'a> Mirror<'a> {
         node::reset(lab, flows)?;
         Ok(match kind {
             MirrorKind::Legacy | MirrorKind::SteeringOnly => Self::None,
-            MirrorKind::Reference => Self::Reference(Reference::start(lab, age)?),
+            MirrorKind::Reference => Self::Reference(Reference::start(lab, age_threshold_secs)?),
             MirrorKind::Default | MirrorKind::OnDemand | MirrorKind::NoRedirect => {
                 Self::Agent(lab, node::start_agent(lab, kind.flags())?)
             }

@@ -93,14 +93,15 @@ pub(crate) fn refresh_source(lab: &Lab, ip: Ipv4Addr) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs `load` in a thread while `measure` runs. The load must return when its channel is closed.
+/// Runs `generate_load` in a thread while `measure` runs. `generate_load` must return when its
+/// channel is closed.
 pub(crate) fn under_load<T>(
-    load: impl FnOnce(&Receiver<()>) -> anyhow::Result<()> + Send,
+    generate_load: impl FnOnce(&Receiver<()>) -> anyhow::Result<()> + Send,
     measure: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     thread::scope(|scope| {
         let (stop, stop_rx) = channel();
-        let load_thread = scope.spawn(move || load(&stop_rx));
+        let load_thread = scope.spawn(move || generate_load(&stop_rx));
         let result = measure();
         drop(stop);
         let load_result = load_thread
@@ -220,7 +221,8 @@ pub(crate) fn wait_until_settled(
         let ready = status.settled && status.mirror_lock.as_deref() == Some("held");
         let mirror = status.mirror.remove(BRIDGE).ok_or("no mirror")?;
         let is_idle = mirror.in_flight == 0 && mirror.queued.values().all(|count| *count == 0);
-        if ready && mirror.synced && is_idle && predicate(&mirror) {
+        let has_converged = ready && mirror.synced && is_idle;
+        if has_converged && predicate(&mirror) {
             Ok(())
         } else {
             Err(format!("settled with the lock: {ready}; {mirror:?}"))

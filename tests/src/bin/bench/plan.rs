@@ -9,6 +9,8 @@ use neighsteer_tests::lab::{OvnVersion, Release};
 const SERVICES: u16 = 1_000;
 /// Number of UDNs on the largest node.
 const MAX_UDNS: u16 = 500;
+/// Limits the cluster size that the `nodes` scenario derives from `--networks`.
+const MAX_OTHER_NODES: u16 = 200;
 /// Cluster sizes for the `nodes` scenario.
 const CLUSTER_SIZES: [ClusterSize; 2] = [
     ClusterSize {
@@ -194,7 +196,7 @@ impl Plan {
                 .iter()
                 .map(|udns| ClusterSize {
                     followers: *udns,
-                    other_nodes: (*udns).min(200),
+                    other_nodes: (*udns).min(MAX_OTHER_NODES),
                 })
                 .collect(),
             udn_counts,

@@ -67,13 +67,13 @@ pub(crate) struct Reference {
 
 impl Reference {
     /// Starts the mirror. The bridge must have OVN-Kubernetes' own steering flows.
-    pub(crate) fn start(lab: &Lab, age: u32) -> anyhow::Result<Self> {
+    pub(crate) fn start(lab: &Lab, age_threshold_secs: u32) -> anyhow::Result<Self> {
         let program = std::env::current_exe().context("cannot find the benchmark executable")?;
         let child = Command::new(program)
             .arg(COMMAND)
             .args(["--southbound", &lab.southbound_remote()])
             .args(["--source", &Network::DEFAULT.external_port()])
-            .args(["--age", &age.to_string()])
+            .args(["--age", &age_threshold_secs.to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -149,11 +149,11 @@ impl Worker {
     /// Waits for the write in flight, and returns its IP and result. Never completes if no
     /// write is in flight.
     async fn finished(&mut self) -> (Arc<str>, TransactResult) {
-        let Some((ip, response)) = &mut self.in_flight else {
+        let Some((ip, task)) = &mut self.in_flight else {
             return pending().await;
         };
         let ip = Arc::clone(ip);
-        let response = response.await;
+        let response = task.await;
         self.in_flight = None;
         (ip, response.unwrap_or_else(|_| Ok(Vec::new())))
     }
@@ -217,25 +217,25 @@ async fn run_mirror(args: Args) -> anyhow::Result<()> {
     let mut is_synced = false;
     loop {
         tokio::select! {
-                    event = monitor.next() => match event.context("the database client has stopped")? {
-                        Event::Synced(batch) => {
-                            mirror.apply(&batch.changes);
-                            is_synced = true;
-                        }
-                        Event::Changes(batch) => mirror.apply(&batch.changes),
-                        Event::Disconnected { error } => return Err(error.into()),
-                    },
-                    (ip, response) = mirror.change_worker.finished() => mirror.finish_write(&ip, response),
-                    (ip, response) = mirror.refresh_worker.finished() => mirror.finish_write(&ip, response),
-                    _ = scan_timer.tick() => mirror.queue_expiring(),
-                    request = status_requests.recv(), if is_synced => {
-                        if request.is_none() {
-        // Standard input was closed.
-                            return Ok(());
-                        }
-                        println!("{}", serde_json::to_string(&mirror.status())?);
-                    }
+            event = monitor.next() => match event.context("the database client has stopped")? {
+                Event::Synced(batch) => {
+                    mirror.apply(&batch.changes);
+                    is_synced = true;
                 }
+                Event::Changes(batch) => mirror.apply(&batch.changes),
+                Event::Disconnected { error } => return Err(error.into()),
+            },
+            (ip, response) = mirror.change_worker.finished() => mirror.finish_write(&ip, response),
+            (ip, response) = mirror.refresh_worker.finished() => mirror.finish_write(&ip, response),
+            _ = scan_timer.tick() => mirror.queue_expiring(),
+            request = status_requests.recv(), if is_synced => {
+                if request.is_none() {
+                    // Standard input was closed.
+                    return Ok(());
+                }
+                println!("{}", serde_json::to_string(&mirror.status())?);
+            }
+        }
         mirror.start_writes();
     }
 }
@@ -283,7 +283,7 @@ impl Mirror {
             let row = change.new.as_ref().or(change.old.as_ref())?;
             row.string(column).ok()
         };
-        let Some((ip, mac)) = string_column("ip").zip(string_column("mac")) else {
+        let (Some(ip), Some(mac)) = (string_column("ip"), string_column("mac")) else {
             return;
         };
         if change.new.is_none() {
@@ -334,8 +334,8 @@ impl Mirror {
                 neighbour.is_queued = false;
                 let operations = write_operations(&self.follower_ports, &ip, neighbour);
                 let client = self.client.clone();
-                let response = tokio::spawn(async move { client.transact(&operations).await });
-                worker.in_flight = Some((ip, response));
+                let task = tokio::spawn(async move { client.transact(&operations).await });
+                worker.in_flight = Some((ip, task));
             }
         }
     }
@@ -356,7 +356,9 @@ impl Mirror {
         self.written += u64::try_from(self.follower_ports.len()).unwrap_or_default();
         let now = Instant::now();
         // Stagger the initial refreshes across the row lifetime, minus one scan interval (3/16).
-        let jitter = self.age_threshold * 13 / 16 * fastrand::u32(..1_000) / 1_000;
+        let max_jitter = self.age_threshold * 13 / 16;
+        let per_mille = fastrand::u32(..1_000);
+        let jitter = max_jitter * per_mille / 1_000;
         let backdated = now.checked_sub(jitter).unwrap_or(now);
         neighbour.last_written = Some(if neighbour.last_written.is_none() {
             backdated

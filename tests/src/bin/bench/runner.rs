@@ -225,6 +225,7 @@ impl Runner<'_> {
             Some(lab) => lab,
             None => {
                 report_activity("starting OVN");
+                // Pods go on the default network, the UDNs that send traffic, and the last UDN.
                 let udns_with_pods = active_udns(udns).max(together::UDNS).min(udns);
                 // Don't shuffle: the scenarios measure the first and last UDNs in the fan-out.
                 Lab::builder()

@@ -50,7 +50,7 @@ pub struct Difference {
 impl Difference {
     /// Whether two runs of a history found the same difference, ignoring the measured values.
     pub(super) fn is_like(&self, other: &Self) -> bool {
-        (self.kind, self.address, self.step) == (other.kind, other.address, other.step)
+        self.kind == other.kind && self.address == other.address && self.step == other.step
     }
 }
 
@@ -78,6 +78,7 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
     let mut tracker = LimitTracker::new(history);
     let mut control = Control::default();
     let mut needs_control = false;
+    // The key `None` collects the requests for all other addresses.
     let mut counts: BTreeMap<Option<Address>, RequestCounts> = BTreeMap::new();
 
     let observations = without.steps.iter().zip(&with.steps);
@@ -106,7 +107,8 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
         let Some(address) = step.address() else {
             continue;
         };
-        if matches!(step, Step::Send(..)) && without.has_replied && !with.has_replied {
+        let replied_only_without_agent = without.has_replied && !with.has_replied;
+        if matches!(step, Step::Send(..)) && replied_only_without_agent {
             verdict.add(Difference {
                 kind: Kind::Reach,
                 address: Some(address),
@@ -242,7 +244,9 @@ impl Verdict {
 /// Describes how a network's pings did worse with the agent. For the source, they must also be
 /// worse than in the control run, if there is one.
 fn regression_against_baselines(step: &Step, pings: &PingComparison<'_>) -> Option<String> {
-    if let (SOURCE, Some(without)) = (pings.network, pings.without.control.as_deref()) {
+    if pings.network == SOURCE
+        && let Some(without) = pings.without.control.as_deref()
+    {
         // Return `None` if the pings did no worse than in the control run.
         describe_regression(step, &PingComparison { without, ..*pings }, Duration::ZERO)?;
     }
@@ -281,7 +285,7 @@ fn describe_regression(
     }
 
     // Only attempts sent after the excused outage have to succeed.
-    let first_required_try = (0..TRIES)
+    let first_required_try_at = (0..TRIES)
         .map(|nth| RETRY * nth)
         .find(|sent| *sent >= outage)?;
     // OVN's rate limiter drops packets at random, so compare connections by rank: fastest with
@@ -291,13 +295,13 @@ fn describe_regression(
     baseline_replies.find_map(|(nth, baseline)| {
         let outcome = match replies.get(nth) {
             // After the outage, even a reply as fast as the baseline would come too late.
-            None if !first_required_try.is_zero()
-                && first_required_try + baseline >= RETRY * TRIES =>
+            None if !first_required_try_at.is_zero()
+                && first_required_try_at + baseline >= RETRY * TRIES =>
             {
                 return None;
             }
             None => "no reply".to_owned(),
-            Some(time) if *time > first_required_try + baseline + allowed_delay => {
+            Some(time) if *time > first_required_try_at + baseline + allowed_delay => {
                 format!("a reply after {} ms", time.as_millis())
             }
             Some(_) => return None,

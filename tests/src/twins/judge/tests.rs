@@ -71,15 +71,12 @@ impl Twins {
     }
 
     /// Adds a connection from network 1 with a single ping.
-    fn connection(self, replies: [Option<u64>; 2]) -> Self {
-        let open = |observation: &mut Observation, ()| {
-            observation
-                .echoes
-                .entry(FOLLOWER)
-                .or_default()
-                .push(Vec::new())
-        };
-        self.update_last_step([(); 2], open).reply_ms(replies)
+    fn connection(mut self, replies: [Option<u64>; 2]) -> Self {
+        for record in [&mut self.without, &mut self.with] {
+            let echoes = &mut record.steps.last_mut().unwrap().echoes;
+            echoes.entry(FOLLOWER).or_default().push(Vec::new());
+        }
+        self.reply_ms(replies)
     }
 
     /// Adds `count` identical connections.
@@ -146,12 +143,12 @@ impl Twins {
     }
 
     /// Copies network 1's ping results to the source.
-    fn copy_echoes_to_source(self) -> Self {
-        self.update_last_step([(); 2], |observation, ()| {
-            observation
-                .echoes
-                .insert(SOURCE, observation.echoes[&FOLLOWER].clone());
-        })
+    fn copy_echoes_to_source(mut self) -> Self {
+        for record in [&mut self.without, &mut self.with] {
+            let echoes = &mut record.steps.last_mut().unwrap().echoes;
+            echoes.insert(SOURCE, echoes[&FOLLOWER].clone());
+        }
+        self
     }
 
     fn verdict(&self) -> (Vec<Kind>, Vec<Limit>) {

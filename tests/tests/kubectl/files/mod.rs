@@ -374,10 +374,11 @@ fn check_runs_in_linear_time_and_constant_memory() {
         // Memory statistics disappear when the process exits, but its CPU time is readable until it
         // is reaped.
         wait_until(Duration::from_secs(300), "the plugin to exit", || {
-            peak_bytes = match memory_bytes(child.id(), "RssAnon") {
-                Ok(allocated) => peak_bytes.max(allocated),
-                Err(_) => return Ok(()),
+            let Ok(allocated) = memory_bytes(child.id(), "RssAnon") else {
+                // The plugin has exited.
+                return Ok(());
             };
+            peak_bytes = peak_bytes.max(allocated);
             Err("still running")
         })
         .unwrap();

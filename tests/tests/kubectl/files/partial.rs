@@ -297,6 +297,7 @@ fn log_in_other_directory_applies_to_candidate_nodes() {
 fn node_filter_does_not_hide_truncated_archive() {
     let workdir = Workdir::new();
     let tar = build_tar(&workdir);
+    // Truncate the archive inside the log, so that both databases stay intact.
     workdir.write("n.tar", &tar[..tar.len() - 5_000]);
     workdir
         .check_from("n.tar --node worker-1")

@@ -116,6 +116,7 @@ fn bundle_without_meter_assumes_default_rate() {
         .unpack(&dir)
         .unwrap();
     let bundle = fs::read_dir(dir).unwrap().next().unwrap().unwrap().path();
+    // Replace the recorded flows, so that the bridge is no longer steered.
     fs::write(
         bundle.join("switch/br-ex.flows"),
         "priority=0 actions=NORMAL\n",

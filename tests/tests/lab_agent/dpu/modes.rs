@@ -246,13 +246,15 @@ fn wait_for_connections(rig: &Rig, agent: &AgentProcess, expected: &[&str]) {
         let servers = connections
             .iter()
             .filter_map(|path| path.rsplit('/').next());
+        let is_openflow_socket = |name: &str| name.ends_with(".mgmt");
         let is_control_socket = |name: &str| {
             ["ovs-vswitchd.", "ovn-controller."]
                 .iter()
                 .any(|daemon| name.starts_with(daemon))
         };
         let databases: BTreeSet<&str> = servers
-            .filter(|name| !name.ends_with(".mgmt") && !is_control_socket(name))
+            .filter(|name| !is_openflow_socket(name))
+            .filter(|name| !is_control_socket(name))
             .collect();
         if databases == expected {
             Ok(())

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::rig::{Rig, bridge, eventually};
 
-/// The expected number of steering flows on a DPU, which is IPv4-only and has an extra port for the
+/// The expected ofport of steering flows on a DPU, which is IPv4-only and has an extra port for the
 /// host.
 pub const DPU_FLOWS: usize = 14;
 
@@ -51,25 +51,26 @@ pub fn wait_until_skipped(rig: &Rig) -> String {
         let skip_entry = skipped.iter().find(|skip| skip["object"] == "br-ex")?;
 
         let is_unsteered = status["groups"].as_array()?.is_empty() && steering["flows"] == 0;
-        if !is_unsteered {
-            return None;
+        if is_unsteered {
+            skip_entry["reason"].as_str().map(str::to_owned)
+        } else {
+            None
         }
-        skip_entry["reason"].as_str().map(str::to_owned)
     })
 }
 
 /// Waits until the static FDB entry for the bridge MAC points to the interface.
 pub fn wait_for_fdb_entry(rig: &Rig, interface: &str) {
     eventually(format_args!("a static entry to {interface}"), || {
-        let number = rig
+        let ofport = rig
             .lab
             .ofport(interface)
             .map_err(|error| error.to_string())?;
         let entry = rig.lab.static_fdb_entry().unwrap();
-        if entry == Some(number.to_string()) {
+        if entry == Some(ofport.to_string()) {
             Ok(())
         } else {
-            Err(format!("{entry:?} instead of {number}"))
+            Err(format!("{entry:?} instead of {ofport}"))
         }
     });
 }

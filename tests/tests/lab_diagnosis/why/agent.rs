@@ -123,7 +123,7 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
     // Without the resolver's lease, each request installs a learnt flow. Pause the manager so that
     // it does not replace our flows.
     rig.lab.pause_manager().unwrap();
-    let holder = neighsteer_tests::rig::LockHolder::start(&rig, "steal");
+    let lock_holder = neighsteer_tests::rig::LockHolder::start(&rig, "steal");
     expect_output(EXIT_OK, &["no findings"], || {
         // `audit` traces a reply from this address.
         expect_unreachable(&rig, Network(1), "172.18.0.2");
@@ -139,7 +139,7 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
         output
     });
     agent.kill().unwrap();
-    drop(holder);
+    drop(lock_holder);
 
     // `bindings` tolerates a follower's row that arrives late, but not one that never arrives.
     let insert_row = |network, ip: &str| {
@@ -190,9 +190,10 @@ fn audit_reports_steering_flows_without_lease_holder() {
 
 #[test]
 fn audit_reports_fan_out_and_fallback_flows_after_crash() {
-    let lab = neighsteer_tests::lab::Lab::builder().udns(1);
+    let builder = Lab::builder().udns(1);
     let rig = Rig::from_lab(
-        lab.release(neighsteer_tests::lab::Release::V1_3)
+        builder
+            .release(neighsteer_tests::lab::Release::V1_3)
             .start()
             .unwrap(),
     );
@@ -239,8 +240,8 @@ fn fan_out_fails_audit_unless_agent_is_observing() {
         .unwrap();
     expect_output(EXIT_FAULT, &["fan-out"], || rig.run(&["audit"]));
     let _agent = rig.agent(&[]);
-    let state = rig.lab.state_directory().display().to_string();
-    let audit = || rig.run(&["audit", "--state-dir", &state]);
+    let state_dir = rig.lab.state_directory().display().to_string();
+    let audit = || rig.run(&["audit", "--state-dir", &state_dir]);
     expect_output(EXIT_OK, &["fan-out", "\nthe agent does not steer"], audit);
 }
 

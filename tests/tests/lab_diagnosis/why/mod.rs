@@ -82,8 +82,8 @@ fn expect_unreachable(rig: &Rig, network: Network, address: &str) {
     ping_until(rig, network, address, false);
 }
 
-/// Pings `address` from a pod until the outcome matches `is_answered`.
-fn ping_until(rig: &Rig, network: Network, address: &str, is_answered: bool) {
+/// Pings `address` from a pod until the outcome matches `expects_reply`.
+fn ping_until(rig: &Rig, network: Network, address: &str, expects_reply: bool) {
     let ping = || {
         let timeout = Duration::from_secs(1);
         rig.lab
@@ -93,9 +93,9 @@ fn ping_until(rig: &Rig, network: Network, address: &str, is_answered: bool) {
     // Retry, because cached datapath flows briefly outlive a configuration change.
     wait_until(
         TIMEOUT,
-        format!("a ping to {address} (reply expected: {is_answered})"),
+        format!("a ping to {address} (reply expected: {expects_reply})"),
         || {
-            if ping().is_some() == is_answered {
+            if ping().is_some() == expects_reply {
                 Ok(())
             } else {
                 Err("the ping had the opposite result")
@@ -144,9 +144,10 @@ fn with_replying_host(
             let request = frame
                 .unwrap()
                 .and_then(|(_, frame)| ReceivedFrame::parse(&frame));
-            if request.is_some_and(|request| {
+            let should_reply = request.is_some_and(|request| {
                 request.form == FrameKind::Request(address) && request.vlan == vlan
-            }) {
+            });
+            if should_reply {
                 for frame in frames {
                     socket.send(frame).unwrap();
                 }

@@ -46,7 +46,8 @@ impl BfdPeer {
         const DOWN: u8 = 1;
         const INIT: u8 = 2;
         const UP: u8 = 3;
-        let mut packet = [0; 24];
+        const CONTROL_PACKET_LEN: usize = 24;
+        let mut packet = [0; CONTROL_PACKET_LEN];
         while running.strong_count() > 0 {
             let Ok((_, mut sender)) = socket.recv_from(&mut packet) else {
                 continue;
@@ -71,11 +72,11 @@ fn add_external_gateways(rig: &Rig, route_options: &str) -> [PeerNode; 2] {
     let port = Network::DEFAULT.external_port();
     [1, 2].map(|number| {
         let peer = rig.lab.add_peer_node(number).unwrap();
-        let ip = || peer.namespace().command("ip");
-        run_checked(ip(), "link set lo up");
+        let ip_command = || peer.namespace().command("ip");
+        run_checked(ip_command(), "link set lo up");
         let pod_ips = [IpAddr::from(POD_IPV4), POD_IPV6.into()];
         for ((hop, pod), remote) in peer.addresses().into_iter().zip(pod_ips).zip(REMOTE_IPS) {
-            run_checked(ip(), &format!("addr add {remote} dev lo"));
+            run_checked(ip_command(), &format!("addr add {remote} dev lo"));
             nbctl(
                 rig,
                 &format!(

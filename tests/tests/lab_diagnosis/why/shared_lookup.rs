@@ -46,9 +46,9 @@ fn expect_reports(rig: &Rig, lookup_text: &str, why_text: &str, bindings_text: &
     });
     expect_output(EXIT_OK, &["no findings"], || rig.run(&["audit"]));
     expect_why(rig, &format!("tenant-1 {HOST}"), EXIT_OK, &[why_text]);
-    let state = rig.lab.state_directory().display().to_string();
+    let state_dir = rig.lab.state_directory().display().to_string();
     expect_output(EXIT_OK, &[bindings_text], || {
-        rig.run(&["bindings", "--state-dir", &state])
+        rig.run(&["bindings", "--state-dir", &state_dir])
     });
 
     let file = rig.lab.directory().join("bundle.tar.gz");
@@ -108,12 +108,12 @@ fn followers_keeping_mac_after_stray_frame_is_not_a_fault() {
     expect_reachable(&rig, Network::DEFAULT, &GATEWAY_IPV4.to_string());
     rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
     let stray = [who_has(MAC_B, GATEWAY_IPV4, NODE_IPV4)];
-    let state = rig.lab.state_directory().display().to_string();
+    let state_dir = rig.lab.state_directory().display().to_string();
     expect_output(EXIT_OK, &["several MACs answer"], || {
         // Resend on each attempt: about 5 s after the ping, the gateway sends a request that
         // restores the correct MAC on the source.
         rig.lab.send_from_outside(&stray, Duration::ZERO).unwrap();
-        rig.run(&["bindings", "--state-dir", &state])
+        rig.run(&["bindings", "--state-dir", &state_dir])
     });
 }
 

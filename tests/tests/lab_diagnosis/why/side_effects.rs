@@ -40,13 +40,15 @@ fn ports_with_other_mac(rig: &Rig, address: IpAddr, mac: &str) -> Vec<String> {
 fn assert_late_firewall_does_not_steal_traffic(rig: &Rig) {
     let server = rig.lab.add_peer_node(1).unwrap();
     let mac = server.mac().to_string();
-    for (address, delay_ms) in server.addresses().into_iter().zip([600, 20]) {
+    let [ipv4, ipv6] = server.addresses();
+    let long_delay = Duration::from_millis(600);
+    let short_delay = Duration::from_millis(20);
+    for (address, delay) in [(ipv4, long_delay), (ipv6, short_delay)] {
         for network in [Network::DEFAULT, Network(1)] {
             expect_reachable(rig, network, &address.to_string());
         }
         wait_for_refill();
         let firewall = [(MAC_B, address)];
-        let delay = Duration::from_millis(delay_ms);
         with_responders(&rig.lab, &firewall, delay, || {
             let output = run_why(rig, &format!("tenant-1 {address}"));
             let text = String::from_utf8(output.stdout).unwrap();
@@ -130,7 +132,7 @@ fn two_broadcasts_are_enough_to_find_a_slow_firewall() {
     let [address, _] = server.addresses();
     // Retry, because an ovs-vswitchd stall can cause an extra request.
     eventually("two broadcasts", || {
-        match count_probe_broadcasts(&rig, address, |_, _| {}) {
+        match count_probe_broadcasts(&rig, address, |_broadcast_number, _request| {}) {
             2 => Ok(()),
             broadcasts => Err(broadcasts),
         }
@@ -144,12 +146,12 @@ fn unrelated_unanswered_probe_does_not_hide_firewall() {
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
     let open = || PacketSocket::open("br-ex").unwrap();
-    let host = rig.lab.node_netns().enter(open).unwrap();
+    let host_socket = rig.lab.node_netns().enter(open).unwrap();
     count_probe_broadcasts(&rig, address, |broadcast_number, mut request| {
         if broadcast_number <= 2 {
             // Resend the request as a unicast to a MAC that nobody has.
             request[..6].copy_from_slice(&MAC_A.0);
-            host.send(&request).unwrap();
+            host_socket.send(&request).unwrap();
         }
     });
 }
@@ -159,16 +161,16 @@ fn host_neighbour_entry_survives_late_firewall_reply() {
     let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let mac = server.mac();
-    let ip = || rig.lab.node_netns().command("ip");
+    let ip_command = || rig.lab.node_netns().command("ip");
     for address in server.addresses() {
-        let entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
-        run_checked(ip(), &entry);
+        let set_entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
+        run_checked(ip_command(), &set_entry);
         let firewall = [(MAC_B, address)];
         let delay = Duration::from_millis(600);
         with_responders(&rig.lab, &firewall, delay, || {
             let output = run_why(&rig, &format!("tenant-1 {address}"));
             let text = String::from_utf8(output.stdout).unwrap();
-            let host_entry = stdout(ip().args(["neigh", "show", &address.to_string()]));
+            let host_entry = stdout(ip_command().args(["neigh", "show", &address.to_string()]));
             assert!(host_entry.contains(&mac.to_string()), "{host_entry}{text}");
             assert!(text.contains(&format!("went to {mac} alone")), "{text}");
         })
@@ -181,7 +183,7 @@ fn host_neighbour_entry_survives_when_routers_use_firewall_mac() {
     let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let mac = server.mac();
-    let ip = || rig.lab.node_netns().command("ip");
+    let ip_command = || rig.lab.node_netns().command("ip");
     let [address, _] = server.addresses();
     let firewall = [(MAC_B, address)];
     let delay = Duration::from_millis(20);
@@ -201,10 +203,10 @@ fn host_neighbour_entry_survives_when_routers_use_firewall_mac() {
                 Err(rows)
             }
         });
-        let entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
-        run_checked(ip(), &entry);
+        let set_entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
+        run_checked(ip_command(), &set_entry);
         let text = String::from_utf8(run_why(&rig, &format!("tenant-1 {address}")).stdout).unwrap();
-        let host_entry = stdout(ip().args(["neigh", "show", &address.to_string()]));
+        let host_entry = stdout(ip_command().args(["neigh", "show", &address.to_string()]));
         assert!(host_entry.contains(&mac.to_string()), "{host_entry}{text}");
         assert!(text.contains(&format!("went to {MAC_B} alone")), "{text}");
     })
@@ -223,9 +225,8 @@ fn concurrent_probes_detect_firewall_and_preserve_bindings() {
     let outputs = with_responders(&rig.lab, &firewall, delay, || {
         let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
         // Start both processes before waiting for either.
-        [(); 2]
-            .map(|()| command.stdout(Stdio::piped()).spawn().unwrap())
-            .map(|why| why.wait_with_output().unwrap())
+        let mut spawn_why = || command.stdout(Stdio::piped()).spawn().unwrap();
+        [spawn_why(), spawn_why()].map(|why| why.wait_with_output().unwrap())
     });
     let mac = server.mac().to_string();
     for output in outputs.unwrap() {

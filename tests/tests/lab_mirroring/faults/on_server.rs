@@ -143,10 +143,14 @@ impl<T: Subject, S> Harness<T, S> {
     /// Runs the agent's loop for `time`.
     pub async fn run_for(&mut self, time: Duration) {
         let deadline = Instant::now() + time;
-        while timeout_at(deadline.into(), self.step_component())
-            .await
-            .is_ok()
-        {}
+        loop {
+            let timed_out = timeout_at(deadline.into(), self.step_component())
+                .await
+                .is_err();
+            if timed_out {
+                return;
+            }
+        }
     }
 
     /// Runs the agent's loop until `condition` is true.

@@ -11,7 +11,7 @@ use neighsteer_tests::{
 use super::support::{Nodes, Peers, ZERO_ROW_LIMIT};
 use crate::rig::{Rig, eventually};
 
-const DEADLINE: Duration = Duration::from_secs(30);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn start() -> Nodes {
     Nodes::new(Rig::new(Lab::builder().udns(3)), Peers(2))
@@ -51,7 +51,7 @@ fn starting_with_gate_off_deletes_our_rows() {
     let nodes = start();
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    agent.terminate(DEADLINE).unwrap();
+    agent.terminate(EXIT_TIMEOUT).unwrap();
     let directory = nodes.manifests.directory().to_str().unwrap();
     let _agent = nodes.rig.agent(&["--nodes", directory]);
     wait_for_rows_deleted(&nodes);
@@ -62,7 +62,7 @@ fn keep_rows_preserves_rows_with_gate_off() {
     let nodes = start();
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    agent.terminate(DEADLINE).unwrap();
+    agent.terminate(EXIT_TIMEOUT).unwrap();
     let directory = nodes.manifests.directory().to_str().unwrap();
 
     for flags in [&["--keep-rows", "--nodes", directory][..], &["--keep-rows"]] {
@@ -82,7 +82,7 @@ fn keep_rows_preserves_rows_with_gate_off() {
             nodes.expected_rows(),
             "{flags:?}, paused"
         );
-        keep_rows_agent.terminate(DEADLINE).unwrap();
+        keep_rows_agent.terminate(EXIT_TIMEOUT).unwrap();
     }
 
     let mut dry_run = nodes.rig.command(&["agent"]);
@@ -116,20 +116,27 @@ fn dry_run_lists_planned_rows_without_writing() {
         let text = stdout(&mut command);
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };
-    let rows =
+    let row_count =
         |report: &serde_json::Value| report["nodes"]["static_rows"].as_array().unwrap().len();
     let planned = dry_run(&[]);
-    assert_eq!(rows(&planned), nodes.expected_rows().len(), "{planned}");
+    assert_eq!(
+        row_count(&planned),
+        nodes.expected_rows().len(),
+        "{planned}"
+    );
     assert_eq!(planned["nodes"]["strategy"], "static");
 
     let planned = dry_run(&ZERO_ROW_LIMIT);
-    assert_eq!(rows(&planned), 0, "{planned}");
+    assert_eq!(row_count(&planned), 0, "{planned}");
     assert_eq!(planned["nodes"]["strategy"], "asked");
     assert!(nodes.written_rows().is_empty());
 
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    assert_eq!(rows(&dry_run(&[])), 0);
+    assert_eq!(row_count(&dry_run(&[])), 0);
     // When the row limit is exceeded, the plan is to delete every row.
-    assert_eq!(rows(&dry_run(&ZERO_ROW_LIMIT)), nodes.expected_rows().len());
+    assert_eq!(
+        row_count(&dry_run(&ZERO_ROW_LIMIT)),
+        nodes.expected_rows().len()
+    );
 }

@@ -46,7 +46,7 @@ fn wait_for_audit(rig: &Rig, expected: &[(Network, &str)]) {
         let audits: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let findings = audits[0]["findings"].as_array().cloned();
         let mut found = Vec::new();
-        for finding in findings.iter().flatten() {
+        for finding in findings.as_deref().unwrap_or_default() {
             let router = finding["router"].as_str().unwrap_or_default();
             // A finding lists the affected IPs under one key for each kind of problem.
             for (kind, ips) in finding.as_object().into_iter().flatten() {

@@ -307,9 +307,9 @@ fn upgrade_marks_legacy_rows_and_clears_recorded_ports() {
     write_unmarked_rows(&nodes);
     write_legacy_state_file(&nodes);
     let mut agent = nodes.agent(&[]);
-    let state = nodes.rig.lab.state_directory().join("state.json");
+    let state_file = nodes.rig.lab.state_directory().join("state.json");
     eventually("a state file without ports", || {
-        let text = fs::read_to_string(&state).unwrap();
+        let text = fs::read_to_string(&state_file).unwrap();
         if text.contains(EXTERNAL_PORT_PREFIX) {
             Err(text)
         } else {

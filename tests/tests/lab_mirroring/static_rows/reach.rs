@@ -178,7 +178,7 @@ fn malformed_annotation_keeps_rows_and_does_not_block_others() {
         let warnings = status["nodes"]["warnings"].as_array()?;
         warnings
             .iter()
-            .find_map(|warning| Some(warning.as_str()?.to_owned()))
+            .find_map(|warning| warning.as_str().map(str::to_owned))
     });
     assert!(
         first_warning.contains(&nodes.peers[0].name()),
@@ -237,10 +237,10 @@ fn imposter_node_cannot_displace_existing_rows() {
     imposter["metadata"]["annotations"]["k8s.ovn.org/node-chassis-id"] = chassis.into();
     nodes.manifests.write("aaa", &imposter).unwrap();
     // A second invalid node claims the subnet's broadcast address and this node's address.
-    let broadcast = nodes.peers[1].manifest_with(NEW_MAC);
-    let mut broadcast = with_addresses(broadcast, &["172.18.255.255", "172.18.0.3"]);
-    broadcast["metadata"]["name"] = "bbb".into();
-    nodes.manifests.write("bbb", &broadcast).unwrap();
+    let invalid_node = nodes.peers[1].manifest_with(NEW_MAC);
+    let mut invalid_node = with_addresses(invalid_node, &["172.18.255.255", "172.18.0.3"]);
+    invalid_node["metadata"]["name"] = "bbb".into();
+    nodes.manifests.write("bbb", &invalid_node).unwrap();
     nodes
         .rig
         .wait_until_status("warnings about both nodes", |status| {

@@ -39,7 +39,8 @@ fn assert_northd_survives_removals(before_removal: impl Fn(&Lab, Network)) {
 
 #[test]
 fn northd_survives_router_deleted_before_its_rows() {
-    assert_northd_survives_removals(|_, _| {});
+    let keep_rows = |_: &Lab, _: Network| {};
+    assert_northd_survives_removals(keep_rows);
 }
 
 #[test]

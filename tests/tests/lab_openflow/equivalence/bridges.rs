@@ -24,6 +24,9 @@ const OVNKUBE_COOKIE: Cookie = Cookie(0xdef_f105);
 pub const GATEWAY_VLAN: u16 = 5;
 /// Maximum number of secondary localnet ports on the default network's bridge.
 const MAX_SECONDARY_PORTS: u16 = 3;
+const UPLINK_OFPORT: u16 = 1;
+const SOURCE_OFPORT: u16 = 2;
+const FIRST_LOCALNET_OFPORT: u16 = 7;
 
 /// The set of flows to install on a bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,14 +78,14 @@ fn router(bridge: &str, network: Option<&str>, number: u16) -> GatewayRouter {
 }
 
 impl Bridge {
-    /// Describes a bridge with two followers and `secondary` localnet ports. `source` names the
+    /// Describes a bridge with two followers and `secondary_count` localnet ports. `source` names the
     /// UDN whose router is the source, or is `None` for the default network.
     fn new(
         bridge: &str,
         flows: Flows,
         source: Option<&str>,
         vlan: Option<u16>,
-        secondary: u16,
+        secondary_count: u16,
     ) -> Self {
         let group = BridgeGroup {
             bridge: bridge.into(),
@@ -90,14 +93,20 @@ impl Bridge {
             other_mac: None,
             datapath_type: "dummy".into(),
             host: HostEndpoint::Local,
-            uplink: ingress(bridge, "uplink", 1),
-            secondary: (0..secondary)
-                .map(|index| ingress(bridge, &format!("localnet{index}"), 7 + index))
+            uplink: ingress(bridge, "uplink", UPLINK_OFPORT),
+            secondary: (0..secondary_count)
+                .map(|index| {
+                    ingress(
+                        bridge,
+                        &format!("localnet{index}"),
+                        FIRST_LOCALNET_OFPORT + index,
+                    )
+                })
                 .collect(),
             other_ports: Vec::new(),
             uplink_path: None,
             is_egress_gateway: false,
-            source: router(bridge, source, 2),
+            source: router(bridge, source, SOURCE_OFPORT),
             followers: [("blue", 3), ("green", 4)]
                 .map(|(network, number)| router(bridge, Some(network), number))
                 .to_vec(),

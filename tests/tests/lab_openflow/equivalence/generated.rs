@@ -141,7 +141,9 @@ impl Stats {
         }
 
         // With the overlay, other frames may still reach followers through ovnkube-node's flows.
-        if steered || userspace_decision == Decision::Flood || bridge.flows == Flows::Complete {
+        let must_skip_followers =
+            steered || userspace_decision == Decision::Flood || bridge.flows == Flows::Complete;
+        if must_skip_followers {
             let copies = bridge.copies_to_followers(&receivers);
             assert_eq!(copies, 0, "{}", context());
         }

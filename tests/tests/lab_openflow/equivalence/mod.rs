@@ -1,5 +1,5 @@
 //! Tests the planned flows on real bridges in every configuration. The classifier must agree with
-//! `ofproto/trace`, and each frame must reach exactly the ports that the design specifies.
+//! `ofproto/trace`, and each frame must reach exactly the expected ports.
 //!
 //! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
 //! routers on its bridge are followers.
@@ -167,8 +167,10 @@ async fn inbound_broadcast_and_multicast_skip_followers() {
                     }
                     _ => DEFAULT_FLOW_PRIORITY,
                 };
-                if bridge.flows == Flows::Overlay && is_default_bridge && label == "NS for the node"
-                {
+                let hits_ovnkube_flow = bridge.flows == Flows::Overlay
+                    && is_default_bridge
+                    && label == "NS for the node";
+                if hits_ovnkube_flow {
                     // Our overlay does not shadow ovnkube-node's flow, which delivers two copies to
                     // the source.
                     priority = NODE_ADDRESS_PRIORITY;

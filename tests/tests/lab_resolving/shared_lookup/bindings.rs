@@ -31,8 +31,8 @@ fn follower_only_uses_current_dynamic_bindings() {
     on_two_releases(|builder| {
         let rig = start_node(builder, NodeSize { udns: 2, pods: 1 });
         let excluded = unused_addresses(1);
-        let [ipv4, ipv6] = excluded.map(|ip| format!("--node-address={ip}"));
-        let _agent = start_lookup_agent(&rig, &[&ipv4, &ipv6]);
+        let [ipv4_flag, ipv6_flag] = excluded.map(|ip| format!("--node-address={ip}"));
+        let _agent = start_lookup_agent(&rig, &[&ipv4_flag, &ipv6_flag]);
         insert_bindings(&rig, Network::DEFAULT, &excluded, MACS[0]);
         assert_eq!(
             first_frames(&rig, excluded),

@@ -166,9 +166,10 @@ fn trace_timeout_does_not_delete_flows() {
     let socket = rig.lab.directory().join(format!("ovs-vswitchd.{pid}.ctl"));
     // The agent tries this socket path before the one the lab's ovs-vswitchd listens on.
     let _never_answers = UnixListener::bind(&socket).unwrap();
-    let timed_out = agent.wait_for_log("the trace of the shared lookup has timed out", 2 * TIMEOUT);
+    let log_result =
+        agent.wait_for_log("the trace of the shared lookup has timed out", 2 * TIMEOUT);
     fs::remove_file(&socket).unwrap();
-    timed_out.unwrap();
+    log_result.unwrap();
     assert_eq!(lookup_flows(&rig), flows);
     assert_eq!(rig.status()["shared_lookup"][BRIDGE]["state"], "active");
 }

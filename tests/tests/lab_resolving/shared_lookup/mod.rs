@@ -145,16 +145,20 @@ fn first_frame(
     to: IpAddr,
     requests: Requests,
 ) -> SentFrame {
+    const DISCARD_PORT: u16 = 9;
     const PAYLOAD: &[u8] = b"shared lookup";
     let capture = rig
         .lab
         .capture(rig.lab.external_netns(), interface)
         .unwrap();
-    pod_socket(rig, network).send_to(PAYLOAD, (to, 9)).unwrap();
+    pod_socket(rig, network)
+        .send_to(PAYLOAD, (to, DISCARD_PORT))
+        .unwrap();
     eventually(format_args!("a frame from {network:?} for {to}"), || {
         for frame in capture.frames() {
             if frame.ends_with(PAYLOAD) {
-                return Ok(SentFrame::DatagramTo(Mac(*frame.first_chunk().unwrap())));
+                let destination_mac = Mac(*frame.first_chunk().unwrap());
+                return Ok(SentFrame::DatagramTo(destination_mac));
             }
             let is_multicast = frame[0] & 1 == 1;
             // A unicast request is a probe of an existing row.

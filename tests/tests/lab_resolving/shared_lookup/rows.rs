@@ -59,8 +59,11 @@ fn only_sustained_traffic_creates_rows() {
         let rows: usize = rig.lab.udns().map(|udn| row_count(&rig, udn, &hosts)).sum();
         assert_eq!(rows, used.len(), "OVN {}", rig.lab.state().ovn);
 
-        let state = rig.lab.state_directory().display().to_string();
-        for command in [&["bindings", "--state-dir", &state][..], &["audit"]] {
+        let state_directory = rig.lab.state_directory().display().to_string();
+        for command in [
+            &["bindings", "--state-dir", &state_directory][..],
+            &["audit"],
+        ] {
             let output = rig.run(command);
             assert!(output.status.success(), "{output:?}");
         }

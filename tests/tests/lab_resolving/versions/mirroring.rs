@@ -114,15 +114,15 @@ pub fn source_update_restores_all_follower_rows(version: OvnVersion) {
     let rig = rig_with_udns(version, 6);
     let _agent = rig.steering_agent();
     let gateway = IpAddr::V4(GATEWAY_IPV4);
-    let all = [0, 1, 2, 3, 4, 5, 6];
+    let all_networks = [0, 1, 2, 3, 4, 5, 6];
 
     // Inject a reply instead of having a follower send a request. Otherwise OVN would recreate rows
     // from late replies, leaving fewer for the agent to restore.
     let reply = gateway_reply();
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
-    rig.wait_for_bindings(gateway, &all);
+    rig.wait_for_bindings(gateway, &all_networks);
     delete_followers_rows(&rig, gateway);
-    rig.wait_for_bindings(gateway, &all);
+    rig.wait_for_bindings(gateway, &all_networks);
     let restore_count = |status: &Value| {
         let writes = &status["mirror"]["br-ex"]["counters"]["writes"];
         writes["put_back"].as_u64()

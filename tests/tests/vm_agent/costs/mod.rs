@@ -112,6 +112,7 @@ fn measure(rig: &Rig, has_agent: bool) -> Costs {
     })
     .unwrap();
     let _agent = has_agent.then(|| start_synced_agent(rig));
+    // Each run scans its own subnet. This is the third octet.
     let unscanned_subnet = if has_agent { 51 } else { 50 };
     Costs {
         scan_revalidations: count_scan_revalidations(lab, unscanned_subnet),

@@ -316,7 +316,7 @@ impl Load {
     }
 
     /// Returns the meter capacity if regular pod traffic depends on it.
-    fn capacity_for_pods(&self) -> Option<usize> {
+    fn meter_capacity_for_pods(&self) -> Option<usize> {
         if self.setup.is_local_gateway {
             return None;
         }
@@ -349,8 +349,8 @@ impl Load {
     }
 
     fn answer(&self) -> Answer {
-        let capacity = self.capacity_for_pods();
-        let frame_limit = self.frames.map(Cost::limit);
+        let capacity = self.meter_capacity_for_pods();
+        let exceeds_resubmits = self.frames.map(Cost::limit) == Some(Limit::Over);
         let has_meter_loss =
             self.observed.meter_loss && self.routers > 1 && !self.setup.is_local_gateway;
         // There is localnet advice only if localnet ports, not routers, cause most resubmits.
@@ -358,7 +358,6 @@ impl Load {
         let is_near_or_over =
             |cost: Option<Cost>| cost.is_some_and(|cost| cost.limit() != Limit::Below);
         let exceeds_meter = capacity.is_some_and(|capacity| self.routers > capacity);
-        let exceeds_resubmits = frame_limit == Some(Limit::Over);
         let is_near_meter = capacity.is_some_and(|capacity| is_near(self.routers, capacity));
         let is_near_resubmits =
             is_near_or_over(self.frames) || is_near_or_over(self.limiting_node_request());
@@ -384,7 +383,7 @@ impl Load {
     /// Returns how many more networks fit within the tightest limit.
     fn room(&self) -> Option<usize> {
         let room_in_meter = self
-            .capacity_for_pods()
+            .meter_capacity_for_pods()
             .map(|capacity| capacity.saturating_sub(self.routers));
         self.frames
             .into_iter()

@@ -119,7 +119,9 @@ impl PendingAttachment<'_> {
     /// Waits for the kernel to detach the unpinned `old_link`, so that frames are no longer counted
     /// twice. Adds a warning on timeout.
     pub(super) fn wait_for_detach(&mut self, old_link: Option<OpenLink>) {
-        if old_link.is_some_and(|old_link| !old_link.wait_until_detached(self.interface_index)) {
+        let Some(old_link) = old_link else { return };
+        let is_detached = old_link.wait_until_detached(self.interface_index);
+        if !is_detached {
             self.warnings.push(Warning::FormerLinkHeld {
                 interface: self.options.interface.clone(),
             });

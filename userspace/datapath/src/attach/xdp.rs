@@ -34,11 +34,13 @@ impl PendingAttachment<'_> {
         // Swap the program in an existing XDP link. Otherwise attach anew, and keep any old link so
         // that we can wait for it to detach.
         let old_link = match earlier_ingress.link.take() {
-            Some(link) if link.link_type == Some(LinkType::Xdp) => {
+            Some(existing) if existing.link_type == Some(LinkType::Xdp) => {
                 let link =
-                    XdpLink::try_from(link.link).map_err(|error| self.attach_error(error))?;
-                let result = program.attach_to_link(link);
-                self.pin_xdp_link(program, result.map_err(|error| self.attach_error(error))?)?;
+                    XdpLink::try_from(existing.link).map_err(|error| self.attach_error(error))?;
+                let id = program
+                    .attach_to_link(link)
+                    .map_err(|error| self.attach_error(error))?;
+                self.pin_xdp_link(program, id)?;
                 None
             }
             old_link => {
@@ -72,7 +74,8 @@ impl PendingAttachment<'_> {
             }
             result => result,
         };
-        self.pin_xdp_link(program, result.map_err(|error| self.attach_error(error))?)
+        let id = result.map_err(|error| self.attach_error(error))?;
+        self.pin_xdp_link(program, id)
     }
 
     fn pin_xdp_link(&mut self, program: &mut Xdp, id: XdpLinkId) -> Result<(), DatapathError> {

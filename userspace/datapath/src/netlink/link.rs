@@ -41,6 +41,9 @@ const RUNNING: u32 = 0x40;
 const XDP: u16 = 43;
 /// `IFLA_XDP_ATTACHED`.
 const XDP_ATTACHED: u16 = 2;
+// Values of `IFLA_XDP_ATTACHED`.
+const XDP_ATTACHED_NONE: u8 = 0;
+const XDP_ATTACHED_SKB: u8 = 2;
 /// `IFLA_XDP_PROG_ID`, followed by the per-mode attributes (such as `IFLA_XDP_DRV_PROG_ID`) needed
 /// when programs are attached in several modes.
 const XDP_PROGRAMS: [u16; 4] = [4, 5, 6, 7];
@@ -132,10 +135,9 @@ fn link_request(interface_index: u32) -> Request {
 
 fn read_xdp(body: &[u8]) -> Option<(Mode, Vec<u32>)> {
     let xdp = attribute(body.get(HEADER_LEN..)?, XDP)?;
-    // 0 is `XDP_ATTACHED_NONE`, and 2 is `XDP_ATTACHED_SKB`.
-    let mode = match attribute(xdp, XDP_ATTACHED)?.first()? {
-        0 => return None,
-        2 => Mode::XdpGeneric,
+    let mode = match *attribute(xdp, XDP_ATTACHED)?.first()? {
+        XDP_ATTACHED_NONE => return None,
+        XDP_ATTACHED_SKB => Mode::XdpGeneric,
         _ => Mode::XdpNative,
     };
     let program = |kind| attribute(xdp, kind).and_then(read_u32);

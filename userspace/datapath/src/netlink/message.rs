@@ -13,6 +13,10 @@ const REPLACE: u16 = 0x100;
 const HEADER_LEN: usize = 16;
 /// Length of `struct nlattr`.
 const ATTRIBUTE_HEADER_LEN: usize = 4;
+/// Offset of `nlmsg_type`.
+const MESSAGE_TYPE_OFFSET: usize = 4;
+/// Offset of `nla_type`.
+const ATTRIBUTE_TYPE_OFFSET: usize = 2;
 /// `NLMSG_NOOP`.
 const NOOP: u16 = 1;
 /// `NLMSG_ERROR`. An error code of 0 is an acknowledgement.
@@ -121,7 +125,7 @@ pub(super) fn parse_datagram(mut datagram: &[u8], bodies: &mut Vec<Vec<u8>>) -> 
 /// Splits off the first message, returning `(type, body, remainder)`.
 fn split_message(datagram: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let length = usize::try_from(read_u32(datagram)?).ok()?;
-    let kind = read_u16(datagram.get(4..)?)?;
+    let kind = read_u16(datagram.get(MESSAGE_TYPE_OFFSET..)?)?;
     let body = datagram.get(HEADER_LEN..length)?;
     let rest = datagram.get(align(length)..).unwrap_or_default();
     Some((kind, body, rest))
@@ -132,7 +136,7 @@ fn split_message(datagram: &[u8]) -> Option<(u16, &[u8], &[u8])> {
 pub(super) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(read_u16(bytes)?);
-        let kind = read_u16(bytes.get(2..)?)? & !ATTRIBUTE_FLAGS;
+        let kind = read_u16(bytes.get(ATTRIBUTE_TYPE_OFFSET..)?)? & !ATTRIBUTE_FLAGS;
         let value = bytes.get(ATTRIBUTE_HEADER_LEN..length)?;
         bytes = bytes.get(align(length)..).unwrap_or_default();
         Some((kind, value))

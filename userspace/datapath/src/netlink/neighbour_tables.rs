@@ -24,7 +24,7 @@ const PERMANENT: u16 = 0x80;
 /// `NTF_EXT_LEARNED`.
 const EXTERNALLY_LEARNT: u8 = 0x10;
 /// Length of `struct ndtmsg`.
-const TABLE_HEADER: usize = 4;
+const TABLE_HEADER_LEN: usize = 4;
 /// The offset of `ndtc_entries` in `struct ndt_config`.
 const ENTRIES_OFFSET: usize = 4;
 // Field offsets in `struct ndmsg`.
@@ -59,7 +59,7 @@ pub fn size(family: AddressFamily) -> io::Result<(u64, u64)> {
     bodies
         .iter()
         .find_map(|body| {
-            let attributes = body.get(TABLE_HEADER..)?;
+            let attributes = body.get(TABLE_HEADER_LEN..)?;
             let entries = read_u32(attribute(attributes, CONFIG)?.get(ENTRIES_OFFSET..)?)?;
             let limit = read_u32(attribute(attributes, THRESHOLD_3)?)?;
             Some((entries.into(), limit.into()))

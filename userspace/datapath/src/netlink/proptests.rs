@@ -7,7 +7,7 @@ use super::message::{Request, attributes, parse_datagram};
 /// Any type that is not a control message.
 const MESSAGE_TYPE: u16 = 16;
 const MESSAGE_HEADER_LEN: usize = 16;
-const ATTRIBUTE_HEADER: usize = 4;
+const ATTRIBUTE_HEADER_LEN: usize = 4;
 
 /// The type and value of each attribute in one message.
 type Attributes = Vec<(u16, Vec<u8>)>;
@@ -74,7 +74,10 @@ proptest! {
         let parsed_len: usize = bodies.iter().map(|body| MESSAGE_HEADER_LEN + body.len()).sum();
         prop_assert!(parsed_len <= datagram.len());
         for body in &bodies {
-            let sizes = attributes(body).take(1_000).map(|(_, value)| ATTRIBUTE_HEADER + value.len());
+            // The cap keeps the test from hanging if the parser stops advancing.
+            let sizes = attributes(body)
+                .take(1_000)
+                .map(|(_, value)| ATTRIBUTE_HEADER_LEN + value.len());
             prop_assert!(sizes.sum::<usize>() <= body.len());
         }
     }

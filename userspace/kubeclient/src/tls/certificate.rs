@@ -77,8 +77,8 @@ impl Certificate {
         } else {
             None
         };
-        let has_extensions = version.is_some_and(|version| version.value() == VERSION_3);
-        let extensions = match fields.pop_if(|last| has_extensions && last.tag() == EXTENSIONS) {
+        let is_version_3 = version.is_some_and(|version| version.value() == VERSION_3);
+        let extensions = match fields.pop_if(|last| is_version_3 && last.tag() == EXTENSIONS) {
             Some(field) => decode_sequence(field.value())?,
             None => Vec::new(),
         };
@@ -98,7 +98,7 @@ impl Certificate {
             subject: subject.clone(),
             not_before: unix_seconds(&start)?,
             not_after: unix_seconds(&end)?,
-            is_ca: !has_extensions,
+            is_ca: !is_version_3,
             allows_cert_signing: true,
             allows_server_auth: true,
         };
@@ -215,9 +215,11 @@ fn normalize_alt_name(name: Any, role: Role<'_>) -> Option<Any> {
 
     let dns_name = str::from_utf8(name.value()).ok()?;
     let wildcard_domain = dns_name.strip_prefix("*.");
+    // Drop the name if it is not a valid DNS name.
     DnsName::try_from(wildcard_domain.unwrap_or(dns_name)).ok()?;
     // webpki rejects wildcards directly under a single label, such as `*.svc`, so expand them here.
-    match (wildcard_domain.filter(|domain| !domain.contains('.')), role) {
+    let single_label_domain = wildcard_domain.filter(|domain| !domain.contains('.'));
+    match (single_label_domain, role) {
         (None, _) => Some(name),
         (Some(domain), Role::Server(ServerName::DnsName(server))) => {
             let (label, _) = server.as_ref().split_once('.')?;

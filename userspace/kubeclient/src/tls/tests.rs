@@ -56,12 +56,10 @@ fn verify_error(chain: &[Vec<u8>], host: &str) -> Option<CertificateError> {
     let mut sent: Vec<_> = chain.iter().cloned().map(CertificateDer::from).collect();
     let server = sent.pop().unwrap();
     let host = host.try_into().unwrap();
-    match verifier
-        .verify_server_cert(&server, &sent, &host, &[], UnixTime::now())
-        .err()?
-    {
-        Error::InvalidCertificate(reason) => Some(reason),
-        other => panic!("{other}"),
+    match verifier.verify_server_cert(&server, &sent, &host, &[], UnixTime::now()) {
+        Ok(_) => None,
+        Err(Error::InvalidCertificate(reason)) => Some(reason),
+        Err(other) => panic!("{other}"),
     }
 }
 
@@ -163,6 +161,7 @@ fn handshake_errors_have_readable_messages() {
 fn tampering_is_detected_even_in_stripped_fields() {
     let original = chain(&[CA, CA, CA]);
     assert_eq!(verify_error(&original, HOST), None);
+    // Level 0 is the trusted root, so tamper only with the intermediate and the server.
     for level in [1, 2] {
         for index in 0..original[level].len() {
             let mut tampered_chain = original.clone();

@@ -82,5 +82,7 @@ fn parse_response(bytes: &[u8]) -> Option<(u16, &[u8])> {
     let length = head
         .lines()
         .find_map(|line| line.strip_prefix("content-length:"))?;
-    Some((status, body.get(..length.trim().parse().ok()?)?))
+    let length: usize = length.trim().parse().ok()?;
+    let body = body.get(..length)?;
+    Some((status, body))
 }

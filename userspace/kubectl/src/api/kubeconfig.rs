@@ -69,10 +69,15 @@ pub(crate) fn read(access: &ClusterAccess) -> Result<Kubeconfig, KubeconfigError
             .into_iter()
             .collect::<Vec<_>>(),
     };
-    let files = paths.iter().map(|path| read_file(path)).filter(|file| {
-        !matches!(file, Err(KubeconfigError::ReadConfig(error, _)) if error.kind() == io::ErrorKind::NotFound)
-    });
+    let files = paths
+        .iter()
+        .map(|path| read_file(path))
+        .filter(|file| !file.as_ref().is_err_and(is_file_missing));
     neighsteer_kubeclient::merge(files.collect::<Result<Vec<_>, _>>()?)
+}
+
+fn is_file_missing(error: &KubeconfigError) -> bool {
+    matches!(error, KubeconfigError::ReadConfig(cause, _) if cause.kind() == io::ErrorKind::NotFound)
 }
 
 /// Reads one kubeconfig, which may be a pipe. All errors include the path.
@@ -127,7 +132,8 @@ fn config(access: &ClusterAccess) -> Result<Config, ClientError> {
         .into_iter()
         .find(|item| item.name == context.cluster);
     // The cluster may be missing only if `--server` is given without `--cluster`.
-    if cluster.is_none() && (access.server.is_none() || access.cluster.is_some()) {
+    let is_cluster_optional = access.server.is_some() && access.cluster.is_none();
+    if cluster.is_none() && !is_cluster_optional {
         return Err(KubeconfigError::LoadClusterOfContext(context.cluster).into());
     }
 

@@ -52,8 +52,9 @@ pub(super) async fn run(
     let mut entries = create_private_dir(folder)
         .and_then(|()| fs::read_dir(folder))
         .with_context(|| format!("cannot create the folder {name}"))?;
+    let is_empty = entries.next().is_none();
     ensure!(
-        entries.next().is_none(),
+        is_empty,
         "the folder {name} is not empty: choose another one"
     );
 

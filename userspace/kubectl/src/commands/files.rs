@@ -30,7 +30,7 @@ struct PathReader<'a> {
     /// The `--from` path being read, or `-` for a pipe.
     root: &'a Path,
     /// All input paths, with symlinks resolved.
-    roots: &'a [PathBuf],
+    canonical_inputs: &'a [PathBuf],
     progress: &'a ProgressBar,
     has_files: bool,
 }
@@ -47,11 +47,14 @@ impl PlainFiles for PathReader<'_> {
 
     fn failed(&mut self, path: &Path, error: Error) {
         self.has_files = true;
-        let is_under_root =
-            |target: PathBuf| self.roots.iter().any(|root| target.starts_with(root));
+        let is_under_input = |target: PathBuf| {
+            self.canonical_inputs
+                .iter()
+                .any(|input| target.starts_with(input))
+        };
         // A symlink to another input is harmless, because its target is read anyway.
         let is_link_to_input =
-            matches!(error, Error::Link) && path.canonicalize().is_ok_and(is_under_root);
+            matches!(error, Error::Link) && path.canonicalize().is_ok_and(is_under_input);
         if !is_link_to_input {
             let is_explicit = path == self.root;
             self.collector.record_failure(path, &error, is_explicit);
@@ -101,10 +104,10 @@ fn collect_files(args: &Args) -> anyhow::Result<CollectedData> {
     let progress = &ProgressBar::new_spinner().with_style(style);
     progress.enable_steady_tick(Duration::from_millis(120));
     let mut collector = Collector::default();
-    let roots = &args
+    let canonical_inputs = &args
         .from
         .iter()
-        .flat_map(|path| path.canonicalize())
+        .filter_map(|path| path.canonicalize().ok())
         .collect::<Vec<_>>();
     for (path, input) in inputs {
         let mut reader = PathReader {
@@ -114,7 +117,7 @@ fn collect_files(args: &Args) -> anyhow::Result<CollectedData> {
             } else {
                 path
             },
-            roots,
+            canonical_inputs,
             progress,
             has_files: false,
         };

@@ -164,9 +164,9 @@ impl BundleSet {
                 bytes.map_err(|error| Error::other(format!("its bundle was rejected: {error}")));
             match bytes.and_then(|bytes| serde_json::from_slice(&bytes).map_err(invalid_response)) {
                 Ok(answer) => {
-                    let recorded = age(now_ms, bundle.at_ms);
+                    let ago = age(now_ms, bundle.at_ms);
                     let caveat =
-                        format!("recorded {recorded}; a bundle cannot show what has changed since");
+                        format!("recorded {ago}; a bundle cannot show what has changed since");
                     coverage.add_caveats(&node, [Text::new(caveat)]);
                     coverage.add_caveats(&node, merge(&node, answer));
                     coverage.unanswered.remove(&node);
@@ -275,7 +275,8 @@ impl BundleSet {
     }
 
     fn why(&self, args: &Why, namespace: Option<&str>) -> anyhow::Result<(WhyReport, Coverage)> {
-        let [(node, bundle)] = *self.bundles.iter().collect::<Vec<_>>() else {
+        let bundles: Vec<_> = self.bundles.iter().collect();
+        let [(node, bundle)] = bundles[..] else {
             let nodes = full_list(self.bundles.keys());
             bail!("there are bundles for {nodes}: name the pod's node with --node");
         };
@@ -340,7 +341,9 @@ fn run_neighsteer(
         .context(
             "with --from, this command needs the program `neighsteer` in PATH, which runs on Linux",
         )?;
-    if let Some((mut stdin, bytes)) = child.stdin.take().zip(input.piped_bytes()) {
+    if let Some(mut stdin) = child.stdin.take()
+        && let Some(bytes) = input.piped_bytes()
+    {
         // The child reads all its input before printing, so this can't deadlock. If it exits early,
         // its exit code and stderr will explain why.
         let _ = stdin.write_all(bytes);

@@ -254,8 +254,9 @@ impl Collector {
         } else {
             return Ok(());
         };
+        let is_cut_off_early = nodes.is_empty() && is_cut_off;
         ensure!(
-            !nodes.is_empty() || !is_cut_off,
+            !is_cut_off_early,
             "it is cut off before its first gateway router; copy it again"
         );
         ensure!(
@@ -366,8 +367,12 @@ fn log_owner(nodes: &BTreeMap<Text, Node>, host: Option<Text>, log: &Path) -> Op
         return Some(node.clone());
     }
     // In a sosreport, the log belongs to that report's node, whatever the hostname.
-    let sosreport_node = sosreport_root(log).and_then(|_| colocated_node(nodes, log));
-    Some(sosreport_node.unwrap_or(host))
+    if sosreport_root(log).is_some()
+        && let Some(node) = colocated_node(nodes, log)
+    {
+        return Some(node);
+    }
+    Some(host)
 }
 
 fn exactly_one<T>(mut items: impl Iterator<Item = T>) -> Option<T> {

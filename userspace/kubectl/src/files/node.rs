@@ -78,10 +78,12 @@ impl Node {
         else {
             let missing = match (&self.routers, &self.bindings) {
                 (Some(_), _) => "MAC bindings are not checked: no southbound database was read",
-                (_, Some(_)) => {
+                (None, Some(_)) => {
                     "the meter and the gateway mode are not known: no northbound database was read"
                 }
-                _ => "the must-gather lists this node, but none of its databases was read",
+                (None, None) => {
+                    "the must-gather lists this node, but none of its databases was read"
+                }
             };
             return Some(missing.to_owned());
         };

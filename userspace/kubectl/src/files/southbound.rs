@@ -92,9 +92,9 @@ pub(super) fn bindings_by_node(
     }
 
     let mappings = rows("Chassis").filter_map(|row| {
-        row.string("name")
-            .ok()
-            .zip(map_value(row, "other_config", "ovn-bridge-mappings"))
+        let chassis = row.string("name").ok();
+        let bridge_mappings = map_value(row, "other_config", "ovn-bridge-mappings")?;
+        Some((chassis?, bridge_mappings))
     });
     let mappings = Arc::new(mappings.collect::<BTreeMap<_, _>>());
     let mut addresses_by_node = bindings_by_address(snapshot, names);
@@ -139,9 +139,9 @@ fn bindings_by_address(
 ) -> BTreeMap<String, Vec<(IpAddr, Vec<Binding>)>> {
     let rows = |table| snapshot.rows(table).map(|(_, row)| row);
     let port_and_address = |row: &Row| -> Option<(Arc<str>, IpAddr)> {
-        row.string("logical_port")
-            .ok()
-            .zip(row.string("ip").ok()?.parse().ok())
+        let port = row.string("logical_port").ok();
+        let address = row.string("ip").ok()?.parse().ok()?;
+        Some((port?, address))
     };
     let overrides = |row: &&Row| row.boolean("override_dynamic_mac") == Ok(true);
     let overridden: BTreeSet<_> = rows("Static_MAC_Binding")

@@ -41,7 +41,8 @@ fn each_line_with(file: impl Read, text: &str, mut on_line: impl FnMut(&str)) ->
         > 0
     {
         // Strip NUL bytes to handle UTF-16 without a byte order mark.
-        if line.iter().take(4).any(|byte| *byte == 0) {
+        let looks_like_utf16 = line.iter().take(4).any(|byte| *byte == 0);
+        if looks_like_utf16 {
             line.retain(|byte| *byte != 0);
         }
         if finder.find(&line).is_some() {

@@ -52,8 +52,8 @@ impl Fleet {
         node_timeout: Duration,
     ) -> anyhow::Result<Self> {
         let selected_nodes = agents::select_nodes(&api, selection, &agents).await?;
-        let nodes = selected_nodes.as_ref().map_or(agents.len(), BTreeSet::len);
-        let rounds = u32::try_from(nodes.div_ceil(selection.parallel.into())).unwrap_or(1);
+        let node_count = selected_nodes.as_ref().map_or(agents.len(), BTreeSet::len);
+        let rounds = u32::try_from(node_count.div_ceil(selection.parallel.into())).unwrap_or(1);
         let timeout = selection
             .timeout
             .unwrap_or(node_timeout * rounds.max(MIN_ROUNDS));

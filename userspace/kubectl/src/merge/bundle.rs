@@ -50,6 +50,11 @@ impl Report for BundleReport {
     }
 }
 
+/// Returns `true` for a regular file, or for a directory entry that carries no data.
+fn is_file_or_dir(kind: tar::EntryType, size: u64) -> bool {
+    kind.is_file() || (kind.is_dir() && size == 0)
+}
+
 /// Checks that `archive` is a complete .tar.gz that any `tar` can extract safely. It must be within
 /// the size limits and contain only regular files and directories that stay inside the current
 /// directory. Nothing is written to disk.
@@ -72,7 +77,7 @@ pub(crate) fn validate_archive(archive: impl Read) -> io::Result<()> {
         if kind.is_gnu_longname() && entry.size() <= MAX_LONG_NAME_BYTES {
             path.clear();
             entry.read_to_end(&mut path)?;
-        } else if !(kind.is_file() || (kind.is_dir() && entry.size() == 0)) {
+        } else if !is_file_or_dir(kind, entry.size()) {
             let path = String::from_utf8_lossy(&path);
             return reject(format!("its entry {path} is neither a file nor a folder"));
         }

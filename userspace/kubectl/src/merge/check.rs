@@ -233,9 +233,11 @@ impl NodeCheck {
             .bridges
             .iter()
             .any(|bridge| matches!(bridge.answer(), Some(Answer::Yes | Answer::Soon)));
+        let repeats_verdict =
+            move |warning: &Text| has_verdict && self.verdict_warnings.contains(warning);
         self.warnings
             .iter()
-            .filter(move |warning| !has_verdict || !self.verdict_warnings.contains(warning))
+            .filter(move |warning| !repeats_verdict(warning))
     }
 
     fn has_bridge_with_limit(&self, limit: Limit) -> bool {

@@ -102,6 +102,10 @@ impl Disagreement {
     }
 }
 
+const fn is_ipv6_link_local(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(ip) if ip.is_unicast_link_local())
+}
+
 const fn address_role(is_next_hop: bool) -> &'static str {
     if is_next_hop { "next hop" } else { "neighbour" }
 }
@@ -121,27 +125,27 @@ pub(super) fn cross_node_warnings(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, T
                 .subnets
                 .iter()
                 .find(|(subnet, _)| subnet.contains(address));
-            // A next hop may be link-local.
+            // A link-local next hop is grouped under the first IPv6 subnet.
             let link_local_subnet = || {
                 routers.subnets.iter().find(|(subnet, _)| {
-                    is_next_hop
-                        && subnet.address.is_ipv6()
-                        && matches!(address, IpAddr::V6(ip) if ip.is_unicast_link_local())
+                    is_next_hop && subnet.address.is_ipv6() && is_ipv6_link_local(address)
                 })
             };
             if let Some(subnet) = containing_subnet.or_else(link_local_subnet) {
-                let macs = addresses
+                let nodes_by_mac = addresses
                     .entry((Reverse(is_next_hop), address, subnet))
                     .or_default();
-                macs.entry(mac).or_default().push(name);
+                nodes_by_mac.entry(mac).or_default().push(name);
             }
         }
     }
 
-    addresses.retain(|_, macs| macs.len() > 1);
+    addresses.retain(|_, nodes_by_mac| nodes_by_mac.len() > 1);
     let mut warnings = Vec::new();
-    for ((Reverse(is_next_hop), address, _), macs) in addresses.into_iter().take(MAX_ADDRESSES) {
-        let list: Vec<_> = macs
+    for ((Reverse(is_next_hop), address, _), nodes_by_mac) in
+        addresses.into_iter().take(MAX_ADDRESSES)
+    {
+        let list: Vec<_> = nodes_by_mac
             .iter()
             .take(MAX_MACS)
             .map(|(mac, nodes)| format!("{mac} on {}", short_list(nodes)))
@@ -152,7 +156,8 @@ pub(super) fn cross_node_warnings(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, T
             list.join("; ")
         ));
         warnings.extend(
-            macs.into_values()
+            nodes_by_mac
+                .into_values()
                 .flatten()
                 .map(|node| (node, text.clone())),
         );

@@ -156,17 +156,20 @@ impl NodeReport {
             }
 
             // Maps each VLAN to `(router count, localnet port count)`.
-            let mut sizes: BTreeMap<_, _> = ports_by_vlan
+            let mut counts_by_vlan: BTreeMap<_, _> = ports_by_vlan
                 .iter()
                 .map(|(vlan, ports)| (*vlan, (ports.len(), 0)))
                 .collect();
             for ((physical_network, vlan), port_count) in &routers.localnet_ports {
                 if bridge_name(mappings, physical_network) == name {
-                    let (_, localnet_ports) = sizes.entry(*vlan).or_default();
+                    let (_, localnet_ports) = counts_by_vlan.entry(*vlan).or_default();
                     *localnet_ports += port_count;
                 }
             }
-            let mut load = Load::estimated(&sizes.into_values().collect::<Vec<_>>(), is_steered);
+            let mut load = Load::estimated(
+                &counts_by_vlan.into_values().collect::<Vec<_>>(),
+                is_steered,
+            );
             load.setup = routers.setup;
             load.is_partial = is_partial;
             load.observed = node.observed.get(name).copied().unwrap_or_default();
@@ -325,14 +328,14 @@ fn ports_by_bridge<'a>(
 /// Summarises a log as two optional messages: one for ARP or NDP, and one for other frames.
 fn log_messages(path: &Path, summary: &LogSummary) -> [Option<Text>; 2] {
     let path = path.display();
-    let last = &summary.last_timestamp;
+    let last_timestamp = &summary.last_timestamp;
     let message = |lines: usize, kind: &str| {
         if lines == 0 {
             return None;
         }
         let lines = count(lines, "line");
         Some(Text::new(format!(
-            "{lines} \"over 4096 resubmit actions\" for {kind} in {path}, up to {last}"
+            "{lines} \"over 4096 resubmit actions\" for {kind} in {path}, up to {last_timestamp}"
         )))
     };
     [
@@ -481,7 +484,7 @@ impl Report for FilesReport {
                 .count()
         };
         let needing_steering = count_nodes(Answer::Yes);
-        let soon = count_nodes(Answer::Soon);
+        let needing_soon = count_nodes(Answer::Soon);
         let total_nodes = count(self.nodes.len(), "node");
         let is_unknown =
             |node: &&NodeReport| node.bridges.is_empty() || node.has_answer(Answer::Unknown);
@@ -494,7 +497,7 @@ impl Report for FilesReport {
             paths => format!("; {} not read", count(paths, "path")),
         };
         lines.push(format!(
-            "\n{needing_steering} of {total_nodes} in need of steering, {soon} will need it soon{unassessed_note}{unread_note}"
+            "\n{needing_steering} of {total_nodes} in need of steering, {needing_soon} will need it soon{unassessed_note}{unread_note}"
         ));
         let bridges = self.nodes.iter().flat_map(|(name, node)| {
             node.bridges

@@ -97,13 +97,16 @@ impl MergedIncident {
     /// Renders the incident. `scope` says where it occurs, as in "on 2 of 3 nodes".
     fn lines(&self, scope: &str, now_ms: i64, is_wide: bool) -> Vec<String> {
         let Self { what, cause, .. } = self;
-        let bridge = self.bridge.as_ref().map(|bridge| format!("{bridge}: "));
+        let bridge_prefix = self
+            .bridge
+            .as_ref()
+            .map(|bridge| format!("{bridge}: "))
+            .unwrap_or_default();
         let state = match self.last_ms {
             Some(last_ms) => format!("ended {}", age(now_ms, last_ms)),
             None => format!("began {}", age(now_ms, self.since_ms)),
         };
-        let bridge = bridge.unwrap_or_default();
-        let mut lines = vec![format!("{scope}: {bridge}{what} ({cause}, {state})")];
+        let mut lines = vec![format!("{scope}: {bridge_prefix}{what} ({cause}, {state})")];
         if self.nodes.len() > 1 {
             let nodes = names(&self.nodes, is_wide);
             let node = &self.reported_by;
@@ -177,7 +180,11 @@ impl Incidents {
                 what: incident.what,
                 effect: incident.effect,
                 advice: incident.advice,
-                runbook: Some(incident.runbook).filter(|url| !url.is_empty()),
+                runbook: if incident.runbook.is_empty() {
+                    None
+                } else {
+                    Some(incident.runbook)
+                },
                 reported_by: node.clone(),
                 since_ms: incident.since_ms,
                 last_ms: match state {

@@ -154,6 +154,7 @@ fn table(header: &[&str], columns: usize, rows: impl Iterator<Item = Vec<String>
     table.add_row(header.iter().take(columns));
     table.add_rows(rows.map(|row| row.into_iter().take(columns).collect::<Vec<_>>()));
     for column in table.column_iter_mut() {
+        // No padding on the left, and three spaces on the right.
         column.set_padding((0, 3));
     }
     table

@@ -148,7 +148,10 @@ impl Difference {
             if_different(frame_mac).map(|mac| format!("the last frame came from {mac}")),
         ];
         let description = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
-        (!description.is_empty()).then(|| Self {
+        if description.is_empty() {
+            return None;
+        }
+        Some(Self {
             description: Text::new(description),
             affects_routers,
         })
@@ -248,18 +251,17 @@ impl MergedNeighbour {
             vlan => format!("{} on {}, VLAN {vlan},", self.address, self.bridge),
         };
         let mac = self.mac.map(|mac| format_mac(mac, &self.mac_belongs_to));
-        let mut lines = vec![
-            match (mac, self.last_seen_ms.zip(self.last_seen_by.as_ref())) {
-                (Some(mac), Some((ms, node))) => {
-                    format!(
-                        "{subject} is at {mac}, last seen {} by {node}",
-                        age(now_ms, ms)
-                    )
-                }
-                (Some(mac), None) => format!("{subject} is at {mac} according to most nodes"),
-                (None, _) => format!("{subject} has no known MAC"),
-            },
-        ];
+        let headline = match (mac, self.last_seen_ms, &self.last_seen_by) {
+            (Some(mac), Some(last_seen_ms), Some(node)) => {
+                format!(
+                    "{subject} is at {mac}, last seen {} by {node}",
+                    age(now_ms, last_seen_ms)
+                )
+            }
+            (Some(mac), _, _) => format!("{subject} is at {mac} according to most nodes"),
+            (None, _, _) => format!("{subject} has no known MAC"),
+        };
+        let mut lines = vec![headline];
 
         let mut add = |label: &str, text: String| lines.push(format!("  {label:<12}{text}"));
         if self.is_next_hop {

@@ -106,9 +106,10 @@ impl Owners {
             .map(|ip| (ip, "cluster IP"))
             .chain(spec.external_ips.iter().map(|ip| (ip, "external IP")))
             .chain(ingress.iter().map(|ingress| (&ingress.ip, "load balancer")));
-        for (key, detail) in addresses.filter_map(|(ip, detail)| Some((parse_address(ip)?, detail)))
-        {
-            self.add(key, "Service", &name, Some(detail));
+        for (ip, detail) in addresses {
+            if let Some(key) = parse_address(ip) {
+                self.add(key, "Service", &name, Some(detail));
+            }
         }
     }
 

@@ -226,6 +226,7 @@ impl Report for WhyReport {
                 step.found
             ));
             if let Some(advice) = &step.advice {
+                // Indent past the outcome and part columns.
                 lines.push(format!("{:<21}to do: {advice}", ""));
             }
         }
@@ -267,14 +268,14 @@ impl Report for WhyReport {
     /// Matches the exit code of `neighsteer why` on the pod's node. Other nodes don't affect it.
     fn exit_code(&self, _: &Coverage) -> u8 {
         let is_skipped_probe = |step: &Step| self.is_passive && *step.part == *PROBE_STEP;
-        let mut unknown = self
+        let mut unknown_steps = self
             .path
             .steps
             .iter()
             .filter(|step| step.outcome == Outcome::Unknown);
         if self.has_findings() {
             1
-        } else if self.path.steps.is_empty() || unknown.any(|step| !is_skipped_probe(step)) {
+        } else if self.path.steps.is_empty() || unknown_steps.any(|step| !is_skipped_probe(step)) {
             // The result is inconclusive.
             2
         } else {

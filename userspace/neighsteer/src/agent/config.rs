@@ -133,11 +133,10 @@ impl NodeConfig {
     /// If the configuration is invalid.
     pub fn check(&self) -> Result<(), SourceError> {
         // Starting the source validates it, and dropping it stops it again.
-        self.source
-            .clone()
-            .map(sources::start)
-            .transpose()
-            .map(drop)
+        if let Some(source) = &self.source {
+            drop(sources::start(source.clone())?);
+        }
+        Ok(())
     }
 }
 

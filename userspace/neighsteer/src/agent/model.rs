@@ -80,12 +80,14 @@ impl Model {
     /// Returns the `configured` node name, falling back to `external_ids:host-k8s-nodename`, which
     /// identifies the host that a DPU's ovnkube serves.
     pub(crate) fn node_name<'a>(&'a self, configured: Option<&'a str>) -> Option<&'a str> {
-        let host = self
+        let host_name = self
             .rows
             .open_vswitch
             .values()
-            .find_map(|row| row.external_ids.get("host-k8s-nodename"));
-        configured.or(host.map(|name| &**name).filter(|name| !name.is_empty()))
+            .find_map(|row| row.external_ids.get("host-k8s-nodename"))
+            .map(|name| &**name)
+            .filter(|name| !name.is_empty());
+        configured.or(host_name)
     }
 
     /// This chassis' gateway routers.

@@ -111,9 +111,8 @@ impl StateFile {
     /// If permission to read the file is denied.
     pub fn open(directory: &Path) -> Result<Self, StateError> {
         let path = directory.join("state.json");
-        let (parsed, damage) = match plain_file::read(&path, MAX_FILE_BYTES)
-            .and_then(|text| parse(&text))
-        {
+        let loaded = plain_file::read(&path, MAX_FILE_BYTES).and_then(|text| parse(&text));
+        let (parsed, damage) = match loaded {
             Ok(parsed) => (Some(parsed), None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => (None, None),
             Err(source) if source.kind() == io::ErrorKind::PermissionDenied => {
@@ -330,7 +329,7 @@ fn with_unknown_fields(state: &State, previous: &Value) -> serde_json::Result<Va
 }
 
 impl Shared {
-    /// Applies `change`, and writes the file if the state differs from it. The change stays in
+    /// Applies `change`, and rewrites the file if that is now out of date. The change stays in
     /// memory even if the write fails.
     fn change(&mut self, change: impl FnOnce(&mut State)) -> Result<(), StateError> {
         change(&mut self.state);
@@ -359,15 +358,7 @@ impl Shared {
     /// directory does not survive a reboot anyway.
     fn write(&self) -> Result<Value, StateError> {
         let temporary = self.path.with_extension("json.new");
-        let write = || {
-            // Never open an existing file: it could be a FIFO, which would block.
-            let _result = fs::remove_file(&temporary);
-            let mut file = fs::File::create_new(&temporary)?;
-            let document = with_unknown_fields(&self.state, &self.document)?;
-            file.write_all(&serde_json::to_vec_pretty(&document)?)?;
-            fs::rename(&temporary, &self.path).map(|()| document)
-        };
-        write().map_err(|source| {
+        self.write_and_rename(&temporary).map_err(|source| {
             // Don't let a partial file waste space on a full file system.
             let _result = fs::remove_file(&temporary);
             StateError {
@@ -376,6 +367,16 @@ impl Shared {
                 source,
             }
         })
+    }
+
+    fn write_and_rename(&self, temporary: &Path) -> io::Result<Value> {
+        // Never open an existing file: it could be a FIFO, which would block.
+        let _result = fs::remove_file(temporary);
+        let mut file = fs::File::create_new(temporary)?;
+        let document = with_unknown_fields(&self.state, &self.document)?;
+        file.write_all(&serde_json::to_vec_pretty(&document)?)?;
+        fs::rename(temporary, &self.path)?;
+        Ok(document)
     }
 }
 
@@ -494,7 +495,8 @@ mod tests {
 
     #[test]
     fn unknown_fields_from_newer_release_are_preserved() {
-        for format in [FORMAT, 9] {
+        let later_format = 9;
+        for format in [FORMAT, later_format] {
             let directory = tempfile::tempdir().unwrap();
             let path = directory.path().join("state.json");
             let entry = json!({"mac": "02:00:00:00:00:01", "vlan": 0, "port": "br-ex", "since": 7});

@@ -123,13 +123,13 @@ enum Command {
     /// This command reads the databases once and writes nothing. A running agent adds how the
     /// followers resolve node IPs.
     Topology(commands::topology::TopologyArgs),
-    /// Say whether each bridge needs steering, and how it differs from the design
+    /// Say whether each bridge needs steering, and how it differs from OKEP-6691
     ///
-    /// The design is OKEP-6691 with steering on. This command reads flows (with any cookie), port
+    /// The comparison assumes that steering is on. This command reads flows (with any cookie), port
     /// flags, the forwarding table and addresses of every bridge that gateway routers share. It
     /// traces the fields of four frames. It sends, learns and changes nothing.
     ///
-    /// A finding is a rule of the design that does not hold, a flow that hands neighbour or
+    /// A finding is a rule of OKEP-6691 that does not hold, a flow that hands neighbour or
     /// multicast traffic to several gateway routers, or a frame that needs more than Open vSwitch's
     /// limit of 4096 resubmits.
     Audit(commands::audit::AuditArgs),

@@ -72,7 +72,7 @@ fn parse_line(line: &str) -> Result<InstalledFlow, ParseFlowError> {
     };
 
     let mut fields = Vec::new();
-    for token in split_outside_parentheses(before_actions, |c| c == ',' || c.is_whitespace()) {
+    for token in split_outside_brackets(before_actions, |c| c == ',' || c.is_whitespace()) {
         let (name, value) = token.split_once('=').unwrap_or((token, ""));
         let flow = &mut installed.flow;
         match name {
@@ -107,7 +107,7 @@ fn split_actions(line: &str) -> Option<(&str, &str)> {
 }
 
 /// Splits `text` at the separators that are outside all brackets, and drops empty parts.
-fn split_outside_parentheses(
+fn split_outside_brackets(
     text: &str,
     is_separator: impl Fn(char) -> bool,
 ) -> impl Iterator<Item = &str> {
@@ -137,6 +137,7 @@ fn parse_number<N: TryFrom<u64>>(value: &str) -> Option<N> {
 }
 
 fn parse_port(text: &str) -> Option<Port> {
+    // 65534 is the OpenFlow 1.0 number of the local port.
     if text.eq_ignore_ascii_case("LOCAL") || text == "65534" {
         return Some(Port::Local);
     }
@@ -189,7 +190,7 @@ fn parse_match(fields: &[(&str, &str, &str)]) -> Match {
 }
 
 fn parse_actions(text: &str) -> Vec<Action> {
-    split_outside_parentheses(text.trim(), |c| c == ',')
+    split_outside_brackets(text.trim(), |c| c == ',')
         .map(str::trim)
         .filter(|action| !action.eq_ignore_ascii_case("drop") && !action.is_empty())
         .map(parse_action)

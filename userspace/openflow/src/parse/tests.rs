@@ -5,8 +5,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::Mac;
 
-/// Output of Open vSwitch 3.1 with `-O OpenFlow13 --no-names`, except for the fourth line, which is
-/// from OpenFlow 1.0.
+/// Output of Open vSwitch 3.1 with `-O OpenFlow13 --no-names`, except for the `NXST_FLOW` heading
+/// and the flow after it, which are from OpenFlow 1.0.
 const DUMP: &str = "\
 OFPST_FLOW reply (OF1.3) (xid=0x2):
  cookie=0x5, duration=0.011s, table=0, n_packets=3, n_bytes=180, arp,in_port=LOCAL,arp_tpa=1.2.3.4,arp_op=1 actions=drop

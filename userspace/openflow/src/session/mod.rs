@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Buffer space reserved for each read, in bytes: enough for the longest OpenFlow message.
-const READ_SIZE: usize = 64 << 10;
+const READ_SIZE: usize = 64 * 1024;
 
 /// The maximum number of entries in a multipart reply. This is many times the flow count on the
 /// largest node, and amounts to a few hundred MB.
@@ -27,6 +27,14 @@ const MAX_ENTRIES: usize = 500_000;
 
 /// How long the connection may be idle before we send an echo request.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The bridge's error reply to one request.
+pub(crate) struct Rejection {
+    /// The transaction ID of the rejected request.
+    pub(crate) xid: u32,
+    /// The OpenFlow error's name.
+    pub(crate) error: String,
+}
 
 /// An OpenFlow connection with a negotiated version.
 ///
@@ -229,7 +237,8 @@ impl Session {
                 Message::FlowEvents(events) => events.len().max(1),
                 _ => 1,
             };
-            if entries + self.pipeline_events.as_ref().map_or(0, Vec::len) > MAX_ENTRIES {
+            let queued_events = self.pipeline_events.as_ref().map_or(0, Vec::len);
+            if entries + queued_events > MAX_ENTRIES {
                 return Err(SwitchError::Endless {
                     bridge: self.bridge.clone(),
                     operation: self.operation,
@@ -252,13 +261,13 @@ impl Session {
     pub(crate) async fn send_and_wait(
         &mut self,
         request: Request<'_>,
-    ) -> Result<Option<(u32, String)>, SwitchError> {
+    ) -> Result<Option<Rejection>, SwitchError> {
         let request_xid = self.send(request)?;
         let mut first_error = None;
         loop {
             let Received { xid, message, .. } = self.next_before_deadline().await?;
             if let Message::Error(error) = message {
-                first_error.get_or_insert((xid, error));
+                first_error.get_or_insert(Rejection { xid, error });
             }
             if xid == request_xid {
                 return Ok(first_error);

@@ -22,9 +22,9 @@ use crate::{Mac, OfPort, Port};
 
 /// The maximum reply size in bytes. The largest reply we measured, a trace of about 4,000 lookups,
 /// was under 1 MiB.
-const MAX_REPLY_BYTES: usize = 64 << 20;
+const MAX_REPLY_BYTES: usize = 64 * 1024 * 1024;
 /// Buffer space reserved for each read, in bytes.
-const READ_SIZE: usize = 64 << 10;
+const READ_SIZE: usize = 64 * 1024;
 /// The maximum pid file size in bytes.
 const MAX_PIDFILE_BYTES: u64 = 64;
 

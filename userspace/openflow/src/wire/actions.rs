@@ -161,7 +161,7 @@ pub(super) fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Un
         ExtraAction::SetVlanVid(vid) => put_set_field(VLAN_VID, &vid.to_be_bytes(), to)?,
         ExtraAction::CloneResubmits(tables) => {
             to.put_u16(EXPERIMENTER);
-            to.put_u16(48); // length
+            to.put_u16(48); // length: this header and two resubmits, 16 bytes each
             to.put_u32(NICIRA);
             to.put_u16(CLONE);
             to.put_bytes(0, 6); // padding
@@ -350,5 +350,6 @@ pub(super) fn read_tlv<'a>(
     if length == 0 || !length.is_multiple_of(8) {
         return Err(WireError { what });
     }
-    Ok((kind, reader.sub_reader(what, length, 4)?))
+    let header_len = 4;
+    Ok((kind, reader.sub_reader(what, length, header_len)?))
 }

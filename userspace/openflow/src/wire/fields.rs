@@ -41,13 +41,13 @@ const RESERVED_PORTS: [&str; 8] = [
 
 /// Set in a field header if the value is followed by a mask.
 pub(super) const HAS_MASK: u32 = 1 << 8;
-/// `NXM_OF_VLAN_TCI_W`, a Nicira extension.
+/// `NXM_OF_VLAN_TCI_W`, a Nicira extension: class 0, field 4, 4 bytes long.
 const VLAN_TCI_MASKED: u32 = 4 << 9 | HAS_MASK | 4;
 const ETH_DST_MASKED: u32 = basic_oxm_header(3, 12) | HAS_MASK;
 /// Matches only the multicast bit of a MAC.
 const MULTICAST_VALUE_AND_MASK: [u8; 12] = [1, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0];
 const IN_PORT: u32 = basic_oxm_header(0, 4);
-/// `NXM_NX_PKT_MARK`, a Nicira extension.
+/// `NXM_NX_PKT_MARK`, a Nicira extension: field 33, 4 bytes long.
 const PKT_MARK: u32 = CLASS_NXM_1 << 16 | 33 << 9 | 4;
 pub(super) const ETH_DST: u32 = basic_oxm_header(3, 6);
 const ETH_SRC: u32 = basic_oxm_header(4, 6);
@@ -267,7 +267,8 @@ pub(super) struct Field<'a> {
 impl<'a> Field<'a> {
     pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, WireError> {
         let header = reader.u32()?;
-        let payload = reader.take((header & 0xff) as usize)?;
+        let payload_len = (header & 0xff) as usize;
+        let payload = reader.take(payload_len)?;
         Ok(Self { header, payload })
     }
 

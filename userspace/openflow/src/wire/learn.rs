@@ -40,7 +40,7 @@ const NDP_SPECS: [u8; 56] = [
 const LOAD_MARK: [u8; 12] = *b"\x28\x20neig\0\x01\x42\x04\0\0";
 
 /// Builds the learn specs for a lease. If `pcp_bit` is set, the learnt flow also matches bit 13 of
-/// `vlan_tci` against it, which makes it one half of a lasting flow (see [`crate::lasting`]).
+/// `vlan_tci` against that value, and so is one half of a lasting flow (see [`crate::lasting`]).
 fn lease_specs(pcp_bit: Option<u8>) -> Vec<u8> {
     let mut specs: Vec<u8> = Vec::new();
     if let Some(bit) = pcp_bit {

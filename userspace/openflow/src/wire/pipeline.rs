@@ -46,7 +46,7 @@ fn oxm_header(field: Field) -> Result<(u32, u8), Unwritable> {
 }
 
 fn decode_field(field: &fields::Field<'_>) -> (Field, u64) {
-    let name = match field.header {
+    let decoded = match field.header {
         METADATA => Field::Metadata,
         ETH_DST => Field::EthDst,
         ETH_TYPE => Field::EthType,
@@ -55,7 +55,7 @@ fn decode_field(field: &fields::Field<'_>) -> (Field, u64) {
         }
         _ => Field::Other,
     };
-    (name, decode_unsigned(field.payload).unwrap_or_default())
+    (decoded, decode_unsigned(field.payload).unwrap_or_default())
 }
 
 /// Appends a match and its padding, and returns the length without the padding.

@@ -438,10 +438,10 @@ fn put_meter_dump(kind: u16, to: &mut BytesMut) {
     to.put_bytes(0, 4); // padding
 }
 
-fn put_bundle_control(step: u16, to: &mut BytesMut) {
+fn put_bundle_control(control_type: u16, to: &mut BytesMut) {
     put_experimenter(to, ONF, BUNDLE_CONTROL);
     to.put_u32(0); // bundle_id
-    to.put_u16(step);
+    to.put_u16(control_type);
     to.put_u16(ATOMIC_AND_ORDERED);
 }
 
@@ -511,10 +511,10 @@ fn put_strict_delete(cookie: Cookie, table: u8, priority: u16, to: &mut BytesMut
     put_flow_mod(DELETE_STRICT, cookie, table, priority, NO_TIMEOUT, to);
 }
 
-/// Appends a packet-out body that outputs `frame` to `out_port` as if it had arrived on `from`.
-fn put_packet_out(from: u16, out_port: u16, frame: &[u8], to: &mut BytesMut) {
+/// Appends a packet-out body that outputs `frame` to `out_port` as if it had arrived on `in_port`.
+fn put_packet_out(in_port: u16, out_port: u16, frame: &[u8], to: &mut BytesMut) {
     to.put_u32(ANY); // buffer_id
-    to.put_u16(from);
+    to.put_u16(in_port);
     // The action list length, followed by a single output action.
     to.put_u16(8);
     to.put_u16(0); // OFPAT_OUTPUT

@@ -181,7 +181,7 @@ fn hello_versions_are_read_from_bitmap_or_header() {
         let Message::Hello(versions) = decode(bytes).message else {
             panic!("{bytes}")
         };
-        let speaks = |version: Version| versions & 1 << version as u32 != 0;
+        let speaks = |version: Version| versions & (1 << version as u32) != 0;
         let supported = (speaks(Version::V1_0), speaks(Version::V1_3));
         assert_eq!(supported, (speaks_1_0, speaks_1_3), "{bytes}");
     }
@@ -245,7 +245,8 @@ fn length_shorter_than_header_is_rejected() {
 }
 
 /// Builds a dump reply containing one flow with the given match and instructions, and decodes it.
-/// No padding is added between the two.
+/// No padding is added between the two. The flow has cookie 7, table 1 and priority 0x34, and has
+/// counted 3 packets and 180 bytes.
 fn decode_dumped_flow(matches: &[u8], instructions: &[u8]) -> InstalledFlow {
     let mut bytes = hex("04130000 00000001 0001 0000 00000000
          0000 01 00 00000000 00000000 0034 0000 0000 0000 00000000
@@ -416,7 +417,8 @@ proptest! {
             let at = index.index(bytes.len());
             bytes[at] = byte;
         }
-        // Restore the header. The inner lengths may still contradict it.
+        // Restore the header: OpenFlow 1.3 (4), multipart reply (19) and the length.
+        // The inner lengths may still contradict it.
         bytes[..4].copy_from_slice(&[4, 19, (length >> 8) as u8, (length & 0xff) as u8]);
         let _ = Received::take(&mut bytes);
     }

@@ -30,9 +30,9 @@ const ANNOUNCE_NUM: u8 = 2;
 /// Wait after each request or announcement. A new owner therefore has 2.4 s to reply.
 const RETRANSMIT_MS: u64 = 800;
 /// How long an address is considered taken after another host claims it.
-const OTHER_CLAIM_MS: u64 = 10_000;
+const MAX_CLAIM_AGE_MS: u64 = 10_000;
 /// How long a packet from the next hop is accepted as proof that the uplink works.
-const UPLINK_ANSWER_MS: u64 = 500;
+const MAX_UPLINK_ANSWER_AGE_MS: u64 = 500;
 /// Polling interval for waiting entries.
 const POLL_MS: u64 = 100;
 /// An announcement is considered successful if the next packet is answered within this time.
@@ -93,7 +93,7 @@ fn is_claimed(ip: IpAddr, node: &impl Node, now: Millis) -> bool {
     let max_age_ms = if claim.is_local {
         BINDING_AGE_MS
     } else {
-        OTHER_CLAIM_MS
+        MAX_CLAIM_AGE_MS
     };
     now.since(claim.at) < max_age_ms
 }
@@ -158,7 +158,8 @@ impl EgressIps {
         self.table
             .retain(|_, entry| now.since(entry.reported_at) < MAX_BACKOFF_MS);
         for (&ip, entry) in &mut self.table {
-            if entry.poll_at.is_none_or(|at| at > now) {
+            let is_due = entry.poll_at.is_some_and(|at| at <= now);
+            if !is_due {
                 continue;
             }
             entry.poll_at = None;
@@ -345,7 +346,7 @@ impl Entry {
         // Without recent traffic from the next hop, probe it to prove that the uplink works.
         let (_, hop_mac) = self.next_hop;
         let answered_at = node.traffic(self.next_hop).answered_at;
-        if answered_at.is_none_or(|at| now.since(at) > UPLINK_ANSWER_MS) {
+        if answered_at.is_none_or(|at| now.since(at) > MAX_UPLINK_ANSWER_AGE_MS) {
             let hops = neighbours.neighbours_on_path(self.next_hop, node, now);
             let has_reachable_hop = hops
                 .iter()

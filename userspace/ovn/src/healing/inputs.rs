@@ -20,7 +20,7 @@ const DELAY_FIRST_PROBE_MS: u64 = 1_000;
 const ANSWER_TIMEOUT_MS: u64 = 200;
 /// Packets sent more than this long after the first unanswered one are not treated as
 /// retransmissions.
-const RETRANSMISSION_MS: u64 = 2_500;
+const RETRANSMISSION_WINDOW_MS: u64 = 2_500;
 /// A path is considered idle after this long without a packet.
 const IDLE_MS: u64 = 10_000;
 
@@ -70,7 +70,7 @@ impl Traffic {
 /// Returns when to send the first probe, given that the path went silent at `since` and another
 /// packet was sent at `now`.
 pub(super) fn end_of_delay(since: Millis, now: Millis) -> Millis {
-    if now.since(since) > RETRANSMISSION_MS {
+    if now.since(since) > RETRANSMISSION_WINDOW_MS {
         now.after(DELAY_FIRST_PROBE_MS)
     } else {
         since

@@ -55,6 +55,12 @@ pub(super) enum Rank {
     Retry(Millis),
 }
 
+impl Rank {
+    const fn is_started(self) -> bool {
+        matches!(self, Self::Started(_))
+    }
+}
+
 /// Parameters for probing one [`Target`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
@@ -154,7 +160,7 @@ impl Prober {
             }
             let entry = self.table.get_mut(&target)?;
             entry.frames_sent += 1;
-            if !matches!(entry.probe.rank, Rank::Started(_)) {
+            if !entry.probe.rank.is_started() {
                 entry.probe.rank = Rank::Started(now);
                 if entry.probe.class == Class::Routine {
                     self.next_routine_at = now.after(routine_gap_ms);
@@ -185,7 +191,7 @@ impl Prober {
             let class_deadline = match class {
                 Class::NextHop => None,
                 Class::Interrupted => Some(now),
-                _ => {
+                Class::NodeClaim | Class::StrayFrame | Class::Routine => {
                     let last_frame = self
                         .last_frame_by_class
                         .get(&class)
@@ -199,11 +205,11 @@ impl Prober {
                 Rank::FirstAttempt(Reverse(at)) if self.oldest_first => Rank::Retry(at),
                 rank => rank,
             };
-            let has_many_addresses = !matches!(rank, Rank::Started(_))
+            let is_served_last = !rank.is_started()
                 && addresses_per_mac
                     .get(mac)
                     .is_some_and(|count| *count > MAX_ADDRESSES_PER_MAC);
-            (class_deadline, class, has_many_addresses, rank)
+            (class_deadline, class, is_served_last, rank)
         });
         ready.into_iter().map(|(target, _)| *target).collect()
     }
@@ -232,7 +238,7 @@ impl Prober {
     fn deadline(&self, entry: &Entry) -> Millis {
         if entry.frames_sent >= entry.probe.frames {
             entry.timeout_at
-        } else if matches!(entry.probe.rank, Rank::Started(_)) {
+        } else if entry.probe.rank.is_started() {
             self.next_frame_at.max(entry.timeout_at)
         } else if entry.probe.class == Class::Routine {
             self.next_frame_at.max(self.next_routine_at)

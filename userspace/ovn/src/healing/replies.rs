@@ -100,11 +100,9 @@ impl Replies {
             .collect();
         // `false` sorts first.
         let best_replier = self.repliers.iter().copied().min_by_key(|mac| {
-            (
-                *mac != self.probed_mac,
-                !in_use.contains(mac),
-                is_router(*mac),
-            )
+            let is_unprobed = *mac != self.probed_mac;
+            let is_unused = !in_use.contains(mac);
+            (is_unprobed, is_unused, is_router(*mac))
         });
         self.announcer.or(best_replier)
     }
@@ -117,11 +115,11 @@ impl Replies {
     pub(super) fn corrections(
         &self,
         owner: Mac,
-        rows: impl FnOnce() -> BTreeMap<OfPort, Mac>,
+        read_rows: impl FnOnce() -> BTreeMap<OfPort, Mac>,
         restores_rows: bool,
     ) -> BTreeMap<OfPort, Mac> {
-        let restores_rows = restores_rows && owner == self.old_mac && self.announcer.is_none();
-        let rows_to_restore = if restores_rows {
+        let is_old_mac_correct = owner == self.old_mac && self.announcer.is_none();
+        let rows_to_restore = if restores_rows && is_old_mac_correct {
             self.rows_before.as_ref()
         } else {
             None
@@ -138,7 +136,7 @@ impl Replies {
             return corrections;
         }
 
-        for (port, mac) in &rows() {
+        for (port, mac) in &read_rows() {
             let correct_mac = rows_to_restore
                 .and_then(|rows| rows.get(port))
                 .unwrap_or(&owner);

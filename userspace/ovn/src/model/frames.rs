@@ -176,6 +176,7 @@ impl NeighbourMessage {
                 (group.into(), body)
             }
             Message::RouterAdvertisement => {
+                // Type, code and checksum (filled in later).
                 let mut body = vec![ROUTER_ADVERTISEMENT, 0, 0, 0];
                 // Hop limit 64, no flags, a lifetime of 1,800 s, no timers.
                 body.extend([64, 0, 0x07, 0x08, 0, 0, 0, 0, 0, 0, 0, 0]);
@@ -226,6 +227,7 @@ impl NeighbourMessage {
     }
 
     fn ethernet_header(self, destination: Mac, ethernet_type: u16) -> Vec<u8> {
+        // Enough for the longest frame, a tagged NS or NA.
         let mut frame = Vec::with_capacity(96);
         frame.extend(destination.0);
         frame.extend(self.mac.0);

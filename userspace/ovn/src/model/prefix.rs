@@ -55,7 +55,8 @@ impl Prefix {
     /// Returns the host mask for a `width`-bit address.
     fn host_mask(self, width: u8) -> u128 {
         let host_bits = u32::from(width.saturating_sub(self.length));
-        !u128::MAX.checked_shl(host_bits).unwrap_or(0)
+        let network_mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
+        !network_mask
     }
 }
 
@@ -83,24 +84,22 @@ impl FromStr for Prefix {
 
     /// Parses `ADDRESS/LENGTH`. A bare `ADDRESS` is treated as a host prefix.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let try_parse = || {
-            let (address, length) = match text.split_once('/') {
-                Some((address, length)) => (address, Some(length)),
-                None => (text, None),
-            };
-            let address = address.parse().ok()?;
-            let (_, width) = bits_and_width(address);
-            let length = match length {
-                Some(length) => length.parse().ok()?,
-                None => width,
-            };
-            if length <= width {
-                Some(Self { address, length })
-            } else {
-                None
-            }
+        let invalid = || ParsePrefixError(text.to_owned());
+        let (address, length) = match text.split_once('/') {
+            Some((address, length)) => (address, Some(length)),
+            None => (text, None),
         };
-        try_parse().ok_or_else(|| ParsePrefixError(text.to_owned()))
+        let address = address.parse().map_err(|_| invalid())?;
+        let (_, width) = bits_and_width(address);
+        let length = match length {
+            Some(length) => length.parse().map_err(|_| invalid())?,
+            None => width,
+        };
+        if length <= width {
+            Ok(Self { address, length })
+        } else {
+            Err(invalid())
+        }
     }
 }
 

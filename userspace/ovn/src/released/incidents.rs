@@ -131,16 +131,21 @@ convert!(value: Finding => live::Finding {
     diagnosis: value.diagnosis.into_live(infer_newer_cause(value.figures.as_ref()))
 } figures);
 convert!(value: live::Incident => Incident {
-    newer_cause: Some(value.cause()).filter(|cause| is_newer_cause(*cause)),
+    newer_cause: as_newer_cause(value.cause()),
     issue: value.issue.into()
 } figures since_ms changed_ms last_ms is_over runbook seen);
 convert!(value: Incident => live::Incident {
     issue: value.issue.into_live(value.newer_cause)
 } figures since_ms changed_ms last_ms is_over runbook seen);
 
-/// Whether `cause` was added after 0.1.0, so that converting it to [`Cause`] loses it.
-fn is_newer_cause(cause: live::Cause) -> bool {
-    cause != Cause::from(cause).into()
+/// Returns `cause` if it was added after 0.1.0, so that [`Cause`] cannot represent it.
+fn as_newer_cause(cause: live::Cause) -> Option<live::Cause> {
+    let round_tripped = live::Cause::from(Cause::from(cause));
+    if round_tripped == cause {
+        None
+    } else {
+        Some(cause)
+    }
 }
 
 /// Uses a finding's figures to recover a cause that [`Cause`] cannot represent.

@@ -14,7 +14,7 @@ const MIN_STRINGS_TO_SWEEP: usize = 1024;
 pub(crate) struct Interner {
     strings: HashSet<Arc<str>>,
     /// The size of `strings` that triggers the next sweep for unused entries.
-    sweep_at: usize,
+    sweep_threshold: usize,
 }
 
 impl Interner {
@@ -47,9 +47,9 @@ impl Interner {
             *text = Arc::clone(interned);
             return;
         }
-        if self.strings.len() >= self.sweep_at.max(MIN_STRINGS_TO_SWEEP) {
+        if self.strings.len() >= self.sweep_threshold.max(MIN_STRINGS_TO_SWEEP) {
             self.strings.retain(|text| Arc::strong_count(text) > 1);
-            self.sweep_at = 2 * self.strings.len();
+            self.sweep_threshold = 2 * self.strings.len();
         }
         self.strings.insert(Arc::clone(text));
     }

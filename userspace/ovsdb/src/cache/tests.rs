@@ -53,7 +53,7 @@ impl RowModel {
     }
 
     /// Serialises the row as it would appear in a snapshot.
-    fn initial(&self) -> serde_json::Value {
+    fn initial_update(&self) -> serde_json::Value {
         let [name, peer, tags, ids] = &self.values()[..] else {
             unreachable!()
         };
@@ -61,7 +61,7 @@ impl RowModel {
     }
 
     /// Builds the `modify` update that a server would send to turn `self` into `new`.
-    fn modify(&self, new: &Self) -> serde_json::Value {
+    fn modify_update(&self, new: &Self) -> serde_json::Value {
         let mut columns = serde_json::Map::new();
         if self.name != new.name {
             columns.insert("name".to_owned(), json!(new.name));
@@ -126,7 +126,7 @@ fn apply_snapshot(
 ) -> Result<Uuid, Error> {
     let rows: BTreeMap<_, _> = models
         .iter()
-        .map(|(number, model)| (uuid(*number), model.initial()))
+        .map(|(number, model)| (uuid(*number), model.initial_update()))
         .collect();
     // The leading `false` marks a snapshot, and `true` an incremental reply.
     let reply = json!([false, uuid(SNAPSHOT_TRANSACTION), {"T": rows}]).to_string();
@@ -177,8 +177,8 @@ proptest! {
             let old = server.get(&number).cloned();
             let update = match (&old, &model) {
                 (None, None) => continue,
-                (None, Some(new)) => new.initial(),
-                (Some(old), Some(new)) => old.modify(new),
+                (None, Some(new)) => new.initial_update(),
+                (Some(old), Some(new)) => old.modify_update(new),
                 (Some(_), None) => json!({"delete": null}),
             };
             match model {

@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     output: BytesMut,
     /// An upper bound on the bytes in `output` that are replies to the server's requests.
     queued_reply_bytes: usize,
-    next_id: u64,
+    last_request_id: u64,
     probe: Option<Probe>,
     /// Whether `writer` may still hold buffered data, as it can with TLS.
     unflushed: bool,
@@ -131,7 +131,7 @@ impl Connection {
             input: BytesMut::new(),
             output: BytesMut::new(),
             queued_reply_bytes: 0,
-            next_id: 0,
+            last_request_id: 0,
             probe: probe_interval.map(|interval| Probe {
                 interval,
                 deadline: Instant::now() + interval,
@@ -144,9 +144,9 @@ impl Connection {
 
     /// Queues a request and returns its id; it is sent while [`Connection::next`] is awaited.
     pub(crate) fn request(&mut self, method: &str, params: &[u8]) -> u64 {
-        self.next_id += 1;
-        write_request(&mut self.output, self.next_id, method, params);
-        self.next_id
+        self.last_request_id += 1;
+        write_request(&mut self.output, self.last_request_id, method, params);
+        self.last_request_id
     }
 
     /// Sends a request about a database and waits for its reply. Other messages are discarded
@@ -242,7 +242,8 @@ impl Connection {
     /// Performs a single read or write, or queues an echo request if the inactivity deadline passes
     /// first. Fails if the connection is closed or the previous echo request was never answered.
     async fn drive_io(&mut self) -> Result<(), SessionError> {
-        if self.input.capacity() - self.input.len() < READ_BYTES / 2 {
+        let spare_bytes = self.input.capacity() - self.input.len();
+        if spare_bytes < READ_BYTES / 2 {
             self.input.reserve(READ_BYTES);
         }
         let deadline = self.probe.as_ref().map(|probe| probe.deadline);

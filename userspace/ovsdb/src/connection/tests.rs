@@ -127,7 +127,10 @@ async fn eof_mid_message_reports_partial_length() {
 async fn oversized_message_is_rejected_early() {
     let (mut connection, mut server) = connected_pair();
     server.write_all(b"{\"params\":\"").await.unwrap();
-    server.write_all(&[b'x'; 2000]).await.unwrap();
+    server
+        .write_all(&[b'x'; 2 * MAX_MESSAGE_BYTES])
+        .await
+        .unwrap();
     let error = connection.next().await.unwrap_err();
     assert!(
         matches!(
@@ -159,7 +162,10 @@ async fn malformed_message_fails_connection() {
 async fn too_many_unread_echo_replies_fail_connection() {
     let (client, mut server) = tokio::io::duplex(1024);
     let is_tls = false;
-    let mut connection = Connection::new(Box::new(client), 1 << 20, None, is_tls);
+    let max_message_bytes = 1 << 20;
+    let probe_interval = None;
+    let mut connection =
+        Connection::new(Box::new(client), max_message_bytes, probe_interval, is_tls);
     let params = "x".repeat(1000);
     let echo = format!(r#"{{"id":1,"method":"echo","params":["{params}"]}}"#);
     let flood = async { while server.write_all(echo.as_bytes()).await.is_ok() {} };

@@ -196,7 +196,7 @@ impl<R: Read> DatabaseFile<R> {
                 values,
             } in transaction.rows
             {
-                let Some((layout, rows)) = layouts.get(table).zip(tables.get_mut(table)) else {
+                let (Some(layout), Some(rows)) = (layouts.get(table), tables.get_mut(table)) else {
                     continue;
                 };
                 let Some(values) = values else {

@@ -19,6 +19,7 @@ const CHECKSUM_DIGITS: usize = 40;
 /// How many bytes of stray output from the tool that copied the file are tolerated before or after
 /// the records.
 const MAX_STRAY_OUTPUT_BYTES: usize = 4 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 /// UTF-8 and UTF-16 byte order marks.
 const BYTE_ORDER_MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
 
@@ -35,6 +36,26 @@ pub fn is_database(head: &[u8]) -> bool {
 /// A JSON deserialiser over one record's body.
 type Json<'a, 'b, R> = Deserializer<IoRead<BufReader<&'a mut Body<'b, R>>>>;
 
+/// The fields of a record's header line.
+struct Header {
+    length: u64,
+    checksum: String,
+}
+
+impl Header {
+    fn parse(fields: &str) -> Option<Self> {
+        let (length, checksum) = fields.trim().split_once(' ')?;
+        // If the header has lost its line break, the record's body makes the checksum too long.
+        if checksum.len() > CHECKSUM_DIGITS {
+            return None;
+        }
+        Some(Self {
+            length: length.parse().ok()?,
+            checksum: checksum.to_owned(),
+        })
+    }
+}
+
 pub(super) struct Records<R> {
     reader: BufReader<StripCrAndNul<R>>,
     /// The 1-based number of the current record.
@@ -44,7 +65,7 @@ pub(super) struct Records<R> {
 impl<R: Read> Records<R> {
     pub(super) fn new(file: R) -> io::Result<Self> {
         let mut reader = BufReader::with_capacity(
-            64 << 10,
+            BUFFER_BYTES,
             StripCrAndNul {
                 file,
                 trailing_nuls: 0,
@@ -82,7 +103,7 @@ impl<R: Read> Records<R> {
         parse: impl FnOnce(&mut Json<'_, '_, R>) -> serde_json::Result<T>,
     ) -> Result<Option<T>, FileError> {
         self.number += 1;
-        let Some((length, checksum)) = self.read_header()? else {
+        let Some(Header { length, checksum }) = self.read_header()? else {
             return Ok(None);
         };
         if length > max_bytes {
@@ -138,7 +159,7 @@ impl<R: Read> Records<R> {
 
     /// Reads the next record's length and checksum. Skips blank lines, as well as any output that
     /// tools like `kubectl exec` and `oc debug` print before the first record or after the last.
-    fn read_header(&mut self) -> Result<Option<(u64, String)>, FileError> {
+    fn read_header(&mut self) -> Result<Option<Header>, FileError> {
         let is_first = self.number == 1;
         let mut skipped_bytes = 0;
         loop {
@@ -170,15 +191,9 @@ impl<R: Read> Records<R> {
                 if !is_first && skipped_bytes > 0 {
                     return Err(self.truncation_or_damage_error());
                 }
-                // If the header has lost its line break, the record's body follows the checksum.
-                let header = fields
-                    .trim()
-                    .split_once(' ')
-                    .filter(|(_, sum)| sum.len() <= CHECKSUM_DIGITS)
-                    .and_then(|(length, sum)| Some((length.parse().ok()?, sum.to_owned())));
-                return header
-                    .map(Some)
-                    .ok_or_else(|| self.truncation_or_damage_error());
+                let header =
+                    Header::parse(fields).ok_or_else(|| self.truncation_or_damage_error())?;
+                return Ok(Some(header));
             }
 
             // This line is stray output. JSON here means that a header was lost.

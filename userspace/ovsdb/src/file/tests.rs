@@ -154,6 +154,7 @@ proptest! {
     fn corruption_before_last_record_is_an_error(
         (file, _) in history(),
         position in any::<prop::sample::Index>(),
+        // Only the low bits. Bit 5, for example, would just change the case of a letter.
         bit in 0..5_u8,
     ) {
         let mut bytes = file.clone().into_bytes();

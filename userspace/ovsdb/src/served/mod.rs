@@ -108,10 +108,9 @@ impl ServerHealth {
 
     /// Fails if the server is unhealthy, and records its log position.
     fn check(&mut self) -> Result<(), UnfitServer> {
-        // If the database doesn't exist on this server, later requests for it will report the
-        // error.
         // The cache has one table, and the monitor condition selects at most one row.
         let Some((_, row)) = self.cache.rows(0).next() else {
+            // The server lacks the database. Later requests for it will report the error.
             return Ok(());
         };
         let upstream = match row.string("model").as_deref() {

@@ -80,10 +80,10 @@ impl TlsError {
             Ok(error) => error,
             Err(source) => return Self::Io(source),
         };
-        let rustls::Error::InvalidCertificate(certificate) = &error else {
+        let rustls::Error::InvalidCertificate(certificate_error) = &error else {
             return Self::from_alert(error);
         };
-        match certificate {
+        match certificate_error {
             NotValidForNameContext { presented, .. } => Self::WrongName {
                 host: host.to_owned(),
                 presented: presented.clone(),
@@ -133,14 +133,14 @@ impl TlsError {
 
 /// Returns the message to display for [`TlsError::Handshake`].
 fn describe(error: &rustls::Error) -> &'static str {
-    let fault = match error {
+    let webpki_error = match error {
         rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(other))) => {
             other.downcast_ref()
         }
         rustls::Error::InvalidCertificate(_) => None,
         _ => return "TLS failed; does the server speak TLS on this port?",
     };
-    match fault {
+    match webpki_error {
         Some(webpki::Error::EndEntityUsedAsCa) => {
             "an issuer of the server's certificate lacks CA:TRUE: have a CA sign that certificate"
         }

@@ -88,15 +88,16 @@ fn conflicting_names(certificate: &[u8], server_name: &ServerName<'_>) -> Option
     // The tags of `dNSName` and `iPAddress` in a `GeneralName` (RFC 5280, 4.2.1.6).
     const DNS_TAG: u32 = 2;
     const IP_TAG: u32 = 7;
+    // webpki only accepts v3 certificates without unique identifiers, so these indexes are fixed.
+    const SUBJECT_INDEX: usize = 5;
+    const EXTENSIONS_INDEX: usize = 7;
 
     // A certificate's first element is the part that the CA signed (`TBSCertificate`).
     let certificate = AnyRef::from_der(certificate).ok()?;
     let signed_part = *der_children(certificate)?.first()?;
     let fields = der_children(signed_part)?;
-    // webpki only accepts v3 certificates without unique identifiers, so the subject is always at
-    // index 5 and the extensions at index 7.
-    let subject = *fields.get(5)?;
-    let alt_names = match fields.get(7) {
+    let subject = *fields.get(SUBJECT_INDEX)?;
+    let alt_names = match fields.get(EXTENSIONS_INDEX) {
         Some(extensions) => alternative_names(*extensions)?,
         None => Vec::new(),
     };

@@ -16,6 +16,7 @@ pub struct Framer {
     /// How many brackets and braces are open.
     depth: usize,
     in_string: bool,
+    /// Whether the next byte is escaped by a backslash.
     escaped: bool,
 }
 
@@ -58,11 +59,8 @@ impl Framer {
     /// Fails if a message is too long or not an object. The stream cannot be read any further.
     pub fn take(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
         if self.scanned == 0 {
-            let blank = input
-                .iter()
-                .take_while(|byte| byte.is_ascii_whitespace())
-                .count();
-            input.advance(blank);
+            let whitespace_len = input.len() - input.trim_ascii_start().len();
+            input.advance(whitespace_len);
             match input.first() {
                 None => return Ok(None),
                 Some(b'{') => {}

@@ -170,6 +170,7 @@ pub(super) struct Publisher {
     partial: Mutex<PartialInventory>,
 }
 
+/// The objects of one kind, or `None` until that kind has been listed.
 type ObjectsByName<T> = Option<BTreeMap<Arc<str>, T>>;
 
 /// The objects known so far. A kind is `None` until it has been listed completely.
@@ -369,13 +370,13 @@ impl Publisher {
         }
         let PartialInventory { nodes, uplinks } = &*partial;
         // This is `None` until both kinds have been listed.
-        let inventory = nodes.clone().zip(uplinks.clone());
+        let both_kinds = nodes.clone().zip(uplinks.clone());
         self.status.send_modify(|status| {
             status.nodes.known = nodes.as_ref().map_or(0, BTreeMap::len);
             status.uplink_states.known = uplinks.as_ref().map_or(0, BTreeMap::len);
-            status.synced |= inventory.is_some();
+            status.synced |= both_kinds.is_some();
         });
-        if let Some((nodes, uplinks)) = inventory {
+        if let Some((nodes, uplinks)) = both_kinds {
             let inventory = Inventory { nodes, uplinks };
             self.inventory.send_replace(Some(Arc::new(inventory)));
         }

@@ -40,7 +40,7 @@ impl ManifestSource {
     pub(super) fn new(path: PathBuf) -> Result<Self, SourceError> {
         // Accept an unreadable path. The problem may be temporary, and is reported in the feed's
         // status.
-        if fs::metadata(&path).is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+        if fs::metadata(&path).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir()) {
             let path = path.display();
             let message = format!("{path} is neither a file nor a directory of manifests");
             return Err(SourceError {

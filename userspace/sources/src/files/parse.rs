@@ -37,7 +37,7 @@ fn parse_json(text: &str) -> Result<Manifest, String> {
 }
 
 fn parse_yaml(text: &str) -> Result<Manifest, String> {
-    let documents = serde_saphyr::from_slice_multiple_with_options(text.as_bytes(), options());
+    let documents = serde_saphyr::from_slice_multiple_with_options(text.as_bytes(), yaml_options());
     let documents: Vec<Value> = documents.map_err(|error| {
         let error = with_causes(&error).replace('\n', " ");
         format!("it is not valid YAML: {error}")
@@ -51,7 +51,7 @@ fn parse_yaml(text: &str) -> Result<Manifest, String> {
 
 /// Returns the YAML parser's limits, sized for whole clusters: one Node takes a few thousand parser
 /// events.
-fn options() -> serde_saphyr::Options {
+fn yaml_options() -> serde_saphyr::Options {
     serde_saphyr::options! {
         with_snippet: false,
         // As in kubectl, `on` is a string.

@@ -269,8 +269,8 @@ fn list_manifests(path: &Path) -> io::Result<(BTreeMap<PathBuf, Fingerprint>, BT
 /// would resurrect old nodes.
 fn is_manifest(path: &Path) -> bool {
     let extension = path.extension().unwrap_or_default();
-    let known = ["yaml", "yml", "json"];
-    known
+    let manifest_extensions = ["yaml", "yml", "json"];
+    manifest_extensions
         .iter()
         .any(|suffix| extension.eq_ignore_ascii_case(suffix))
 }

@@ -37,11 +37,11 @@ impl ClientFactory {
     /// Returns the server URL with any user name and password removed.
     pub(crate) fn url(&self) -> Result<String, SourceError> {
         let url = self.config()?.cluster_url;
-        let user = url
+        let credentials_and_host = url
             .authority()
             .and_then(|authority| authority.as_str().rsplit_once('@'));
-        Ok(match user {
-            Some((user, _)) => url.to_string().replacen(&format!("{user}@"), "", 1),
+        Ok(match credentials_and_host {
+            Some((credentials, _)) => url.to_string().replacen(&format!("{credentials}@"), "", 1),
             None => url.to_string(),
         })
     }

@@ -89,9 +89,13 @@ impl ApiClient {
     }
 
     /// Fetches a list, or one page of a list.
-    pub(super) async fn list(&self, path: &str, list: &ListParams) -> Result<Bytes, RequestError> {
+    pub(super) async fn list(
+        &self,
+        path: &str,
+        params: &ListParams,
+    ) -> Result<Bytes, RequestError> {
         let request = Request::new(path)
-            .list(list)
+            .list(params)
             .map_err(RequestError::invalid_response)?;
         self.send(request).await?.read_to_end(MAX_LIST_LEN).await
     }
@@ -103,8 +107,8 @@ impl ApiClient {
         version: &str,
         seconds: u32,
     ) -> Result<ResponseBody, RequestError> {
-        let watch = WatchParams::default().timeout(seconds);
-        let request = Request::new(path).watch(&watch, version);
+        let params = WatchParams::default().timeout(seconds);
+        let request = Request::new(path).watch(&params, version);
         let mut body = self
             .send(request.map_err(RequestError::invalid_response)?)
             .await?;

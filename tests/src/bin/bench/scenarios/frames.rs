@@ -35,7 +35,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
     node::set_age_threshold(lab, AGE_THRESHOLD_SECS)
 }
 
-/// Measures one variant. A single round is enough because resubmit counts are deterministic and CPU
+/// Measures one variant. A single round is enough because lookup counts are deterministic and CPU
 /// time is summed over 50 frames.
 fn measure_round(lab: &Lab, kind: MirrorKind, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let variant = kind.name();

@@ -42,6 +42,8 @@ const ETHERTYPE_IPV4: [u8; 2] = [0x08, 0x00];
 const SEND_INTERVAL: Duration = Duration::from_millis(1);
 /// How long traffic must flow before the new MAC is announced.
 const WARM_UP: Duration = Duration::from_millis(300);
+/// Time allowed for updating one router's row.
+const ROW_UPDATE_ALLOWANCE: Duration = Duration::from_millis(3);
 /// The failover is considered to have failed if traffic has not switched to the new MAC within this
 /// time.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,18 +82,18 @@ fn figure(variant: &str, udns: u16, samples: &Samples) -> Figure {
         .flatten()
         .map(|time| time.as_secs_f64() * 1e3)
         .collect();
-    let rounds = samples.len();
-    let timeouts = samples.len() - times.len();
+    let failovers = samples.len();
+    let timeouts = failovers - times.len();
     if timeouts > times.len() {
         times.clear();
     }
 
     let mut figure = Figure::new("failover", variant, udns, "ms", times);
-    figure.rounds = rounds;
+    figure.rounds = failovers;
     if timeouts > 0 {
         let seconds = TIMEOUT.as_secs();
         figure.note = Some(format!(
-            "no packet had the new MAC after {seconds} s in {timeouts} of {rounds} failovers"
+            "no packet had the new MAC after {seconds} s in {timeouts} of {failovers} failovers"
         ));
     }
     figure
@@ -104,8 +106,8 @@ fn measure_round(lab: &Lab, kind: MirrorKind) -> anyhow::Result<Samples> {
     let mut mirror = Mirror::start(lab, kind, AGE_THRESHOLD_SECS)?;
     insert_rows(lab, mac)?;
     let mut samples = Samples::new();
-    for _ in 0..FAILOVERS_PER_ROUND {
-        if kind == MirrorKind::Legacy && !samples.is_empty() {
+    for failover in 0..FAILOVERS_PER_ROUND {
+        if kind == MirrorKind::Legacy && failover > 0 {
             // The announcement may have reached the pod's router, and missed others.
             lab.clear_mac_bindings()?;
             insert_rows(lab, mac)?;
@@ -118,7 +120,8 @@ fn measure_round(lab: &Lab, kind: MirrorKind) -> anyhow::Result<Samples> {
         // Let OVN's rate limit recover, so that it does not drop the announcement.
         control_plane::wait_for_refill();
 
-        let old = std::mem::replace(&mut mac, random_mac());
+        let old = mac;
+        mac = random_mac();
         let time = node::under_load(
             |stop| send_datagrams(lab, stop),
             || fail_over(lab, old, mac),
@@ -176,7 +179,7 @@ fn fail_over(lab: &Lab, old: Mac, new: Mac) -> anyhow::Result<Option<Duration>> 
     while recv(socket.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT).is_ok() {}
     // Keep watching for longer than the row updates take, to catch a redirect that is removed too
     // early.
-    let min_streak = WARM_UP + Duration::from_millis(3) * u32::from(lab.state().udns);
+    let min_streak = WARM_UP + ROW_UPDATE_ALLOWANCE * u32::from(lab.state().udns);
     let announcement = arp_announcement(new, GATEWAY_IPV4);
     let start = Instant::now();
     send(socket.as_raw_fd(), &announcement, MsgFlags::empty())?;
@@ -195,7 +198,7 @@ fn wait_for_streak(
     timeout: Duration,
 ) -> anyhow::Result<Option<Instant>> {
     let start = Instant::now();
-    let mut streak_start = None::<Instant>;
+    let mut streak_start: Option<Instant> = None;
     // The destination MAC is at offset 0, the `EtherType` at 12 and the destination IP at 30.
     let mut frame = [0; HEADERS_LEN];
     loop {

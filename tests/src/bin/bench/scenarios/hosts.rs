@@ -103,8 +103,9 @@ fn host_address(number: u16) -> IpAddr {
 /// Sends a reply from each host, retrying until the source (the default network's router) has
 /// learnt them all.
 fn populate_source(lab: &Lab, mut hosts: Vec<IpAddr>) -> anyhow::Result<()> {
+    const MAX_ATTEMPTS: usize = 3;
     let source = Network::DEFAULT.external_port();
-    for _ in 0..3 {
+    for _ in 0..MAX_ATTEMPTS {
         let replies: Vec<_> = hosts.iter().map(|host| reply(GATEWAY_MAC, *host)).collect();
         lab.send_from_outside(&replies, ARRIVAL_INTERVAL)?;
         wait_until_idle(lab)?;

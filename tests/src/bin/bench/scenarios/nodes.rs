@@ -3,6 +3,7 @@
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
+    process::ExitStatus,
     thread,
     time::{Duration, Instant},
 };
@@ -122,25 +123,32 @@ fn node_list(node_count: u16) -> Value {
 
 /// Waits until the agent is idle and has this many static bindings.
 fn wait_for_static_rows(lab: &Lab, agent: &mut AgentProcess, rows: u32) -> anyhow::Result<()> {
-    // The wait yields `Some(exit status)` if the agent dies, and `None` on success.
-    let exit = wait_until(TIMEOUT, format!("{rows} static bindings"), || {
+    enum Outcome {
+        RowsWritten,
+        AgentExited(ExitStatus),
+    }
+
+    let outcome = wait_until(TIMEOUT, format!("{rows} static bindings"), || {
         if let Ok(Some(exit)) = agent.try_wait() {
-            return Ok(Some(exit));
+            return Ok(Outcome::AgentExited(exit));
         }
         thread::sleep(POLL_INTERVAL);
         let status = lab.status().map_err(|error| error.to_string())?;
         let static_rows = &status["nodes"]["static_rows"];
         let is_ready = status["settled"] == true && status["nodes"]["lock"] == "held";
         let is_idle = static_rows["waiting"] == false && static_rows["in_flight"] == 0;
-        if is_ready && is_idle && static_rows["synced"] == true && static_rows["ours"] == rows {
-            Ok(None)
+        let has_converged = is_ready && is_idle && static_rows["synced"] == true;
+        if has_converged && static_rows["ours"] == rows {
+            Ok(Outcome::RowsWritten)
         } else {
             Err(static_rows.to_string())
         }
     })?;
-    match exit {
-        Some(exit) => anyhow::bail!("the agent exited with {exit}: {}", agent.log()),
-        None => Ok(()),
+    match outcome {
+        Outcome::AgentExited(exit) => {
+            anyhow::bail!("the agent exited with {exit}: {}", agent.log())
+        }
+        Outcome::RowsWritten => Ok(()),
     }
 }
 

@@ -87,9 +87,9 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             samples: BTreeMap::new(),
         };
         let pings_per_round = plan.ping_count.div_ceil(plan.rounds.into());
-        let count = match load {
+        let ping_count = match load {
             Load::Burst => pings_per_round.min(MAX_BURSTS_PER_ROUND),
-            _ => pings_per_round,
+            Load::Idle | Load::Refreshes => pings_per_round,
         };
         let rounds = if load == Load::Idle { plan.rounds } else { 1 };
         // Interleave the mirrors to cancel out drift in machine speed.
@@ -100,7 +100,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
                 report_activity(format_args!(
                     "{mirror_name}, load: {load_name}, round {round}"
                 ));
-                benchmark.measure_round(kind, count)?;
+                benchmark.measure_round(kind, ping_count)?;
             }
             if load == Load::Idle {
                 report_activity(format_args!(
@@ -109,7 +109,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
                 ));
                 // Without a mirror, UDN routers depend on the fan-out flows to receive replies.
                 let fan_out = &mut Mirror::start(lab, MirrorKind::Legacy, AGE_THRESHOLD_SECS)?;
-                benchmark.measure_simultaneous(variant::OVN_ALONE, fan_out, count)?;
+                benchmark.measure_simultaneous(variant::OVN_ALONE, fan_out, ping_count)?;
             }
         }
         for ((chart, variant), samples) in benchmark.samples {
@@ -142,7 +142,7 @@ fn figure(chart: &str, variant: &str, udns: u16, samples: &[Option<Duration>]) -
 }
 
 impl PingBenchmark<'_> {
-    fn measure_round(&mut self, kind: MirrorKind, count: u16) -> anyhow::Result<()> {
+    fn measure_round(&mut self, kind: MirrorKind, ping_count: u16) -> anyhow::Result<()> {
         let lab = self.lab;
         let mirror = &mut Mirror::start(lab, kind, AGE_THRESHOLD_SECS)?;
         // A pod is identified by its network. Without a mirror, steering lets only the default
@@ -161,12 +161,12 @@ impl PingBenchmark<'_> {
             wait_until_idle(lab)?;
             return node::under_load(
                 |stop| generate_refreshes(lab, stop),
-                || self.measure_pings(kind, pod, mirror, count),
+                || self.measure_pings(kind, pod, mirror, ping_count),
             );
         }
-        self.measure_pings(kind, pod, mirror, count)?;
+        self.measure_pings(kind, pod, mirror, ping_count)?;
         if self.load == Load::Idle && kind != MirrorKind::SteeringOnly {
-            self.measure_simultaneous(kind.name(), mirror, count)?;
+            self.measure_simultaneous(kind.name(), mirror, ping_count)?;
         }
         Ok(())
     }
@@ -176,10 +176,10 @@ impl PingBenchmark<'_> {
         &mut self,
         variant: &'static str,
         mirror: &mut Mirror<'_>,
-        count: u16,
+        ping_count: u16,
     ) -> anyhow::Result<()> {
         together::prepare(self.lab)?;
-        for _ in 0..count {
+        for _ in 0..ping_count {
             mirror.settle()?;
             for time in together::connect(self.lab, self.next_host())? {
                 self.record(TOGETHER, variant, time);
@@ -198,12 +198,12 @@ impl PingBenchmark<'_> {
         kind: MirrorKind,
         pod: Network,
         mirror: &mut Mirror<'_>,
-        count: u16,
+        ping_count: u16,
     ) -> anyhow::Result<()> {
         // The "paired" chart compares each UDN ping with a ping sent just before it from the
         // default network, which needs no mirror.
         let is_paired = kind == MirrorKind::Default;
-        for _ in 0..count {
+        for _ in 0..ping_count {
             if is_paired {
                 let time = self.ping_new(Network::DEFAULT, mirror)?;
                 self.record("paired", variant::OVN_ALONE, time);
@@ -241,27 +241,29 @@ impl PingBenchmark<'_> {
         };
 
         signal_mirror(Signal::SIGSTOP)?;
-        // A closure, so that the mirror is resumed even if the ping fails.
-        let ping = || {
-            if self.load == Load::Burst {
-                send_replies(
-                    self.lab,
-                    |number| burst_neighbour(host, number),
-                    Duration::ZERO,
-                )?;
-                // The burst exceeds OVN's rate limit, so the first packet may need a retry even
-                // without an agent.
-                let times = self
-                    .lab
-                    .connect_together(&[pod], 1, host.into(), PING_TIMEOUT)?;
-                return Ok(times.into_iter().flatten().next());
-            }
-            anyhow::Ok(self.lab.ping(pod, host.into(), PING_TIMEOUT)?)
-        };
-        let time = ping();
+        // Resume the mirror even if the ping fails.
+        let time = self.time_first_contact(pod, host);
         signal_mirror(Signal::SIGCONT)?;
         self.lab.remove_external_host(host.into())?;
         time
+    }
+
+    /// Times a ping or, under the burst load, a connection that follows a burst.
+    fn time_first_contact(&self, pod: Network, host: Ipv4Addr) -> anyhow::Result<Option<Duration>> {
+        if self.load == Load::Burst {
+            send_replies(
+                self.lab,
+                |number| burst_neighbour(host, number),
+                Duration::ZERO,
+            )?;
+            // The burst exceeds OVN's rate limit, so the first packet may need a retry even
+            // without an agent.
+            let times = self
+                .lab
+                .connect_together(&[pod], 1, host.into(), PING_TIMEOUT)?;
+            return Ok(times.into_iter().flatten().next());
+        }
+        Ok(self.lab.ping(pod, host.into(), PING_TIMEOUT)?)
     }
 
     /// Pings a neighbour that only the default network has resolved.

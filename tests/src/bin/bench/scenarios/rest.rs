@@ -201,20 +201,20 @@ impl MainThread {
     }
 
     fn sample(&mut self) -> anyhow::Result<()> {
-        let now = thread_cpu_time(self.pid)?;
-        if now == self.latest_cpu {
-            self.cpu_when_idle = now;
+        let cpu = thread_cpu_time(self.pid)?;
+        if cpu == self.latest_cpu {
+            self.cpu_when_idle = cpu;
         }
-        self.latest_cpu = now;
+        self.latest_cpu = cpu;
         self.longest_stall = self
             .longest_stall
-            .max(now.saturating_sub(self.cpu_when_idle));
+            .max(cpu.saturating_sub(self.cpu_when_idle));
         Ok(())
     }
 }
 
-fn thread_cpu_time(thread: u32) -> anyhow::Result<Duration> {
-    let file = format!("/proc/{thread}/schedstat");
+fn thread_cpu_time(thread_id: u32) -> anyhow::Result<Duration> {
+    let file = format!("/proc/{thread_id}/schedstat");
     let text = fs::read_to_string(&file).with_context(|| format!("cannot read {file}"))?;
     let nanoseconds = text.split(' ').next().unwrap_or_default().parse();
     Ok(Duration::from_nanos(

@@ -30,8 +30,8 @@ const DISCARD_PORT: u16 = 9;
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let age_threshold = AGE_THRESHOLD_SECS / plan.ageing_speedup;
     node::set_age_threshold(lab, age_threshold)?;
-    for &neighbours in plan.neighbour_counts {
-        for number in 1..=neighbours {
+    for &neighbour_count in plan.neighbour_counts {
+        for number in 1..=neighbour_count {
             lab.add_external_host(neighbour_ip(number).into())?;
         }
 
@@ -41,14 +41,17 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             MirrorKind::Default,
             MirrorKind::Reference,
         ] {
-            report_activity(format_args!("{}, {neighbours} neighbours", kind.name()));
+            report_activity(format_args!(
+                "{}, {neighbour_count} neighbours",
+                kind.name()
+            ));
             let mut mirror = Mirror::start(lab, kind, age_threshold)?;
             wait_until_idle(lab)?;
             let values = node::under_load(
-                |stop| generate_load(lab, plan, neighbours, stop),
+                |stop| generate_load(lab, plan, neighbour_count, stop),
                 || measure_window(lab, plan, &mut mirror),
             )?;
-            let router_neighbour_pairs = u32::from(lab.state().udns) * u32::from(neighbours);
+            let router_neighbour_pairs = u32::from(lab.state().udns) * u32::from(neighbour_count);
             figures.extend(values.into_iter().map(|(chart, unit, value)| {
                 Figure::new(
                     &chart,
@@ -60,7 +63,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             }));
         }
 
-        for number in 1..=neighbours {
+        for number in 1..=neighbour_count {
             lab.remove_external_host(neighbour_ip(number).into())?;
         }
     }
@@ -121,34 +124,34 @@ fn measure_window(
 fn generate_load(
     lab: &Lab,
     plan: &Plan,
-    neighbours: u8,
+    neighbour_count: u8,
     stop: &Receiver<()>,
 ) -> anyhow::Result<()> {
-    let refresh_interval = REFRESH_INTERVAL / plan.ageing_speedup / u32::from(neighbours);
+    let refresh_interval = REFRESH_INTERVAL / plan.ageing_speedup / u32::from(neighbour_count);
     let active_count = active_udns(lab.state().udns);
     // Stagger the networks, because OVN's rate limit only lets 25 simultaneous requests through.
     let send_interval = SEND_INTERVAL / (u32::from(active_count) + 1);
     let mut refresh_at = Instant::now();
     let mut number = 0;
     for network in (0..=active_count).cycle() {
-        send_to_all(lab, Network(network), neighbours)?;
+        send_to_all(lab, Network(network), neighbour_count)?;
         if stop.recv_timeout(send_interval) != Err(RecvTimeoutError::Timeout) {
             break;
         }
         while refresh_at <= Instant::now() {
             refresh_at += refresh_interval;
             // Cycle through the neighbours, which are numbered from 1.
-            number = number % neighbours + 1;
+            number = number % neighbour_count + 1;
             node::refresh_source(lab, neighbour_ip(number))?;
         }
     }
     Ok(())
 }
 
-fn send_to_all(lab: &Lab, network: Network, neighbours: u8) -> anyhow::Result<()> {
+fn send_to_all(lab: &Lab, network: Network, neighbour_count: u8) -> anyhow::Result<()> {
     lab.pod_netns(network).enter(|| {
         let socket = UdpSocket::bind("0.0.0.0:0")?;
-        for number in 1..=neighbours {
+        for number in 1..=neighbour_count {
             socket.send_to(&[0], (neighbour_ip(number), DISCARD_PORT))?;
         }
         anyhow::Ok(())

@@ -26,6 +26,8 @@ use crate::{
 
 /// The size of a large `MAC_Binding` table.
 const ROWS: u16 = 25_000;
+/// The fewest starts to time for each table size.
+const MIN_STARTS: u8 = 3;
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval between frames sent by the gateway.
 const FRAME_INTERVAL: Duration = Duration::from_millis(2);
@@ -81,7 +83,7 @@ fn insert_source_rows(lab: &Lab, count: u16) -> anyhow::Result<()> {
 fn measure_starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::Result<Vec<Figure>> {
     // One list for each of `variant::START_PHASES`.
     let mut samples = [Vec::new(), Vec::new(), Vec::new()];
-    for round in 1..=plan.rounds.max(3) {
+    for round in 1..=plan.rounds.max(MIN_STARTS) {
         report_activity(format_args!("{rows} rows, start {round}"));
         lab.set_flows(FlowSet::Base)?;
         // Remove the previous agent's eBPF program and counters, if any.
@@ -106,11 +108,11 @@ fn measure_starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::R
 /// Starts an agent while the gateway sends frames. Returns the time until the first counted frame,
 /// steering and convergence, in that order.
 fn measure_one_start(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
-    let frame = [arp_announcement(GATEWAY_MAC, GATEWAY_IPV4)];
+    let frames = [arp_announcement(GATEWAY_MAC, GATEWAY_IPV4)];
     node::under_load(
         |stop| {
             while stop.recv_timeout(FRAME_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                lab.send_from_outside(&frame, Duration::ZERO)?;
+                lab.send_from_outside(&frames, Duration::ZERO)?;
             }
             Ok(())
         },

@@ -31,7 +31,7 @@ pub(crate) fn measure(mut lab: Lab, plan: &Plan, figures: &mut Vec<Figure>) -> a
         for network in 1..=size {
             transact(&lab, transit_switch(Network(network), size))?;
         }
-        let samples = vec![cpu_ms_per_pod(&lab, agent.pid(), size)?];
+        let samples = vec![cpu_ms_per_pod(&lab, agent.pid(), /* batch_id */ size)?];
         figures.push(Figure::new("pod-cpu", variant, "new pod", "ms", samples));
     }
     Ok(())
@@ -54,14 +54,14 @@ fn transit_switch(network: Network, nodes: u16) -> Vec<Value> {
     operations
 }
 
-/// Adds [`PODS`] pods and returns the agent's mean CPU time per pod. `size` only keeps the port
+/// Adds [`PODS`] pods and returns the agent's mean CPU time per pod. `batch_id` keeps the port
 /// names unique between calls.
-fn cpu_ms_per_pod(lab: &Lab, agent_pid: u32, size: u16) -> anyhow::Result<f64> {
+fn cpu_ms_per_pod(lab: &Lab, agent_pid: u32, batch_id: u16) -> anyhow::Result<f64> {
     let network = Network(1);
     let before = cpu_when_idle(agent_pid)?;
     for pod in 0..PODS {
         let insert_port = json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": "pod",
-            "row": {"name": format!("{}lab_pod-{size}-{pod}", network.prefix())}});
+            "row": {"name": format!("{}lab_pod-{batch_id}-{pod}", network.prefix())}});
         let add_to_switch = json!({"op": "mutate", "table": "Logical_Switch", "where": [["name", "==", network.pod_switch()]],
             "mutations": [["ports", "insert", ["named-uuid", "pod"]]]});
         transact(lab, vec![insert_port, add_to_switch])?;

@@ -24,11 +24,11 @@ async fn standby_agent_takes_over_when_lock_holder_exits() {
             mirror.mirroring.mirrors.lock_state() == Some(LockState::Held)
         })
         .await;
-    let (stop, second) = run_in_background(mirror.start_second_mirror(Some(LOCK)).await);
+    let (stop, second_task) = run_in_background(mirror.start_second_mirror(Some(LOCK)).await);
     mirror.source_learns(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
     stop.send(()).unwrap();
-    let second = second.await.unwrap();
+    let second = second_task.await.unwrap();
     assert_eq!(second.mirrors.lock_state(), Some(LockState::Waiting));
     assert_eq!(rows_written(&second), 0);
     assert_eq!(rows_written(&mirror.mirroring), 2 * FOLLOWERS as u64);
@@ -55,7 +55,7 @@ async fn standby_agent_takes_over_when_lock_holder_exits() {
 #[tokio::test]
 async fn uncoordinated_agents_converge_on_same_rows() {
     let mut mirror = MirrorHarness::start(FOLLOWERS).await;
-    let (stop, second) = run_in_background(mirror.start_second_mirror(None).await);
+    let (stop, second_task) = run_in_background(mirror.start_second_mirror(None).await);
     for round in 0..10 {
         let ips = [format!("10.0.1.{round}"), format!("10.0.2.{round}")];
         mirror.source_learns(&[&ips[0], &ips[1]]).await;
@@ -64,17 +64,17 @@ async fn uncoordinated_agents_converge_on_same_rows() {
     }
     let rows = mirror.converge().await;
     stop.send(()).unwrap();
-    second.await.unwrap();
+    second_task.await.unwrap();
     assert_eq!(follower_rows(&rows, FOLLOWERS, "10.0.1.9").len(), FOLLOWERS);
 
     // Once the rows are correct, neither agent writes again.
     let written = mirror.status().counters.writes.total();
-    let (stop, second) = run_in_background(mirror.start_second_mirror(None).await);
+    let (stop, second_task) = run_in_background(mirror.start_second_mirror(None).await);
     let two_comparison_intervals =
         std::time::Duration::from_millis(2 * mirror.settings.compare_ms + 100);
     mirror.run_for(two_comparison_intervals).await;
     stop.send(()).unwrap();
-    let second = second.await.unwrap();
+    let second = second_task.await.unwrap();
     assert_eq!(mirror.status().counters.writes.total(), written);
     assert_eq!(rows_written(&second), 0);
 }

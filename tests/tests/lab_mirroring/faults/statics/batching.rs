@@ -87,6 +87,8 @@ async fn continuous_flapping_commits_at_most_once_per_window() {
 async fn existing_correct_rows_are_never_rewritten() {
     const FOLLOWERS: usize = 50;
     const NODES: u16 = 400;
+    const CHANGED_NODE: u16 = 7;
+    const REMOVED_NODE: u16 = 8;
     let settings = neighsteer::statics::Settings {
         chunk_rows: 5_000,
         ..settings()
@@ -110,7 +112,7 @@ async fn existing_correct_rows_are_never_rewritten() {
         commits_before
     );
 
-    harness.set_node_mac(7, MacVersion(1));
+    harness.set_node_mac(CHANGED_NODE, MacVersion(1));
     harness.converge_and_check_history().await;
     let history = harness.history();
     let transactions = history.static_row_transactions();
@@ -122,15 +124,17 @@ async fn existing_correct_rows_are_never_rewritten() {
     assert_eq!((deleted.len(), inserted.len()), (FOLLOWERS, FOLLOWERS));
 
     for (_, row) in inserted {
-        assert_eq!(row["ip"], node_ip(7).to_string());
+        assert_eq!(row["ip"], node_ip(CHANGED_NODE).to_string());
         assert_eq!(
             row["mac"],
-            node_mac(7, MacVersion(1)).to_string().to_uppercase()
+            node_mac(CHANGED_NODE, MacVersion(1))
+                .to_string()
+                .to_uppercase()
         );
     }
 
     // A node is removed while the agent restarts. Only that node's rows change.
-    harness.nodes.remove(&node_ip(8));
+    harness.nodes.remove(&node_ip(REMOVED_NODE));
     harness.writer = StaticWriter::start(
         LOCK,
         harness.remotes.clone(),

@@ -21,9 +21,11 @@ const MASQUERADE_ROWS: usize = 4;
 async fn router_deleted_before_commit_is_skipped() {
     let mut harness = StaticsHarness::start(FOLLOWERS, NODES).await;
     harness.plan();
-    harness.delete_router(3).await;
-    harness.delete_router(7).await;
-    let expected_inserts = (FOLLOWERS - 2) * usize::from(NODES);
+    let deleted_gateways = [3, 7];
+    for gateway in deleted_gateways {
+        harness.delete_router(gateway).await;
+    }
+    let expected_inserts = (FOLLOWERS - deleted_gateways.len()) * usize::from(NODES);
     harness
         .run_until("rows on the remaining routers", |harness| {
             harness.status().counters.writes.inserted == expected_inserts as u64
@@ -32,11 +34,11 @@ async fn router_deleted_before_commit_is_skipped() {
     let status = harness.status();
     assert!(status.counters.errors.guard_failed >= 2, "{status:?}");
 
-    for gateway in [3, 7] {
+    for gateway in deleted_gateways {
         harness.notify_router_deleted(gateway);
     }
     harness.converge_and_check_history().await;
-    for gateway in [3, 7] {
+    for gateway in deleted_gateways {
         let port = Arc::clone(&harness.gateways[gateway].port);
         // Only OVN-Kubernetes' four masquerade rows were ever inserted.
         assert_eq!(harness.history().insert_count(&port), MASQUERADE_ROWS);

@@ -207,8 +207,8 @@ impl<S> StaticsHarness<S> {
     }
 
     /// Deletes a gateway router from the database without notifying the writer.
-    pub async fn delete_router(&self, gateway: usize) {
-        self.write(&[northbound::remove(&self.gateways[gateway])])
+    pub async fn delete_router(&self, gateway_index: usize) {
+        self.write(&[northbound::remove(&self.gateways[gateway_index])])
             .await;
     }
 
@@ -267,8 +267,8 @@ impl Statics {
     }
 
     /// Notifies the writer that a gateway router has been deleted.
-    pub fn notify_router_deleted(&mut self, gateway: usize) {
-        let target = &mut self.targets[gateway];
+    pub fn notify_router_deleted(&mut self, gateway_index: usize) {
+        let target = &mut self.targets[gateway_index];
         target.port_row = None;
         target.bridge = None;
         target.treatment = Treatment::Gone;
@@ -362,7 +362,7 @@ impl Subject for Statics {
         for row in &added_rows {
             // Rows written by the test's client are preserved and take precedence over ours.
             if row.owner == Owner::Foreign {
-                expected.retain(|(port, ip, _)| (port, Some(*ip)) != (&row.port, row.ip));
+                expected.retain(|(port, ip, _)| *port != row.port || Some(*ip) != row.ip);
             }
         }
         for row in added_rows

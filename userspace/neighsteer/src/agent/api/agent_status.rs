@@ -258,13 +258,18 @@ pub(crate) fn node_name(
     model: Option<&Model>,
     nodes: Option<&NodeBindings>,
 ) -> String {
-    let node_object = || Some(nodes?.own_name(model?.topology())?.to_string());
+    let name_in_node_object = || {
+        let nodes = nodes?;
+        let topology = model?.topology();
+        let name = nodes.own_name(topology)?;
+        Some(name.to_string())
+    };
     let name_in_ovs = || model?.node_name(None).map(str::to_owned);
     config
         .nodes
         .name
         .clone()
-        .or_else(node_object)
+        .or_else(name_in_node_object)
         .or_else(name_in_ovs)
         .unwrap_or_else(host_name)
 }

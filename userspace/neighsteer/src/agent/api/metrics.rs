@@ -488,7 +488,9 @@ fn process_usage() -> Option<(f64, f64)> {
 
     let page_size = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok()??;
     let page_size = f64::from(u32::try_from(page_size).ok()?);
-    Some(((user_ticks + system_ticks) / 100.0, pages * page_size))
+    let ticks_per_second = 100.0;
+    let cpu_seconds = (user_ticks + system_ticks) / ticks_per_second;
+    Some((cpu_seconds, pages * page_size))
 }
 
 #[cfg(test)]

@@ -180,9 +180,9 @@ fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
     }
     let conflicting = rows.in_the_way;
     if conflicting > 0 {
-        let rows = count(conflicting, "static binding");
+        let conflicting_rows = count(conflicting, "static binding");
         let message = format!(
-            "followers get a wrong MAC for a node from {rows} that neighsteer did not write"
+            "followers get a wrong MAC for a node from {conflicting_rows} that neighsteer did not write"
         );
         problems.push(
             Problem::new(message)

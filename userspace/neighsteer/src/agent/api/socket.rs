@@ -359,7 +359,7 @@ async fn serve_client(
             Ok(Message::Settings) => serde_json::to_value(SETTINGS.get())?,
             Ok(Message::Probed(probe)) => {
                 let is_queued = probe_sender.try_send(probe).is_ok();
-                is_queued.into()
+                serde_json::Value::Bool(is_queued)
             }
             Err(_) => serde_json::json!({ "error": error.to_string() }),
         },

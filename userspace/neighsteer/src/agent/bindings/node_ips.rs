@@ -157,17 +157,17 @@ impl NodeBindings {
     }
 
     /// Starts a background survey, which looks for static bindings that an earlier release wrote
-    /// on the ports `recorded` in the state file.
+    /// on the `recorded_ports` from the state file.
     ///
-    /// Does nothing if `recorded` is empty, a survey is already running, or a previous one was
+    /// Does nothing if `recorded_ports` is empty, a survey is already running, or a previous one was
     /// conclusive.
     pub(crate) fn retry_inherited_row_survey(
         &mut self,
         connection: &Connection,
         model: &Model,
-        recorded: BTreeSet<Arc<str>>,
+        recorded_ports: BTreeSet<Arc<str>>,
     ) {
-        if recorded.is_empty()
+        if recorded_ports.is_empty()
             || self.rows.inherited.may_clear_recorded_ports
             || !self.survey.is_empty()
         {
@@ -186,7 +186,7 @@ impl NodeBindings {
             if previously_inconclusive == Some(survey::inconclusive_bridges(&gates)) {
                 return None;
             }
-            match Survey::read(&connection, &local_routers, gates, &recorded, &masquerade).await {
+            match Survey::read(&connection, &local_routers, gates, &recorded_ports, &masquerade).await {
                 Ok(survey) => Some(InheritedRows::from(survey)),
                 Err(error) => {
                     tracing::debug!(error = %chain(&error), "cannot read the static bindings of an earlier release");
@@ -302,7 +302,7 @@ impl NodeBindings {
             let after_failovers = self
                 .confirmed
                 .as_ref()
-                .map(|wanted| self.probes.plan(wanted, gets_static_rows));
+                .map(|confirmed| self.probes.plan(confirmed, gets_static_rows));
             self.rows
                 .plan(targets.clone(), after_failovers.as_ref(), mode);
             let needs_replan = self
@@ -319,7 +319,7 @@ impl NodeBindings {
     pub(crate) fn observe_macs(
         &mut self,
         group: &BridgeGroup,
-        resolved: impl Fn(IpAddr) -> [Option<Mac>; 2],
+        resolved_macs: impl Fn(IpAddr) -> [Option<Mac>; 2],
     ) {
         let gateway = Gateway::for_group(group);
         let failovers: Vec<_> = self.probes.failovers.active().collect();
@@ -328,9 +328,12 @@ impl NodeBindings {
         let nodes = self.for_bridge(&group.bridge);
         let is_node = |hop: &IpAddr| nodes.is_some_and(|nodes| nodes.bindings.contains_key(hop));
         let gateways: Vec<_> = gateway.next_hops().filter(|hop| !is_node(hop)).collect();
-        self.has_new_confirmations |=
-            self.confirmations
-                .observe(&group.bridge, gateways.into_iter(), &failovers, resolved);
+        self.has_new_confirmations |= self.confirmations.observe(
+            &group.bridge,
+            gateways.into_iter(),
+            &failovers,
+            resolved_macs,
+        );
     }
 
     fn choose_strategy(&mut self, targets: &[Target], version: Option<&str>) {

@@ -25,15 +25,15 @@ pub(crate) struct Probes {
 #[derive(Debug)]
 struct ActiveProbe {
     probe: Probe,
-    /// Number of candidate MACs found unreachable so far.
-    failures: usize,
+    /// Index of the MAC being probed in `probe.macs`. The earlier ones were unreachable.
+    candidate_index: usize,
     /// Whether the current candidate has been handed to the prober.
     is_requested: bool,
 }
 
 impl ActiveProbe {
     fn candidate_mac(&self) -> Option<Mac> {
-        self.probe.macs.get(self.failures).copied()
+        self.probe.macs.get(self.candidate_index).copied()
     }
 
     fn awaits(&self, bridge: &str, ip: IpAddr, mac: Mac) -> bool {
@@ -89,7 +89,7 @@ impl Probes {
         while let Some(probe) = self.failovers.take_probe(self.clock.now().at) {
             self.in_flight.push(ActiveProbe {
                 probe,
-                failures: 0,
+                candidate_index: 0,
                 is_requested: false,
             });
         }
@@ -136,7 +136,7 @@ impl Probes {
                 return true;
             }
             if !is_reachable {
-                active.failures += 1;
+                active.candidate_index += 1;
                 active.is_requested = false;
                 if active.candidate_mac().is_some() {
                     return true;

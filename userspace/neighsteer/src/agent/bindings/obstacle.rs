@@ -154,10 +154,8 @@ mod tests {
         (1..=100).find_map(|tick| {
             health.tick();
             event(&mut health, tick);
-            Some((
-                tick,
-                health.obstacle(crate::agent::config::DEFAULT_MIRROR_GRACE)?,
-            ))
+            let obstacle = health.obstacle(crate::agent::config::DEFAULT_MIRROR_GRACE)?;
+            Some((tick, obstacle))
         })
     }
 
@@ -192,9 +190,10 @@ mod tests {
 
     #[test]
     fn silent_server_is_detected_within_15s_despite_disconnect() {
+        let never_respond = |_: &mut WriteHealth, _: u32| {};
         // Tick 12 is the grace period plus `BUSY_TICKS`.
         assert_eq!(
-            first_obstacle(|_, _| {}),
+            first_obstacle(never_respond),
             Some((12, Obstacle::Unresponsive))
         );
         let obstacle = first_obstacle(|health, tick| {

@@ -33,6 +33,7 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(redirect::RENEW_MS);
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 const WRITE_BURST: u32 = 10;
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
+const MAX_QUEUED_REPORTS: usize = 16;
 const RETRY: Backoff = Backoff {
     first: Duration::from_millis(20),
     longest: Duration::from_secs(1),
@@ -73,7 +74,7 @@ pub(crate) struct Redirector {
 impl Redirector {
     /// Creates a redirector with no bridges.
     pub(crate) fn new(switch: &Switch, clock: Clock) -> Self {
-        let (report_sender, reports) = mpsc::channel(16);
+        let (report_sender, reports) = mpsc::channel(MAX_QUEUED_REPORTS);
         Self {
             switch: switch.clone(),
             clock,
@@ -202,10 +203,10 @@ impl Writer {
         let mut failures = 0;
         // `has_changed` fails only once the sender has been dropped.
         while self.desired_flows.has_changed().is_ok() {
-            let table = self
-                .switch
-                .rewrite_table(&self.bridge, redirect::COOKIE, redirect::TABLE);
-            let error = match table.await {
+            let open_table =
+                self.switch
+                    .rewrite_table(&self.bridge, redirect::COOKIE, redirect::TABLE);
+            let error = match open_table.await {
                 Ok(table) => {
                     failures = 0;
                     match self.maintain_flows(table).await {

@@ -105,7 +105,9 @@ impl ScanLimiter {
     /// Recomputes which routers need a limit and notifies the writer task. Requests aren't treated
     /// as scanning if `has_answered` returns `true` for their target.
     pub(crate) fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) {
-        let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed();
+        let previous_tick = self.last_tick;
+        self.last_tick = Instant::now();
+        let elapsed = previous_tick.elapsed();
         let routers = self.scanners.tick_after(elapsed, has_answered);
         if routers != *self.wanted.borrow() {
             self.wanted.send_replace(routers);
@@ -124,7 +126,9 @@ impl ScanLimiter {
         }
         for group in &topology.groups {
             let mut names = group.followers.iter().map(|router| &router.name);
-            if !names.any(|name| limited.contains(name) && self.scanners.is_saturated(name)) {
+            let has_saturated_follower =
+                names.any(|name| limited.contains(name) && self.scanners.is_saturated(name));
+            if !has_saturated_follower {
                 continue;
             }
             let requests = next_hop_requests(group, &self.masquerade);
@@ -188,7 +192,11 @@ async fn maintain_limits(
         }
         // Recheck periodically, because OVN-Kubernetes restores its own policy whenever it updates
         // a router.
-        let recheck = (!routers.is_empty()).then(|| sleep(config.check_interval));
+        let recheck = if routers.is_empty() {
+            None
+        } else {
+            Some(sleep(config.check_interval))
+        };
         tokio::select! {
             changed = wanted.changed() => if changed.is_err() {
                 return;

@@ -157,8 +157,7 @@ impl MonitoredDatabase {
         let remotes = self.format_remotes();
         let mut last_error = None;
         // Each round tries the n remotes in random order, so 2n - 1 attempts in a row include all
-        // of them.
-        // Give up after that many consecutive fatal errors.
+        // of them. Give up after that many consecutive fatal errors.
         let mut fatal_errors = 0;
         let max_fatal_errors = 2 * self.remotes.len() - 1;
         // Some remotes are only guesses at the socket path, so don't warn until all have been
@@ -178,10 +177,9 @@ impl MonitoredDatabase {
                             0
                         };
                         failures = failures.saturating_add(1);
-                        if wait_for_server
-                            && failures == remote_count
-                            && fatal_errors < max_fatal_errors
-                        {
+                        let first_round_just_ended = failures == remote_count;
+                        let will_retry = fatal_errors < max_fatal_errors;
+                        if wait_for_server && first_round_just_ended && will_retry {
                             tracing::warn!(database, remotes, %error, "waiting up to {max_wait:?} for a database");
                         }
                         last_error = Some(error);

@@ -110,8 +110,8 @@ pub(crate) async fn run(
         error = control.reject_while_starting() => return Err(error),
     };
 
-    let mut check = interval(config.check_interval);
-    check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut check_timer = interval(config.check_interval);
+    check_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
@@ -135,7 +135,7 @@ pub(crate) async fn run(
                 call?.answer(|command| handle_command(command, &config, &attachments));
                 continue;
             }
-            _ = check.tick() => {}
+            _ = check_timer.tick() => {}
         }
         // The default route may have moved to another interface.
         match interfaces(host) {

@@ -198,10 +198,10 @@ impl HostSide {
     /// also queues interfaces without switch attributes, since a driver may add them late. Returns
     /// `true` if anything was queued.
     pub fn queue_rereads(&mut self, include_plain: bool) -> bool {
-        let candidates =
-            self.dpu.representors.readings().filter(|(_, reading)| {
-                reading.is_err() || (include_plain && **reading == Ok(None))
-            });
+        let candidates = self.dpu.representors.readings().filter(|(_, reading)| {
+            let is_plain = || **reading == Ok(None);
+            reading.is_err() || (include_plain && is_plain())
+        });
         self.to_reread = candidates.map(|(name, _)| Arc::clone(name)).collect();
         !self.to_reread.is_empty()
     }

@@ -127,13 +127,12 @@ impl Driver {
         });
         let lookup_statuses = self.lookup_status();
         let active_lookup_bridges = &self.lookup.report.borrow().active_bridges;
+        let is_lookup_expected = |bridge: &Arc<str>| lookup_statuses.contains_key(bridge);
         AgentStatus {
             // `pause` must also wait for the shared lookup flows to be removed.
             settled: status.settled
                 && self.suspended.is_empty()
-                && active_lookup_bridges
-                    .iter()
-                    .all(|bridge| lookup_statuses.contains_key(bridge)),
+                && active_lookup_bridges.iter().all(is_lookup_expected),
             resolver: Some(self.resolvers.status()),
             resubmits: Some(self.monitor.node_checks.resubmits.clone()),
             // Whether each bridge needs steering.

@@ -31,7 +31,7 @@ use crate::{
 
 /// Collects the state that a bridge's healer reads. This is a macro because a method would borrow
 /// the whole driver, including `healers`.
-macro_rules! sources {
+macro_rules! healer_inputs {
     ($driver:ident, $bridge:expr) => {
         Sources {
             agent: AgentView {
@@ -79,8 +79,8 @@ impl Driver {
         self.request_probes();
         let mut outputs = Vec::new();
         for group in &self.model.topology().groups {
-            let sources = sources!(self, &group.bridge);
-            if let Some(output) = self.healers.run(group, sources) {
+            let inputs = healer_inputs!(self, &group.bridge);
+            if let Some(output) = self.healers.run(group, inputs) {
                 outputs.push((Arc::clone(&group.bridge), output));
             }
         }
@@ -174,7 +174,8 @@ impl Driver {
         if let Some(group) = self.model.topology().group(bridge)
             && let Ok(reply) = NeighbourMessage::answer(group, ip, mac).to_frame()
         {
-            self.update_redirects(Some((bridge, Announcement::parse(&reply).as_slice())));
+            let announcement = Announcement::parse(&reply);
+            self.update_redirects(Some((bridge, announcement.as_slice())));
         }
     }
 
@@ -194,8 +195,8 @@ impl Driver {
     pub(super) fn mark_addresses_being_healed(&mut self) {
         self.monitor.addresses_being_healed.clear();
         for group in &self.model.topology().groups {
-            let sources = sources!(self, &group.bridge);
-            for ip in self.healers.expected_silence(group, sources) {
+            let inputs = healer_inputs!(self, &group.bridge);
+            for ip in self.healers.expected_silence(group, inputs) {
                 self.monitor
                     .addresses_being_healed
                     .insert((Arc::clone(&group.bridge), ip));
@@ -209,7 +210,9 @@ impl Driver {
             .groups
             .iter()
             .filter_map(|group| {
-                let status = self.healers.status(group, sources!(self, &group.bridge))?;
+                let status = self
+                    .healers
+                    .status(group, healer_inputs!(self, &group.bridge))?;
                 Some((Arc::clone(&group.bridge), status))
             })
             .collect()

@@ -34,16 +34,18 @@ impl Driver {
         }
         if rebuild_groups(&mut self.model, self.dpu_host.as_mut()) {
             self.on_groups_changed();
-        } else if self.attachments.manages_any(changes.names.iter())
-            && !self
-                .dpu_host
-                .as_ref()
-                .is_some_and(HostSide::has_unread_interfaces)
+        } else if self.attachments.manages_any(changes.names.iter()) && !self.is_waiting_for_sysfs()
         {
-            // During a sysfs read the groups still use the old names, so this check is left to
-            // `on_sysfs_read`.
             self.attachments.check();
         }
+    }
+
+    /// Returns `true` while an interface has yet to be read from sysfs. The groups still use the
+    /// old names until then, so checking the attachments is left to `on_sysfs_read`.
+    fn is_waiting_for_sysfs(&self) -> bool {
+        self.dpu_host
+            .as_ref()
+            .is_some_and(HostSide::has_unread_interfaces)
     }
 
     /// Rebuilds the groups and checks the eBPF programs, once sysfs has been read.
@@ -65,7 +67,8 @@ impl Driver {
         let Some(host) = &mut self.dpu_host else {
             return;
         };
-        if host.queue_rereads(representor_missing) && rebuild_groups(&mut self.model, Some(host)) {
+        let has_rereads = host.queue_rereads(representor_missing);
+        if has_rereads && rebuild_groups(&mut self.model, Some(host)) {
             self.on_groups_changed();
         }
     }
@@ -75,12 +78,13 @@ impl Driver {
     pub(super) fn on_nodes_changed(&mut self) {
         let nodes = self.nodes.as_ref();
         let topology = self.model.topology();
-        if let Some(host) = &mut self.dpu_host
-            && host.set_address(nodes.and_then(|nodes| nodes.dpu_host_address(topology)))
-            && rebuild_groups(&mut self.model, Some(host))
-        {
-            self.on_groups_changed();
-            return;
+        if let Some(host) = &mut self.dpu_host {
+            let address = nodes.and_then(|nodes| nodes.dpu_host_address(topology));
+            let address_changed = host.set_address(address);
+            if address_changed && rebuild_groups(&mut self.model, Some(host)) {
+                self.on_groups_changed();
+                return;
+            }
         }
         self.reconcile();
     }

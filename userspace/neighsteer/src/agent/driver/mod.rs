@@ -116,8 +116,8 @@ impl Driver {
         steering_failed: impl Future<Output = anyhow::Error>,
     ) -> anyhow::Result<()> {
         tokio::pin!(shutdown, steering_failed);
-        let mut check = interval(self.config.check_interval);
-        check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut check_timer = interval(self.config.check_interval);
+        check_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let mirrors_due = self.mirrors.as_ref().and_then(Mirrors::next_deadline);
             let static_rows_due = self
@@ -180,7 +180,7 @@ impl Driver {
                 }
                 call = self.control.next() => call?.answer(|command| self.handle_command(command)),
                 Ok(()) = self.steering_statuses.changed() => self.on_steering_changed(),
-                _ = check.tick() => {
+                _ = check_timer.tick() => {
                     lock::ensure_not_deleted(&self.config.connection.ovs_run_directory)?;
                     self.retry_sysfs_reads();
                     self.retry_inherited_row_survey();

@@ -56,10 +56,10 @@ impl Driver {
                     .is_some_and(|nodes| nodes.rows.has_row(ip)),
                 ..mirror.map(|mirror| mirror.bindings(ip)).unwrap_or_default()
             };
-            let announcements = received
-                .filter(|(bridge, _)| *bridge == &*group.bridge)
-                .map(|(_, announcements)| announcements)
-                .unwrap_or_default();
+            let announcements = match received {
+                Some((bridge, announcements)) if bridge == &*group.bridge => announcements,
+                _ => &[],
+            };
             self.redirector
                 .update(group, &self.routing, announcements, bindings_for_ip);
         }

@@ -185,13 +185,10 @@ pub(crate) async fn run_with(
         None
     };
     let monitor = NeighbourMonitor::from_config(&config, clock.clone());
-    let event_reporter = config
-        .nodes
-        .source
-        .as_ref()
-        .map(sources::reporter)
-        .transpose()?
-        .flatten();
+    let event_reporter = match &config.nodes.source {
+        Some(source) => sources::reporter(source)?,
+        None => None,
+    };
     let manages_static_rows = manages_static_rows || !inherited.ports.is_empty();
     let nodes = if manages_static_rows {
         Some(NodeBindings::start(

@@ -54,9 +54,13 @@ impl HealthChecks {
     pub(super) async fn next(&mut self) -> HealthEvent {
         tokio::select! {
             biased;
-            Some(result) = self.heartbeat.join_next() => HealthEvent::Heartbeat(
-                result.map_err(propagate_panic).unwrap_or(Heartbeat::Unanswered),
-            ),
+            Some(result) = self.heartbeat.join_next() => {
+                let heartbeat = result.unwrap_or_else(|error| {
+                    propagate_panic(error);
+                    Heartbeat::Unanswered
+                });
+                HealthEvent::Heartbeat(heartbeat)
+            }
             _ = self.ticks.tick() => HealthEvent::Tick,
         }
     }
@@ -104,7 +108,8 @@ impl Driver {
         if heartbeat.is_empty() && mirrors.health.take_heartbeat() {
             heartbeat.spawn(mirrors.heartbeat());
         }
-        if self.recompute_suspended_bridges(&self.operating_state.clone()) {
+        let has_changed = self.recompute_suspended_bridges(&self.operating_state.clone());
+        if has_changed {
             self.reconcile();
         }
     }

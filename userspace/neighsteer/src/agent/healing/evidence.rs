@@ -71,7 +71,10 @@ impl Evidence {
         if let Some((_, paths)) = &mut self.open_maps {
             let result = match blind_spot {
                 // Return traffic would be missed, so track neither subnets nor neighbours.
-                Some(_) => paths.get_mut().track(&[], false),
+                Some(_) => {
+                    let track_neighbours = false;
+                    paths.get_mut().track(&[], track_neighbours)
+                }
                 None => paths.get_mut().track(&subnets(group), track_neighbours),
             };
             result.map_err(|error| chain(&error))?;

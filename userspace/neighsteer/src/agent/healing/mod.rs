@@ -50,7 +50,7 @@ struct Bridge {
     /// Reads the eBPF program's reports of unanswered traffic and replies.
     evidence: Evidence,
     /// Dropping this stops the bridge's sender task.
-    frames: mpsc::Sender<PacketOuts>,
+    frame_queue: mpsc::Sender<PacketOuts>,
     send_results: mpsc::Receiver<SendResult>,
     /// When the healer should next run. New input sets this to [`IMMEDIATELY`].
     run_at: Option<Millis>,
@@ -88,7 +88,7 @@ impl Healers {
                 .bridges
                 .entry(Arc::clone(&group.bridge))
                 .or_insert_with(|| {
-                    let (frames, receiver) = mpsc::channel(1);
+                    let (frame_queue, receiver) = mpsc::channel(1);
                     let (result_sender, send_results) = mpsc::channel(1);
                     self.senders.spawn(sender::run(
                         self.switch.clone(),
@@ -99,7 +99,7 @@ impl Healers {
                     Bridge {
                         healer: Healer::default(),
                         evidence: Evidence::default(),
-                        frames,
+                        frame_queue,
                         send_results,
                         run_at: None,
                         awaited_replies: BTreeMap::new(),
@@ -200,7 +200,8 @@ impl Healers {
         // Read the clock before the reports, so that a probe with an unread reply cannot time out.
         let now = self.clock.now().at;
         let bridge = self.bridges.get_mut(&group.bridge)?;
-        if bridge.run_at? > now {
+        let run_at = bridge.run_at?;
+        if run_at > now {
             return None;
         }
 
@@ -235,7 +236,8 @@ impl Healers {
         let sees_replies = bridge.evidence.set_probed(&bridge.awaited_replies);
         if !output.frames.is_empty() {
             let frames = output.frames.iter().filter_map(|frame| frame.build(group));
-            if sees_replies && bridge.frames.try_send(frames.collect()).is_ok() {
+            let was_queued = sees_replies && bridge.frame_queue.try_send(frames.collect()).is_ok();
+            if was_queued {
                 bridge.status.count_frames(&output.frames);
             } else {
                 healer.on_send_result(SendResult::Failed, now);

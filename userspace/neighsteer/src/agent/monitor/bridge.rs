@@ -220,8 +220,8 @@ impl Bridge {
                 .get(&interface)
                 .map_or(total, InterfaceCounts::frames);
             let new_frames = total.checked_sub(previous_total).unwrap_or(total);
-            frames +=
-                new_frames.saturating_sub(host_frames.get(&interface).copied().unwrap_or_default());
+            let frames_of_host = host_frames.get(&interface).copied().unwrap_or_default();
+            frames += new_frames.saturating_sub(frames_of_host);
         }
         let (uplink_senders, uplink_frames) = self
             .uplink_counts
@@ -254,12 +254,12 @@ impl Bridge {
         );
 
         // Update the carrier state, then the unanswered requests and connection attempts.
-        let last_frame = group
+        let last_frame_at = group
             .counted_interfaces()
             .filter_map(|name| interface_counts.get(name))
             .filter_map(InterfaceCounts::last_frame)
             .max();
-        let last_received_at = last_frame.max(self.destinations.last_answered());
+        let last_received_at = last_frame_at.max(self.destinations.last_answered());
         // Requests sent without a carrier must not be blamed on the neighbours.
         let carrier_was_lost = self
             .carrier

@@ -167,11 +167,11 @@ fn read_bridge(interfaces: Interfaces, netlink: NetlinkReading, bpffs: &Path) ->
         ..
     } = interfaces;
     // Read requests before senders so that we never see a request but miss its reply.
-    let requests: Option<Vec<_>> = uplink
+    let requests_per_interface: Option<Vec<_>> = uplink
         .iter()
         .map(|name| read_requests(name, bpffs))
         .collect();
-    let requests = requests
+    let requests = requests_per_interface
         .filter(|lists| !lists.is_empty())
         .map(|lists| lists.concat());
     let destinations = match uplink.as_slice() {
@@ -216,10 +216,10 @@ fn read_interface(interface: &str, bpffs: &Path) -> Result<InterfaceCounts, Data
 }
 
 fn read_requests(uplink: &str, bpffs: &Path) -> Option<Vec<RequestCounts>> {
-    let requested = read::sent_requests(uplink, bpffs).inspect_err(
+    let entries = read::sent_requests(uplink, bpffs).inspect_err(
         |error| tracing::debug!(interface = uplink, %error, "cannot read the request counters"),
     );
-    let counts = requested.ok()?.into_iter().map(|counts| RequestCounts {
+    let counts = entries.ok()?.into_iter().map(|counts| RequestCounts {
         target: VlanAddress {
             vlan: counts.vlan,
             address: counts.address,

@@ -36,7 +36,7 @@ pub(crate) fn ovn_directories(connection: &Connection) -> BTreeSet<PathBuf> {
         .collect()
 }
 
-/// A client for one daemon. It rediscovers the socket if the daemon restarts.
+/// Queries one daemon's health, and rediscovers its socket after a restart.
 #[derive(Debug)]
 pub(crate) struct DaemonClient {
     pub(crate) daemon: Daemon,

@@ -145,10 +145,8 @@ impl NeighbourMonitor {
             inspection.evidence.nodes = agent.nodes.and_then(|nodes| nodes.confirmed(bridge));
             let mut bridge_findings = inspection.diagnose();
             // Don't wait for a repair on bridges with a blind spot, where we would never see it.
-            if let Some(state) = self
-                .bridges
-                .get(bridge)
-                .filter(|state| state.blind_spot.is_none())
+            if let Some(state) = self.bridges.get(bridge)
+                && state.blind_spot.is_none()
             {
                 let mut pending_repairs = previous.remove(bridge).unwrap_or_default();
                 pending_repairs.carry_over(

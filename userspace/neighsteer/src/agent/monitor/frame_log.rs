@@ -213,7 +213,8 @@ mod tests {
         // The VLAN tag, 81000005, is inserted after the two MACs.
         assert_eq!(entries[0].frame, "000102030405060708090a0b810000050c0d");
         assert_eq!(entries[0].notes, ["odd-sender"]);
-        assert_eq!(events.after(MAX_EVENTS as u64 + 9).count(), 1);
+        let second_to_last = MAX_EVENTS as u64 + 9;
+        assert_eq!(events.after(second_to_last).count(), 1);
         assert_eq!(events.after(9_999).count(), 0);
     }
 }

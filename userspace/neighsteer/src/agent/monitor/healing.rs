@@ -69,7 +69,8 @@ impl NeighbourMonitor {
     /// it.
     pub(super) fn may_heal(&self, finding: &Finding) -> bool {
         let diagnosis = &finding.diagnosis;
-        let Some(bridge_and_ip) = diagnosis.bridge.clone().zip(diagnosis.subject.address()) else {
+        let (Some(bridge), Some(ip)) = (diagnosis.bridge.clone(), diagnosis.subject.address())
+        else {
             return false;
         };
         let is_healable = matches!(
@@ -81,6 +82,6 @@ impl NeighbourMonitor {
                 .open()
                 .any(|open| open.issue.subject == diagnosis.subject)
         };
-        is_healable && self.addresses_being_healed.contains(&bridge_and_ip) && !has_open_incident()
+        is_healable && self.addresses_being_healed.contains(&(bridge, ip)) && !has_open_incident()
     }
 }

@@ -95,10 +95,9 @@ impl Host {
             if !interface.networks.is_empty() || !host.macs.contains_key(&mac) {
                 host.macs.insert(mac, Arc::clone(name));
             }
-            if interface.has_arp
-                && interface.networks.iter().any(shares_subnet)
-                && answers_arp_for_other_interfaces(name)
-            {
+            let uses_arp_on_same_subnet =
+                interface.has_arp && interface.networks.iter().any(shares_subnet);
+            if uses_arp_on_same_subnet && answers_arp_for_other_interfaces(name) {
                 let neighbours = netlink::all_neighbours(name).unwrap_or_default();
                 host.responders.push(ArpResponder {
                     name: Arc::clone(name),
@@ -109,7 +108,8 @@ impl Host {
         }
         // Skip the query if the 8021q module is not loaded. There can be no VLAN interfaces, and
         // the kernel would list every other interface instead.
-        if fs::exists("/proc/thread-self/net/vlan").unwrap_or(true) {
+        let may_have_vlans = fs::exists("/proc/thread-self/net/vlan").unwrap_or(true);
+        if may_have_vlans {
             let ports_by_index: BTreeMap<_, _> = ports
                 .filter_map(|name| Some((if_nametoindex(&**name).ok()?, name)))
                 .collect();

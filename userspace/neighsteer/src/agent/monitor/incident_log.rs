@@ -13,6 +13,7 @@ use crate::{
 /// Per-cause limit on open and close reports, since a tenant can trigger a large number of
 /// incidents.
 const MAX_PER_MINUTE: usize = 5;
+const MINUTE_MS: u64 = 60_000;
 
 /// The rate-limited log of incidents.
 #[derive(Debug, Default)]
@@ -26,7 +27,7 @@ impl IncidentLog {
     pub(super) fn log(&mut self, incident: &Incident, now: Millis) -> bool {
         let cause = incident.cause();
         let timestamps = self.timestamps.entry(cause).or_default();
-        timestamps.retain(|at| now.since(*at) < 60_000);
+        timestamps.retain(|at| now.since(*at) < MINUTE_MS);
         if timestamps.len() == MAX_PER_MINUTE {
             return false;
         }

@@ -53,13 +53,14 @@ pub(super) fn tables() -> Vec<KernelTableUse> {
             let limit = fs::read_to_string(limit_path).ok()?.trim().parse().ok()?;
             // Each CPU's line repeats the number of entries.
             let entries = column(&text, "entries").next()?;
+            let is_half_full = entries * 2 >= limit;
             Some(KernelTableUse {
                 table: KernelTable {
                     family: family.name,
                     entries,
                     most: limit,
                 },
-                host: if entries * 2 >= limit {
+                host: if is_half_full {
                     host_entries(family.address_family)
                 } else {
                     None
@@ -139,7 +140,10 @@ fn column(text: &str, header: &str) -> impl Iterator<Item = u64> {
     let position = lines
         .next()
         .and_then(|mut headers| headers.position(|other| other == header));
-    lines.filter_map(move |mut values| u64::from_str_radix(values.nth(position?)?, 16).ok())
+    lines.filter_map(move |mut values| {
+        let hex = values.nth(position?)?;
+        u64::from_str_radix(hex, 16).ok()
+    })
 }
 
 #[cfg(test)]

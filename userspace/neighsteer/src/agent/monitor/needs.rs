@@ -62,9 +62,9 @@ impl SteeringNeeds {
                     .get(bridge)
                     .map_or(Meter::NotRead, |setup| setup.meter);
                 self.setups.get(bridge).is_some_and(|new| {
-                    new.meter == old_meter
-                        || old_meter == Meter::NotRead
-                        || new.meter == Meter::NotRead
+                    let is_either_unread =
+                        || old_meter == Meter::NotRead || new.meter == Meter::NotRead;
+                    new.meter == old_meter || is_either_unread()
                 })
             });
         }
@@ -74,7 +74,8 @@ impl SteeringNeeds {
             load.is_some_and(|load| load.is_steered == Some(true))
         };
         let needs_meters = self.has_new_incident || !groups.iter().all(is_steered);
-        if now >= self.next_read_at && self.meter_task.is_empty() && needs_meters {
+        let is_read_due = now >= self.next_read_at && self.meter_task.is_empty();
+        if is_read_due && needs_meters {
             self.has_new_incident = false;
             self.next_read_at = now.after(READ_INTERVAL_MS);
             let connection = self.connection.clone();

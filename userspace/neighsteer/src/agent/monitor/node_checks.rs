@@ -209,7 +209,8 @@ impl NodeChecks {
         self.needs.loads = results.loads;
         self.untraced_bridges.retain(|bridge, changed_at| {
             let traces = self.traces.get(bridge);
-            started_at < *changed_at || traces.is_some_and(|traces| traces.are_outdated)
+            let changed_since_start = started_at < *changed_at;
+            changed_since_start || traces.is_some_and(|traces| traces.are_outdated)
         });
         self.hide_untraced_results();
         Some(results.missed)
@@ -236,7 +237,8 @@ impl NodeChecks {
         // Check immediately if the uplink's port number changed, before lost packets are blamed on
         // a neighbour.
         let uplink = |group: &BridgeGroup| group.uplink.ofport;
-        if groups.iter().map(uplink).ne(self.groups.iter().map(uplink)) {
+        let uplinks_changed = groups.iter().map(uplink).ne(self.groups.iter().map(uplink));
+        if uplinks_changed {
             self.next_flow_check_at = now;
         }
         if !self.groups.is_empty() {
@@ -296,8 +298,8 @@ impl NodeChecks {
             };
             // If the query outlasted its timeout, the agent itself was stalled, so cap the
             // duration.
-            let started_at =
-                started_at.max(Millis(finished_at.0.saturating_sub(DAEMON_TIMEOUT_MS)));
+            let earliest_start = Millis(finished_at.0.saturating_sub(DAEMON_TIMEOUT_MS));
+            let started_at = started_at.max(earliest_start);
             let is_unchecked = |_: &Fault| state == DaemonState::Unknown;
             self.history.update_partly(
                 &Check::Daemon(client.daemon),

@@ -37,8 +37,14 @@ impl TraceSource for UnixCtlSession {
 /// A caching wrapper that traces each distinct frame only once.
 pub(crate) struct TraceCache<'a, T> {
     control: &'a mut T,
-    /// The output of each trace, by bridge and flow.
-    traces: BTreeMap<[String; 2], String>,
+    /// The output of each trace.
+    traces: BTreeMap<TraceKey, String>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct TraceKey {
+    bridge: String,
+    flow: String,
 }
 
 impl<'a, T> TraceCache<'a, T> {
@@ -52,7 +58,10 @@ impl<'a, T> TraceCache<'a, T> {
 
 impl<T: TraceSource> TraceSource for TraceCache<'_, T> {
     async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
-        let key = [bridge, flow].map(str::to_owned);
+        let key = TraceKey {
+            bridge: bridge.to_owned(),
+            flow: flow.to_owned(),
+        };
         if let Some(text) = self.traces.get(&key) {
             return Ok(text.clone());
         }

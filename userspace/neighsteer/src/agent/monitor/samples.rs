@@ -46,18 +46,19 @@ impl NeighbourMonitor {
                 gateway,
                 ..
             } = state;
-            let is_own = |address| {
-                matches!(
-                    gateway.role(address),
-                    Role::Node | Role::Host | Role::Masquerade
-                )
+            let is_own = |vlan: u16, address| {
+                vlan == gateway.vlan()
+                    && matches!(
+                        gateway.role(address),
+                        Role::Node | Role::Host | Role::Masquerade
+                    )
             };
             // Duplicate address detection sends from the unspecified address.
             let neighbour_count = neighbours
                 .neighbours()
                 .map(|(key, _)| key)
                 .filter(|key| !key.address.is_unspecified())
-                .filter(|key| key.vlan != gateway.vlan() || !is_own(key.address))
+                .filter(|key| !is_own(key.vlan, key.address))
                 .count();
             samples.add(metrics::NEIGHBOURS, [bridge], neighbour_count as f64);
             samples.add(

@@ -208,11 +208,14 @@ impl RouterBudget {
 mod tests {
     use super::*;
 
+    const ALL_ROUTERS: usize = 500;
+    const ROUNDS_TO_SETTLE: usize = 10;
+
     /// Simulates 500 routers with `addresses` rows each, and returns how many are monitored once
     /// the budget settles.
     fn settled_router_count(budget: &mut RouterBudget, addresses: usize, now: Millis) -> usize {
-        for _ in 0..10 {
-            let router_count = budget.routers.min(500);
+        for _ in 0..ROUNDS_TO_SETTLE {
+            let router_count = budget.routers.min(ALL_ROUTERS);
             budget.adjust(
                 router_count,
                 router_count * addresses,
@@ -220,7 +223,7 @@ mod tests {
                 now,
             );
         }
-        let router_count = budget.routers.min(500);
+        let router_count = budget.routers.min(ALL_ROUTERS);
         assert!(router_count * addresses <= MAX_ROWS);
         router_count
     }
@@ -229,13 +232,16 @@ mod tests {
     fn budget_limits_routers_to_row_capacity() {
         let mut budget = RouterBudget::default();
         let start = Millis(1);
-        assert_eq!(settled_router_count(&mut budget, 10, start), 500);
+        assert_eq!(settled_router_count(&mut budget, 10, start), ALL_ROUTERS);
         // With 500 addresses only 20 routers fit, and the limit stays there during the backoff.
         assert_eq!(settled_router_count(&mut budget, 500, start), 20);
         assert_eq!(settled_router_count(&mut budget, 10, start), 20);
 
         let after_backoff = Millis(1 + BACKOFF_MS);
-        assert_eq!(settled_router_count(&mut budget, 10, after_backoff), 500);
+        assert_eq!(
+            settled_router_count(&mut budget, 10, after_backoff),
+            ALL_ROUTERS
+        );
         // Not even one router's rows fit.
         assert_eq!(settled_router_count(&mut budget, 100_000, after_backoff), 0);
 

@@ -56,9 +56,16 @@ pub struct SwitchStats {
 pub(super) struct FdbReader {
     /// Kept open, because each connect and close makes ovs-vswitchd run its whole main loop.
     session: Option<UnixCtlSession>,
-    /// Each bridge's last listing, with the `fdb/stats-show` output taken just before it. The stats
-    /// count learned, expired and moved entries, so the listing is valid until they change.
-    listings: BTreeMap<Arc<str>, (String, Vec<FdbEntry>)>,
+    /// Each bridge's last listing.
+    listings: BTreeMap<Arc<str>, FdbListing>,
+}
+
+#[derive(Debug)]
+struct FdbListing {
+    /// The `fdb/stats-show` output taken just before `entries`. The stats count learned, expired
+    /// and moved entries, so the listing is valid until they change.
+    stats: String,
+    entries: Vec<FdbEntry>,
 }
 
 /// The bridge that ovn-controller writes flows to.
@@ -108,7 +115,7 @@ impl FdbReader {
                 continue;
             };
             let entries = match previous.remove(bridge) {
-                Some((previous_stats, entries)) if previous_stats == stats => Some(entries),
+                Some(listing) if listing.stats == stats => Some(listing.entries),
                 _ if may_dump_fdb && size.entries <= MAX_DUMPED_ENTRIES => {
                     let entries = control.fdb_show(bridge).await?;
                     let cost = snapshot.costs.entry(Read::Fdb).or_default();
@@ -120,8 +127,13 @@ impl FdbReader {
                 _ => None,
             };
             if let Some(entries) = &entries {
-                self.listings
-                    .insert(Arc::clone(bridge), (stats, entries.clone()));
+                self.listings.insert(
+                    Arc::clone(bridge),
+                    FdbListing {
+                        stats,
+                        entries: entries.clone(),
+                    },
+                );
             }
             snapshot.tables.insert(Arc::clone(bridge), (size, entries));
         }

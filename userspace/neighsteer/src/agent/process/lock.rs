@@ -194,7 +194,8 @@ mod tests {
     /// Creates the state directory, the switch run directory and the switch lock directory, in that
     /// order.
     fn directories() -> [tempfile::TempDir; 3] {
-        [(); 3].map(|()| tempfile::tempdir().unwrap())
+        let create = || tempfile::tempdir().unwrap();
+        [create(), create(), create()]
     }
 
     #[test]
@@ -241,6 +242,7 @@ mod tests {
         }
         let acquire =
             || NodeLock::acquire_in(switch_locks.path(), state.path(), Some(switch.path()));
+        // The second round checks that the lock can be taken again after its release.
         for _ in 0..2 {
             let lock = acquire().unwrap();
             assert!(matches!(acquire(), Err(LockError::Held { .. })));

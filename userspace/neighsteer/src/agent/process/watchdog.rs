@@ -41,10 +41,12 @@ static ACTIVITY: Mutex<&str> = Mutex::new("running a background task");
 /// If the thread cannot be spawned.
 pub(crate) fn start() -> io::Result<()> {
     let watch = || {
-        wait_for_hang(|| {
+        let was_fed = || {
             thread::sleep(PERIOD);
-            CHECKS_SINCE_FEED.fetch_add(1, Ordering::Relaxed) == 0
-        });
+            let missed_checks = CHECKS_SINCE_FEED.fetch_add(1, Ordering::Relaxed);
+            missed_checks == 0
+        };
+        wait_for_hang(was_fed);
 
         // Log from another thread, so that a blocked logger cannot prevent the abort.
         let (done_tx, done_rx) = mpsc::channel::<()>();

@@ -250,7 +250,8 @@ mod tests {
             assert_eq!(needs_comparison(follower, no_flood), !no_flood);
             assert_eq!(needs_comparison(source, no_flood), no_flood);
         }
-        assert!(!needs_comparison(uplink, true));
+        let no_flood = true;
+        assert!(!needs_comparison(uplink, no_flood));
     }
 
     #[test]

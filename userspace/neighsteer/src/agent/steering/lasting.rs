@@ -79,11 +79,15 @@ impl Losses {
             .iter()
             .filter(|(_, status)| status.flows > 0)
             .map(|(bridge, status)| {
-                let verdict = match self.by_bridge.get(bridge) {
-                    _ if !enabled => Lasting::Off,
-                    Some(loss) if now < loss.last_at + WINDOW => Lasting::No,
-                    _ if !status.watched => Lasting::Unknown,
-                    _ => Lasting::Yes,
+                let loss = self.by_bridge.get(bridge);
+                let verdict = if !enabled {
+                    Lasting::Off
+                } else if loss.is_some_and(|loss| now < loss.last_at + WINDOW) {
+                    Lasting::No
+                } else if status.watched {
+                    Lasting::Yes
+                } else {
+                    Lasting::Unknown
                 };
                 (Arc::clone(bridge), verdict)
             })
@@ -111,7 +115,8 @@ mod tests {
             let statuses = Statuses::from([("br-ex".into(), status)]);
             let now = start + Duration::from_secs(second);
             losses.update(&statuses, now);
-            losses.verdicts(&statuses, true, now)["br-ex"] == Lasting::Yes
+            let enabled = true;
+            losses.verdicts(&statuses, enabled, now)["br-ex"] == Lasting::Yes
         });
         assert_eq!(verdicts, [true, false, false, false, true]);
     }

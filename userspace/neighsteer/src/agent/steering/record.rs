@@ -79,8 +79,9 @@ impl BridgeSteering {
     /// since startup.
     #[must_use]
     pub const fn is_idle(&self) -> bool {
-        let changed = self.flows_added + self.flows_deleted + self.flags_changed + self.fdb_changed;
-        self.converged && !self.standing_down && self.flows == 0 && changed == 0
+        let change_count =
+            self.flows_added + self.flows_deleted + self.flags_changed + self.fdb_changed;
+        self.converged && !self.standing_down && self.flows == 0 && change_count == 0
     }
 
     /// Updates this status and its counters from the result of reconciling the bridge, and logs

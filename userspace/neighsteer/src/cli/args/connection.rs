@@ -77,7 +77,8 @@ impl ConnectionArgs {
         };
         let southbound = self.ovn_sb.iter().flatten();
         let mut remotes = self.ovs_db.iter().chain(&self.ovn_nb).chain(southbound);
-        if let Some(remote) = remotes.find(|remote| remote.is_tls() && tls.is_none()) {
+        let lacks_tls_files = |remote: &&Remote| remote.is_tls() && tls.is_none();
+        if let Some(remote) = remotes.find(lacks_tls_files) {
             bail!("{remote} needs --private-key, --certificate and --ca-cert");
         }
         Ok(Connection {

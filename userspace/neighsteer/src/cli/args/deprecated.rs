@@ -87,11 +87,14 @@ pub(super) fn warnings(matches: &ArgMatches) -> Vec<String> {
         return warnings(matches);
     }
     // `None` if this command has no such flag, or the flag is unset.
-    let value = |id| matches.try_get_raw(id).ok()??.next();
+    let first_value = |id| {
+        let mut values = matches.try_get_raw(id).ok().flatten()?;
+        values.next()
+    };
     let used = IGNORED_FLAGS
         .iter()
-        .filter(|flag| value(flag.long).is_some());
-    let ignored = used.map(|flag| {
+        .filter(|flag| first_value(flag.long).is_some());
+    let flag_warnings = used.map(|flag| {
         let name = match matches.value_source(flag.long) {
             Some(ValueSource::EnvVariable) => flag.variable.to_owned(),
             _ => format!("--{}", flag.long),
@@ -101,11 +104,11 @@ pub(super) fn warnings(matches: &ArgMatches) -> Vec<String> {
             flag.explanation
         )
     });
-    let replaced = LEGACY_NODE_BINDINGS
+    let value_warnings = LEGACY_NODE_BINDINGS
         .iter()
-        .filter(|(name, _)| value("node_bindings").is_some_and(|input| input == *name))
+        .filter(|(name, _)| first_value("node_bindings").is_some_and(|input| input == *name))
         .map(|(name, strategy)| {
             format!("--node-bindings {name} is deprecated and is treated as {strategy}")
         });
-    ignored.chain(replaced).collect()
+    flag_warnings.chain(value_warnings).collect()
 }

@@ -79,10 +79,11 @@ pub(super) fn warnings(command: &Command) -> Vec<String> {
             spelling::suggestion(&name.to_ascii_uppercase(), known.iter().map(String::as_str));
         format!("the environment variable {name} is unknown and ignored{suggestion}")
     };
-    let has_cr = |name: &&String| env::var(name).is_ok_and(|value| value.ends_with('\r'));
+    let ends_with_carriage_return =
+        |name: &&String| env::var(name).is_ok_and(|value| value.ends_with('\r'));
     let carriage_return_warnings = defined
         .intersection(&known)
-        .filter(has_cr)
+        .filter(ends_with_carriage_return)
         .map(|name| carriage_return_message(name));
     defined
         .difference(&known)
@@ -100,8 +101,12 @@ fn is_development_variable(name: &str) -> bool {
     let name = name.strip_prefix(PREFIX).unwrap_or_default();
     DEVELOPMENT_VARIABLES.into_iter().any(|known| {
         name.strip_prefix(known)
-            .is_some_and(|rest| known.ends_with('_') || rest.is_empty() || rest.starts_with('_'))
+            .is_some_and(|rest| is_word_boundary(known, rest))
     })
+}
+
+fn is_word_boundary(before: &str, after: &str) -> bool {
+    before.ends_with('_') || after.is_empty() || after.starts_with('_')
 }
 
 /// Checks whether Kubernetes has set the variable for a Service with one of these prefixes.

@@ -46,16 +46,15 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
     let path = first_pass
         .try_get_one::<PathBuf>("config")
         .unwrap_or_default();
+    let needs_valid_file = || {
+        matches!(
+            first_pass.subcommand_name(),
+            Some("agent" | "config" | "doctor")
+        )
+    };
     let mut file = match ConfigFile::read(path.map(PathBuf::as_path), &command) {
         Ok(file) => file,
-        Err(error)
-            if matches!(
-                first_pass.subcommand_name(),
-                Some("agent" | "config" | "doctor")
-            ) =>
-        {
-            return Err(error);
-        }
+        Err(error) if needs_valid_file() => return Err(error),
         Err(error) => {
             warnings.push(format!(
                 "the configuration file is ignored: {}",

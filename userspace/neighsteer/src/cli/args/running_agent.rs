@@ -57,7 +57,7 @@ pub(crate) fn supplied_settings(
     let values = flags.filter(|flag| !flag.is_hide_set()).filter_map(|flag| {
         let id = flag.get_id().as_str();
         let name = flag.get_long()?;
-        let raw = matches.try_get_raw(id).ok()??;
+        let raw = matches.try_get_raw(id).ok().flatten()?;
         let values = match id {
             // The precedence of these flags depends on their sources, which are not sent, so send
             // the resolved values.
@@ -155,19 +155,21 @@ fn is_prerequisite_overridden(setting: &str, agent: &Settings, matches: &ArgMatc
     let user_values = matches.try_get_raw(prerequisite).ok().flatten();
     let user_values = user_values.into_iter().flatten();
     let agent_values = agent.values.get(*prerequisite).into_iter().flatten();
-    is_explicit(matches, prerequisite) && !user_values.eq(agent_values.map(String::as_str))
+    is_explicit(matches, prerequisite) && user_values.ne(agent_values.map(String::as_str))
 }
 
 /// Resolves `--state-dir`. Commands without that flag fall back to the environment variable and the
 /// file.
 fn state_directory(agent: &Command, sub_matches: &ArgMatches) -> Option<PathBuf> {
     let state_dir_in = |matches: &ArgMatches| matches.try_get_one("state_dir").ok()?.cloned();
-    let flag = agent
+    let state_dir_flag = agent
         .get_arguments()
         .filter(|flag| flag.get_id() == "state_dir");
     state_dir_in(sub_matches).or_else(|| {
         // Parse an empty command line, so that only the variable and the default apply.
-        let defaults = Command::new("").args(flag).try_get_matches_from([""]);
+        let defaults = Command::new("")
+            .args(state_dir_flag)
+            .try_get_matches_from([""]);
         state_dir_in(&defaults.ok()?)
     })
 }

@@ -30,7 +30,8 @@ const LONG_HELP_HINT: &str = "--help lists the other flags, environment variable
 /// Hidden flags are still accepted.
 pub(super) fn apply(command: Command, arguments: &[OsString]) -> Command {
     let command = command_groups::apply(command);
-    if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
+    let has_only_program_name = arguments.len() < 2;
+    if has_only_program_name || arguments.iter().any(|argument| argument == "-h") {
         shorten(command)
     } else {
         command

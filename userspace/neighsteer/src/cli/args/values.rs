@@ -49,13 +49,14 @@ fn parse_duration(
 ) -> Result<u64, String> {
     let text = text.trim();
     let count = text.parse().ok().or_else(|| {
-        let duration = Duration::try_from(text.parse::<SignedDuration>().ok()?).ok()?;
+        let signed: SignedDuration = text.parse().ok()?;
+        let duration = Duration::try_from(signed).ok()?;
         let nanos = duration.as_nanos();
-        let unit = unit.as_nanos();
-        if nanos % unit != 0 {
+        let nanos_per_unit = unit.as_nanos();
+        if nanos % nanos_per_unit != 0 {
             return None;
         }
-        u64::try_from(nanos / unit).ok()
+        u64::try_from(nanos / nanos_per_unit).ok()
     });
     match count {
         Some(count) if range.contains(&count) => Ok(count),

@@ -25,6 +25,8 @@ use super::output::terminal::print_to_stderr;
 
 /// Space reserved within the size limit for the manifest and archive headers.
 const RESERVE_BYTES: u64 = 8 << 20;
+/// How much of the node's name goes into the directory name.
+const MAX_NODE_NAME_CHARS: usize = 100;
 
 /// An in-memory snapshot of one node.
 #[derive(Clone, Debug, Default)]
@@ -77,7 +79,12 @@ impl Bundle {
     /// Returns the name of the archive's top-level directory. The default file name is derived from
     /// it.
     pub(crate) fn directory_name(&self) -> String {
-        let node: String = self.manifest.node.chars().take(100).collect();
+        let node: String = self
+            .manifest
+            .node
+            .chars()
+            .take(MAX_NODE_NAME_CHARS)
+            .collect();
         let time = self.time().strftime("%Y%m%dT%H%M%SZ");
         format!("neighsteer-{}-{time}", parts::file_name(&node))
     }
@@ -132,8 +139,8 @@ impl Bundle {
                     "node {node} at {time}{damaged}: {extra_step}--from={path}"
                 ));
             }
-            let bundles = search.bundles.len();
-            bail!("it has {bundles} bundles: choose one by its path above");
+            let count = search.bundles.len();
+            bail!("it has {count} bundles: choose one by its path above");
         };
 
         // Check the version first, since a newer format may change the types of other fields.

@@ -64,6 +64,7 @@ fn round_trip_preserves_parts_and_missing_part_reasons() {
 #[test]
 fn rejects_truncated_or_corrupt_archive() {
     let intact = bundle().pack().unwrap();
+    // Always keep the two-byte gzip magic.
     for length in 2..intact.len() {
         let error = unpack_error(&intact[..length]);
         assert!(error.contains("damaged or cut off"), "{length}: {error}");
@@ -79,10 +80,10 @@ fn rejects_truncated_or_corrupt_archive() {
 #[test]
 fn rejects_invalid_bundles_with_reason() {
     let manifest_with_status = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
-    let other = r#"{"format":1,"node":"b"}"#;
+    let other_manifest = r#"{"format":1,"node":"b"}"#;
     let two_bundles = [
         ("a/manifest.json", manifest_with_status),
-        ("b/manifest.json", other),
+        ("b/manifest.json", other_manifest),
     ];
     for (packed, expected) in [
         (Vec::new(), "not a folder or a tar or zip archive"),

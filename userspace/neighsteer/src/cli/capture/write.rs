@@ -55,6 +55,7 @@ impl<W: Write> Pcapng<W> {
         let low = u32::from_be_bytes(low);
         let captured = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let length = u32::try_from(length).unwrap_or(u32::MAX).max(captured);
+        // 48 bytes are enough for the fixed fields, option headers, flags and padding.
         let mut body = Vec::with_capacity(bytes.len() + comment.len() + 48);
         let interface_id = 0;
         for word in [interface_id, high, low, captured, length] {

@@ -55,8 +55,9 @@ pub(crate) async fn controller_fault(source: &Source) -> Option<Fault> {
         .await
         .into_iter()
         .find(|fault| {
-            fault.subject == Daemon::Southbound.name()
-                || (state == DaemonState::Unknown && fault.subject == Daemon::Controller.name())
+            let is_about = |daemon: Daemon| fault.subject == daemon.name();
+            is_about(Daemon::Southbound)
+                || (state == DaemonState::Unknown && is_about(Daemon::Controller))
         })
 }
 

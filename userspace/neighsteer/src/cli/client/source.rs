@@ -332,10 +332,11 @@ impl Control<'_> {
     }
 
     pub(crate) async fn datapath_ports(&mut self) -> anyhow::Result<DatapathPorts> {
-        Ok(DatapathPorts::parse(&match self {
+        let text = match self {
             Self::Live(session, _) => session.call("dpif/show", &[]).await?,
             Self::Recorded(bundle) => bundle.datapath_ports()?,
-        }))
+        };
+        Ok(DatapathPorts::parse(&text))
     }
 }
 

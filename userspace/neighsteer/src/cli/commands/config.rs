@@ -96,8 +96,8 @@ fn resolve_setting(
 ) -> Option<Setting> {
     let id = arg.get_id().as_str();
     let name = arg.get_long()?;
-    if arg.is_hide_set() || ["config", "dry_run", "help", "log", "output", "version"].contains(&id)
-    {
+    let unlisted_flags = ["config", "dry_run", "help", "log", "output", "version"];
+    if arg.is_hide_set() || unlisted_flags.contains(&id) {
         return None;
     }
     let values = show_matches.try_get_raw(id).ok()?;

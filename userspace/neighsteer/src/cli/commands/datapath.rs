@@ -320,7 +320,8 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
 /// Formats the time between two instants in ms as `5 s ago`, `3 min ago` and so on.
 pub(crate) fn format_age_ms(now_ms: i64, then_ms: i64) -> String {
     let ms = u64::try_from(now_ms.saturating_sub(then_ms)).unwrap_or(0);
-    format_age_ns(ms.saturating_mul(1_000_000), 0)
+    let start_ns = 0;
+    format_age_ns(ms.saturating_mul(1_000_000), start_ns)
 }
 
 /// Formats the time between two nanosecond timestamps, using the largest unit that yields a value

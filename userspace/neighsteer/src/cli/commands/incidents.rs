@@ -83,13 +83,15 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
 fn print(incident: &Incident, now_ms: i64, output: &mut Output<'_>) -> io::Result<()> {
     let issue = &incident.issue;
     let began = format_age_ms(now_ms, incident.since_ms);
-    let state = match incident.changed_ms {
-        _ if incident.is_over => format!("ended {}", format_age_ms(now_ms, incident.last_ms)),
-        Some(changed_ms) => format!(
+    let timing = if incident.is_over {
+        format!("ended {}", format_age_ms(now_ms, incident.last_ms))
+    } else if let Some(changed_ms) = incident.changed_ms {
+        format!(
             "began {began}, changed {}",
             format_age_ms(now_ms, changed_ms)
-        ),
-        None => format!("began {began}"),
+        )
+    } else {
+        format!("began {began}")
     };
     let bridge = issue
         .bridge
@@ -97,10 +99,12 @@ fn print(incident: &Incident, now_ms: i64, output: &mut Output<'_>) -> io::Resul
         .map(|bridge| format!("{bridge}: "))
         .unwrap_or_default();
     let cause = incident.cause();
-    writeln!(output, "{bridge}{} ({cause}, {state})", issue.what)?;
+    writeln!(output, "{bridge}{} ({cause}, {timing})", issue.what)?;
     writeln!(output, "  effect: {}", issue.effect)?;
     writeln!(output, "  to do:  {}", issue.advice)?;
     // Older agents don't send a runbook link.
-    let link = Some(&incident.runbook).filter(|link| !link.is_empty());
-    output.lines("  see:    ", link)
+    if incident.runbook.is_empty() {
+        return Ok(());
+    }
+    output.lines("  see:    ", [&incident.runbook])
 }

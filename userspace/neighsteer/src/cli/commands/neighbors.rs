@@ -93,11 +93,11 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
         let unread_counts = neighbours
             .iter()
             .map(|neighbour| neighbour.routers_not_read);
-        let routers = unread_counts.max().unwrap_or(0);
-        if routers > 0 {
+        let unread_routers = unread_counts.max().unwrap_or(0);
+        if unread_routers > 0 {
             writeln!(
                 output,
-                "gateway routers that are not counted because their rows were not read: {routers}"
+                "gateway routers that are not counted because their rows were not read: {unread_routers}"
             )?;
         }
         Ok(())
@@ -171,7 +171,7 @@ impl Snapshot {
     fn with_key(neighbour: &Neighbor) -> (NeighbourKey, Self) {
         let latest_mac = neighbour.claims.first().map(|claim| claim.mac);
         // Load-sharing routers take turns replying, which should not be reported as a move.
-        let shared: Vec<_> = neighbour
+        let shared_macs: Vec<_> = neighbour
             .record
             .shared_by
             .iter()
@@ -180,7 +180,7 @@ impl Snapshot {
         let is_shared = latest_mac.is_some_and(|mac| neighbour.record.shared_by.contains(&mac));
         let snapshot = Self {
             mac: if is_shared {
-                Some(shared.join(" and "))
+                Some(shared_macs.join(" and "))
             } else {
                 latest_mac.map(|mac| mac.to_string())
             },

@@ -87,7 +87,8 @@ async fn run(
     output.report(&report.pause, |output| {
         writeln!(output, "{}", report.describe())
     })?;
-    Ok(Finding::if_any(!report.is_done()))
+    let is_unfinished = !report.is_done();
+    Ok(Finding::if_any(is_unfinished))
 }
 
 fn build_report(answer: &PauseAnswer, status: &AgentStatus) -> Report {

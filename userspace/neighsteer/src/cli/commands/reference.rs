@@ -101,7 +101,7 @@ fn command_sections(cli: &clap::Command) -> Result<String, fmt::Error> {
         writeln!(text, "\n## {name}\n\n{about}\n\n```text\n{usage}\n```")?;
 
         let mut rows = String::new();
-        let mut shared = BTreeMap::<&str, Vec<String>>::new();
+        let mut flags_by_owner = BTreeMap::<&str, Vec<String>>::new();
         for arg in visible_arguments(command) {
             let row = row(arg);
             let owner = *owners.entry(row.clone()).or_insert(name);
@@ -110,13 +110,16 @@ fn command_sections(cli: &clap::Command) -> Result<String, fmt::Error> {
             } else if owner != cli.get_name() {
                 // Link to the owner. Global flags, which the root command owns, need no link.
                 let flag = arg.get_long().unwrap_or_default();
-                shared.entry(owner).or_default().push(format!("`--{flag}`"));
+                flags_by_owner
+                    .entry(owner)
+                    .or_default()
+                    .push(format!("`--{flag}`"));
             }
         }
         if !rows.is_empty() {
             write!(text, "{FLAG_TABLE}{rows}")?;
         }
-        for (owner, flags) in shared {
+        for (owner, flags) in flags_by_owner {
             let list = flags.join(", ");
             if owner != SETTINGS {
                 writeln!(text, "\nAs in [{owner}](#{owner}): {list}.")?;
@@ -145,6 +148,7 @@ fn output_words() -> String {
 
 /// Renders one settings table per heading in `neighsteer agent --help`.
 fn settings_tables(cli: &clap::Command) -> Result<String, fmt::Error> {
+    // Each heading with its table rows, in the order of first appearance.
     let mut tables = Vec::<(&str, String)>::new();
     for flag in settings(cli) {
         let heading = flag.get_help_heading().unwrap_or("General");

@@ -43,9 +43,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of samples over which the rate of sent frames is averaged.
 const SAMPLES: usize = 4;
 /// Maximum number of lines in the incidents panel.
-const INCIDENT_LINES: usize = 8;
+const MAX_INCIDENT_LINES: usize = 8;
 /// The cells taken up by the two opposite borders of a panel.
 const BORDERS: u16 = 2;
+const RATES_HEIGHT: u16 = 4;
+const MIN_TABLE_HEIGHT: u16 = 4;
 const HEADER: [&str; 6] = ["address", "mac", "frames", "last seen", "routers", ""];
 
 /// The flags of `neighsteer top`.
@@ -133,6 +135,7 @@ fn widths(longest_address: u16, max_width: u16) -> [Option<u16>; 6] {
     let address = longest_address.max(longest_ipv4_address);
     let mut remaining = max_width.saturating_sub(address);
     let mut reserve = |width: u16| {
+        // One space separates the columns.
         remaining = remaining.checked_sub(width + 1)?;
         Some(width)
     };
@@ -151,7 +154,8 @@ fn visible_cells<T>(cells: [T; 6], widths: [Option<u16>; 6]) -> impl Iterator<It
     cells
         .into_iter()
         .zip(widths)
-        .filter_map(|(cell, width)| width.map(|_| cell))
+        .filter(|(_, width)| width.is_some())
+        .map(|(cell, _)| cell)
 }
 
 /// Wraps `text` to `width` characters, breaking between words where possible.
@@ -240,6 +244,7 @@ impl View {
         }
         let elapsed_ms = newest.time_ms.abs_diff(oldest.time_ms);
         let sent = newest.total.saturating_sub(oldest.total);
+        // Adding half of the divisor rounds to the nearest integer.
         (sent * 1_000 + elapsed_ms / 2).checked_div(elapsed_ms)
     }
 
@@ -253,8 +258,8 @@ impl View {
             .collect();
         if lines.is_empty() {
             lines.push("none".to_owned());
-        } else if lines.len() > INCIDENT_LINES {
-            lines.truncate(INCIDENT_LINES - 1);
+        } else if lines.len() > MAX_INCIDENT_LINES {
+            lines.truncate(MAX_INCIDENT_LINES - 1);
             lines.push("... `neighsteer incidents` shows the rest".to_owned());
         }
         lines
@@ -266,9 +271,9 @@ impl View {
         let incidents = self.incident_lines(width.saturating_sub(BORDERS.into()));
         let [heading_area, rates_area, incidents_area, table_area] = Layout::vertical([
             Constraint::Length(height(&heading)),
-            Constraint::Length(4),
+            Constraint::Length(RATES_HEIGHT),
             Constraint::Length(height(&incidents) + BORDERS),
-            Constraint::Min(4),
+            Constraint::Min(MIN_TABLE_HEIGHT),
         ])
         .areas(frame.area());
         frame.render_widget(paragraph(heading), heading_area);
@@ -345,9 +350,9 @@ impl View {
             .filter_map(|mirror| mirror.lag_ms)
             .max()
             .map_or_else(String::new, |ms| format!(", mirror {ms} ms behind"));
-        let on = if status.node.is_empty() { "" } else { " on " };
+        let separator = if status.node.is_empty() { "" } else { " on " };
         format!(
-            "neighsteer{on}{}: {current_activity}{lag}; q quits",
+            "neighsteer{separator}{}: {current_activity}{lag}; q quits",
             on_one_line(&status.node)
         )
     }

@@ -85,7 +85,8 @@ fn query_agent(state_dir: PathBuf) -> Option<String> {
         let status = runtime.block_on(request_as::<Status>(&state_dir, Command::Status));
         Some(status.ok()?.node)
     });
-    query_thread.ok()?.join().ok()?
+    let handle = query_thread.ok()?;
+    handle.join().unwrap_or_default()
 }
 
 /// Inserts the node name as `field` into a JSON object, or into each object in an array. Existing

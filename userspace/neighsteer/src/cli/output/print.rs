@@ -119,6 +119,7 @@ impl<'a> Output<'a> {
             table.add_row(row.map(|cell| on_one_line(&cell).into_owned()));
         }
         for column in table.column_iter_mut() {
+            // No space before a cell, and two after it.
             column.set_padding((0, 2));
         }
         for index in right_aligned {

@@ -89,7 +89,7 @@ pub fn deliveries(
 
 /// Returns the deliveries to routers, excluding any made by a `learn` flow.
 ///
-/// A `learn` flow forwards replies to a follower for a while after it sends a request, and matches
+/// A `learn` flow forwards replies to a follower that recently sent a request. The flow matches
 /// only part of the address.
 pub fn unrequested<'a>(
     translation: &'a Translation,
@@ -185,10 +185,10 @@ pub fn disagreements(
 ) -> Vec<Disagreement> {
     let group = frame.group;
     let decision = frame.decision;
-    if !group
+    let is_from_ingress = group
         .ingress_ports()
-        .any(|port| frame.in_port == Port::Number(port.ofport))
-    {
+        .any(|port| frame.in_port == Port::Number(port.ofport));
+    if !is_from_ingress {
         return Vec::new();
     }
 
@@ -225,8 +225,8 @@ pub fn disagreements(
         // Without a gateway VLAN, frames are steered regardless of their tag, but the integration
         // bridge only accepts untagged frames from an untagged localnet port.
         let is_dropped = frame.is_tagged && group.gateway_vlan.is_none();
-        if must_reach_source && !is_dropped && !deliveries.iter().any(|delivery| delivery.is_source)
-        {
+        let is_expected_at_source = must_reach_source && !is_dropped;
+        if is_expected_at_source && !deliveries.iter().any(|delivery| delivery.is_source) {
             found.push(Disagreement::NotSeenBySource);
         }
     }

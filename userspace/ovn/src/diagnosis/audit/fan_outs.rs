@@ -53,7 +53,9 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
     if flows.iter().any(|flow| flow.cookie == LEASE_OF_0_4) {
         // The lease sets a mark that makes this fan-out unreachable, but the analysis does not
         // track marks.
-        flows.retain(|flow| !flow.cookie.is_own() || flow.table != FAN_OUT_TABLE_OF_0_4);
+        let is_old_fan_out =
+            |flow: &Flow| flow.cookie.is_own() && flow.table == FAN_OUT_TABLE_OF_0_4;
+        flows.retain(|flow| !is_old_fan_out(flow));
     }
     flows.sort_by_key(|flow| (flow.table, Reverse(flow.priority), &flow.matches));
     let flows: Vec<_> = flows
@@ -118,7 +120,7 @@ fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind
     let ingress = group.ingress_ports().map(|port| Port::from(port.ofport));
     let others = group.other_ports.iter().filter_map(|name| names.port(name));
     let external_ports: BTreeSet<Port> = ingress.chain(others).collect();
-    let host = [Port::Local, host_port(&group.host)];
+    let host_ports = [Port::Local, host_port(&group.host)];
 
     let outputs_to_several = |flow: &&Flow| {
         let is_output = |action: &&Action| matches!(action, Action::Output(_));
@@ -140,7 +142,7 @@ fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind
     let ports: BTreeSet<Port> = external_ports
         .iter()
         .copied()
-        .chain(host)
+        .chain(host_ports)
         .chain(matched_ports)
         .chain(source_and_first_follower.map(Port::from))
         .chain(non_patch_ports.map(Port::from))
@@ -152,14 +154,14 @@ fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind
             TrafficKind::OtherMulticast => external_ports.contains(&port),
             kind if kind.is_arp() => group.ipv4,
             kind if kind.is_multicast() => group.ipv6,
-            _ => group.ipv6 && (external_ports.contains(&port) || host.contains(&port)),
+            _ => group.ipv6 && (external_ports.contains(&port) || host_ports.contains(&port)),
         };
         for kind in TrafficKind::value_variants().iter().filter(can_arrive) {
             let mut region = kind.region(group, port);
             if names.access.contains(&names.name(port)) {
                 region.fields.dl_vlan = Some(UNTAGGED);
             }
-            if host.contains(&port) {
+            if host_ports.contains(&port) {
                 region.fields.dl_src = Some(group.bridge_mac);
             }
             traffic.push((*kind, region));
@@ -204,7 +206,7 @@ impl<'a> AnalysedFlow<'a> {
             })
             .collect();
         let is_all = outputs_to_all(flow);
-        let is_router = |port: &&OfPort| is_all || outputs.contains(&Port::Number(**port));
+        let is_output = |port: &&OfPort| is_all || outputs.contains(&Port::Number(**port));
         Self {
             position,
             flow,
@@ -213,7 +215,7 @@ impl<'a> AnalysedFlow<'a> {
             } else {
                 outputs.len()
             },
-            routers: router_ports.iter().filter(is_router).copied().collect(),
+            routers: router_ports.iter().filter(is_output).copied().collect(),
             next_tables: next_tables(flow),
         }
     }
@@ -257,9 +259,10 @@ fn reachable_fan_outs<'a, 'b>(
             .collect();
 
         for (index, (entry, overlap)) in overlapping.iter().enumerate() {
-            let routers = count_routers(entry);
+            let router_count = count_routers(entry);
+            let is_fan_out = router_count > 1;
             let ends_pipeline = entry.next_tables.as_ref().is_some_and(BTreeSet::is_empty);
-            if routers < 2 && ends_pipeline {
+            if !is_fan_out && ends_pipeline {
                 continue;
             }
             let mut higher_flows = overlapping
@@ -270,8 +273,8 @@ fn reachable_fan_outs<'a, 'b>(
             if higher_flows.any(|higher| overlap.is_covered_by(&higher.matches)) {
                 continue;
             }
-            if routers > 1 {
-                fan_outs.push((*entry, routers));
+            if is_fan_out {
+                fan_outs.push((*entry, router_count));
             }
 
             let leads_to = |table: &&u8| {

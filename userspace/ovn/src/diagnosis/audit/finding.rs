@@ -26,7 +26,7 @@ pub enum Finding {
     /// The bridge is not steered (there is no priority 52 flow), so most other checks were skipped.
     #[error("not steered: no flow of priority 52 is installed")]
     NotSteered,
-    /// A flow required by the design is not installed.
+    /// A flow that steering requires is not installed.
     #[error("missing flow: {}", short_flow(flow))]
     MissingFlow {
         /// The flow.
@@ -241,6 +241,12 @@ impl RouterRows {
         kinds.into_iter().filter(|(_, ips)| !ips.is_empty())
     }
 
+    pub(super) fn has_problems(&self) -> bool {
+        [&self.late, &self.missing, &self.stale, &self.wrong]
+            .iter()
+            .any(|ips| !ips.is_empty())
+    }
+
     fn text(&self) -> String {
         self.kinds()
             .map(|(kind, ips)| format!("{kind} {}", names(ips)))
@@ -291,7 +297,7 @@ fn short_flow(flow: &Flow) -> String {
         .chunk_by(|one, next| is_output(one) && is_output(next));
     let runs = runs.map(|run| match run {
         [Action::Other(text)] => action_name(text, flow.table),
-        [_, _, _, ..] => format!("output:({} ports)", run.len()),
+        _ if run.len() >= 3 => format!("output:({} ports)", run.len()),
         _ => run
             .iter()
             .map(ToString::to_string)

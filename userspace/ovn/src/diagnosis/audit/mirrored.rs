@@ -35,7 +35,7 @@ pub fn check_mirrored_rows(
 ) -> Vec<Finding> {
     let nodes = node_bindings(group, statics);
     let members = GroupMembers::for_group(group, Arc::new(nodes.keys().copied().collect()));
-    // The design allows rows to be refreshed at any time, as long as they do not expire.
+    // OKEP-6691 allows rows to be refreshed at any time, as long as they do not expire.
     let settings = Settings {
         cooldown_ms: Some(u64::MAX),
         ..Settings::default()
@@ -70,6 +70,7 @@ pub fn check_mirrored_rows(
             // No row is required if the source row is expiring or the follower sent no request.
             RowState::Right | RowState::Expiring | RowState::Unasked => continue,
             RowState::Stale => &mut problems.stale,
+            // A wrong or missing row may be about to be mirrored.
             _ if source_age_ms < IN_FLIGHT_MS => continue,
             RowState::Wrong => &mut problems.wrong,
             // The row is missing, but OVN still buffers the packets that wait for it.
@@ -97,7 +98,7 @@ pub fn check_mirrored_rows(
 
     problems_by_port
         .into_values()
-        .filter(|problems| problems.kinds().next().is_some())
+        .filter(RouterRows::has_problems)
         .map(Finding::Rows)
         .collect()
 }

@@ -61,7 +61,7 @@ pub struct BridgeAudit {
     pub bridge: Arc<str>,
     /// Whether a steering flow (table 0, priority 52) is installed, by any program.
     pub steered: bool,
-    /// The ways in which the bridge deviates from the design.
+    /// The ways in which the bridge deviates from OKEP-6691.
     pub findings: Vec<Finding>,
     /// The lookup count and routers reached for each traced frame.
     pub lookups: Vec<Lookups>,
@@ -104,8 +104,8 @@ pub fn audit(
             // Multicast frames are then expected to reach the followers as well as the source.
             traces.retain(|trace| !(trace.frame.is_multicast() && trace.source));
         }
-        let receivers = rules::check_receivers(&traces, &findings);
-        findings.extend(receivers);
+        let wrong_receivers = rules::check_receivers(&traces, &findings);
+        findings.extend(wrong_receivers);
     }
 
     let truncated = lookups.iter().filter(|trace| trace.over_limit);
@@ -206,7 +206,7 @@ pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
         probes.push((TrafficKind::MulticastNa, message, ip, ALL_NODES.into()));
     }
 
-    let frame = |(kind, message, ip, to)| {
+    let build_probe = |(kind, message, ip, to)| {
         let neighbour = NeighbourMessage {
             message,
             to,
@@ -214,7 +214,7 @@ pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
         };
         Some((kind, neighbour.to_frame().ok()?))
     };
-    probes.into_iter().filter_map(frame).collect()
+    probes.into_iter().filter_map(build_probe).collect()
 }
 
 /// Builds one request per address family, targeting the service address whose ARP bypass reaches
@@ -235,7 +235,7 @@ pub fn bypass_probes(group: &BridgeGroup, findings: &[Finding]) -> Vec<(TrafficK
         })
         .collect::<Option<Vec<_>>>()
         .unwrap_or_default();
-    let frame = |(kind, message): (TrafficKind, Message)| {
+    let build_probe = |(kind, message): (TrafficKind, Message)| {
         let &(_, to) = bypasses
             .iter()
             .filter(|(_, ip)| ip.is_ipv4() == kind.is_arp())
@@ -255,7 +255,7 @@ pub fn bypass_probes(group: &BridgeGroup, findings: &[Finding]) -> Vec<(TrafficK
         (TrafficKind::BroadcastArp, Message::ArpRequest),
         (TrafficKind::MulticastNs, Message::NeighborSolicitation),
     ];
-    requests.into_iter().filter_map(frame).collect()
+    requests.into_iter().filter_map(build_probe).collect()
 }
 
 /// Derives a neighbour address by flipping the lowest bit of the node's address. The result is in

@@ -61,7 +61,9 @@ impl FollowerNoFlood {
         ] {
             let path = flows_from_uplink(group, flows, kind).unwrap_or_default();
             let is_flooded = path.iter().any(|flow| floods(flow, kind));
-            if !has_family || !is_flooded || path.iter().copied().any(outputs_to_all) {
+            let depends_on_flood =
+                has_family && is_flooded && !path.iter().copied().any(outputs_to_all);
+            if !depends_on_flood {
                 continue;
             }
             for port in no_flood_ports.clone() {
@@ -129,11 +131,11 @@ fn flows_from_uplink<'a>(
             .map(|installed| &installed.flow)
             .filter(|flow| flow.table == table && region.is_covered_by(&flow.matches));
         if let Some(flow) = covering.max_by_key(|flow| flow.priority) {
-            pending.extend(
-                next_tables(flow)?
-                    .into_iter()
-                    .filter(|next| seen.insert(*next)),
-            );
+            for next in next_tables(flow)? {
+                if seen.insert(next) {
+                    pending.push(next);
+                }
+            }
             path.push(flow);
         }
     }

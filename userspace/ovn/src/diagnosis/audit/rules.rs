@@ -1,5 +1,5 @@
 //! The individual audit checks. Each compares one aspect of a bridge (flows, no-flood flags, FDB,
-//! MACs or traces) against the steering design.
+//! MACs or traces) against OKEP-6691.
 //!
 //! The "manager" is the program that owns the bridge's flows, normally ovnkube-node. The "resolver"
 //! is the part of the agent that handles followers' ARP requests and NS.
@@ -47,7 +47,7 @@ pub(super) fn check_flows(
         .collect();
     let mut findings = Vec::new();
 
-    // The design does not require packet-ins, learnt flows, or flows that exist only to support
+    // OKEP-6691 does not require packet-ins, learnt flows, or flows that exist only to support
     // them.
     let has_other_manager = is_steered_by_others(&observed.flows);
     let is_agent_only =
@@ -278,12 +278,12 @@ pub(super) fn check_shadowed_flows(
             fields: flow.matches.clone(),
             multicast: false,
         };
-        let mut shadowing = flows().filter(|above| {
+        let shadowing = flows().find(|above| {
             (above.table == 0 && above.priority > flow.priority)
                 && region.is_covered_by(&above.matches)
                 && !fan_outs.iter().any(|fan_out| fan_out.flow == **above)
         });
-        if let Some(by) = shadowing.next() {
+        if let Some(by) = shadowing {
             findings.push(Finding::Shadowed {
                 flow: flow.clone(),
                 by: by.clone(),
@@ -314,9 +314,10 @@ pub(super) fn check_receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<
         | Finding::FdbElsewhere { .. } => true,
         _ => false,
     };
+    let reaches_only_source = |trace: &Lookups| trace.source && trace.routers <= 1;
     lookups
         .iter()
-        .filter(|trace| !trace.over_limit && (!trace.source || trace.routers > 1))
+        .filter(|trace| !trace.over_limit && !reaches_only_source(trace))
         .filter(|trace| {
             !findings
                 .iter()

@@ -62,7 +62,9 @@ impl TrafficKind {
             Self::MulticastNa | Self::MulticastRa => Some(Mac::ALL_NODES),
             // The destination MAC depends on the multicast group, so leave it as a wildcard.
             Self::MulticastNs | Self::OtherMulticast => None,
-            _ => Some(group.bridge_mac),
+            Self::UnicastArp | Self::UnicastNs | Self::UnicastNa | Self::UnicastRa => {
+                Some(group.bridge_mac)
+            }
         };
         let protocol = if self.is_arp() {
             Some(Protocol::Arp)

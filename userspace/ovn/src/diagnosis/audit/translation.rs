@@ -253,11 +253,11 @@ impl OpenSection {
         // The first action after a lookup sets the column of all its actions.
         latest_indent.get_or_insert(column);
         // An action that follows a resubmit belongs to an earlier lookup with the same column.
-        let owner = self
+        let step_index = self
             .action_indents
             .iter()
             .rposition(|start| *start == Some(column));
-        if let Some(step) = owner.and_then(|index| visit.steps.get_mut(index)) {
+        if let Some(step) = step_index.and_then(|index| visit.steps.get_mut(index)) {
             step.actions.push(text.to_owned());
         }
         if text.starts_with("controller(") {

@@ -197,8 +197,8 @@ impl Destinations {
             // Other attempts only count if ARP or NDP for the address may be failing too. For a
             // remote address, the requests for its next hop are checked later.
             let may_be_unresolved = role == Role::Remote
-                || !gateway.is_service(address)
-                    && requests.is_some_and(|requests| requests.is_unanswered(address, now));
+                || (!gateway.is_service(address)
+                    && requests.is_some_and(|requests| requests.is_unanswered(address, now)));
             let unresolved = match all {
                 Some(attempts) if may_be_unresolved => Some(Attempts {
                     has_answered: false,

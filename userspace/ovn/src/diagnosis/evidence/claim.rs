@@ -36,16 +36,16 @@ impl Deref for Claim {
 }
 
 impl Claim {
-    /// Creates a claim for a newly tracked MAC. `before` is the time of the previous reading. If
-    /// the MAC was already active then, at most one reply is treated as new.
-    pub(super) fn new(sender: &SenderCounts, before: Option<Millis>) -> Self {
-        let was_active_before = before.is_some_and(|before| sender.first < before);
+    /// Creates a claim for a newly tracked MAC. If the MAC was already active at
+    /// `previous_reading`, at most one reply is treated as new.
+    pub(super) fn new(sender: &SenderCounts, previous_reading: Option<Millis>) -> Self {
+        let was_active_before = previous_reading.is_some_and(|read_at| sender.first < read_at);
         let [requests, mut replies, announcements] = sender.frames;
         if was_active_before {
             let has_new_reply = sender
                 .last_answer
-                .zip(before)
-                .is_some_and(|(reply, before)| reply >= before);
+                .zip(previous_reading)
+                .is_some_and(|(replied_at, read_at)| replied_at >= read_at);
             replies = if has_new_reply { 1 } else { 0 };
         }
         let announced_at = if announcements > 0 {
@@ -86,13 +86,13 @@ impl Claim {
     /// counters restart from zero if the eBPF program evicted the sender in the meantime.
     pub(super) fn update(&mut self, sender: &SenderCounts) -> [u64; 3] {
         let mut increase = sender.frames;
-        let before = std::mem::replace(&mut self.last_counts, increase);
+        let previous_counts = std::mem::replace(&mut self.last_counts, sender.frames);
         let was_reset = increase
             .iter()
-            .zip(&before)
+            .zip(&previous_counts)
             .any(|(count, before)| count < before);
         if !was_reset {
-            for (increase, before) in increase.iter_mut().zip(before) {
+            for (increase, before) in increase.iter_mut().zip(previous_counts) {
                 *increase -= before;
             }
         }

@@ -171,16 +171,17 @@ impl FdbHistory {
 
     /// Whether the latest listing has an entry in this VLAN.
     pub(crate) fn has_vlan(&self, vlan: u16) -> bool {
+        let Some(ports) = &self.last.ports else {
+            return false;
+        };
         let vlan_keys = (vlan, Mac([0; 6]))..=(vlan, Mac([0xff; 6]));
-        self.last
-            .ports
-            .as_ref()
-            .is_some_and(|ports| ports.range(vlan_keys).next().is_some())
+        let first_in_vlan = ports.range(vlan_keys).next();
+        first_in_vlan.is_some()
     }
 
     /// Returns the MACs that the bridge fails to learn. A missing MAC qualifies if it sends a frame
     /// and is still absent from two more listings. One is not enough, because the frame may have
-    /// arrived just after it was taken.
+    /// arrived just after that listing.
     pub fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
         self.missing
             .iter()

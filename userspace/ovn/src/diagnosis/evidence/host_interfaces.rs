@@ -74,11 +74,12 @@ impl HostTraffic {
         host: &HostInterfaces,
         reading: &mut [InterfaceSenders],
     ) -> BTreeMap<Arc<str>, u64> {
+        let is_bridge_mac = |mac: Mac| mac == group.bridge_mac || Some(mac) == group.other_mac;
         // A sender without a port is outgoing. `place` is the VLAN and IP address that it claims.
         let is_from_host = |sender: &&SenderCounts| {
             sender.port.is_none()
                 && host.macs.contains_key(&sender.mac)
-                && ![Some(group.bridge_mac), group.other_mac].contains(&Some(sender.mac))
+                && !is_bridge_mac(sender.mac)
         };
         let sent = reading
             .iter()

@@ -112,6 +112,7 @@ impl NeighborTable {
             }
         }
 
+        // Rounds to the nearest whole rate. The first reading has no interval, and gives 0.
         let per_second = |frames: u64| {
             let ms = previous_reading.map_or(u64::MAX, |read_at| now.since(read_at).max(1));
             frames.saturating_mul(1_000).saturating_add(ms / 2) / ms
@@ -153,7 +154,7 @@ impl NeighborTable {
         let neighbours = self.neighbours.iter_mut();
         for (key, neighbour) in neighbours.filter(|(_, neighbour)| neighbour.is_disputed(now)) {
             let address = key.address;
-            let has_row = rows
+            let may_have_row = rows
                 .as_ref()
                 .is_none_or(|rows| !rows.macs(address).is_empty());
             // If the kernel has an entry, the last request may have been its unicast probe, which
@@ -164,7 +165,7 @@ impl NeighborTable {
             } else {
                 self.requests.last_sent(*key)
             };
-            neighbour.check_repair(has_row || is_in_host_table, request, now);
+            neighbour.check_repair(may_have_row || is_in_host_table, request, now);
         }
     }
 
@@ -253,9 +254,9 @@ impl NeighborTable {
                 .filter(|claim| now.since(claim.last) < SIMULTANEOUS_MS)
                 .filter_map(|claim| Some((claim.mac, claim.port.as_ref()?, claim.last)));
             let (mac, port, last) = recent.next()?;
-            let (_, other, other_last) =
-                recent.find(|(other_mac, other, _)| *other_mac == mac && *other != port)?;
-            Some(((key.vlan, mac), [port, other], last.min(other_last)))
+            let (_, other_port, other_last) = recent
+                .find(|(other_mac, other_port, _)| *other_mac == mac && *other_port != port)?;
+            Some(((key.vlan, mac), [port, other_port], last.min(other_last)))
         })
     }
 

@@ -215,7 +215,7 @@ impl Neighbour {
         self.macs_where(|claim| now.since(claim.last) <= DISPUTE_MS + SETTLED_MS)
     }
 
-    /// The MACs whose last reply is at most `RECENT_MS` older than the last duplicate reply.
+    /// The MACs whose last reply is less than `RECENT_MS` older than the last duplicate reply.
     fn duplicate_repliers(&self) -> BTreeSet<Mac> {
         let last = self
             .claims
@@ -343,9 +343,9 @@ impl Neighbour {
             .iter()
             .filter(|claim| before.since(claim.first) < RETRANSMIT_MS)
             .filter_map(|new| Some((new, new.last_answer?)));
-        answers.any(|(new, answer)| {
+        answers.any(|(new, answered_at)| {
             let answers_same_request =
-                |at: Millis| at > new.first && at.0.abs_diff(answer.0) < SAME_REQUEST_MS;
+                |at: Millis| at > new.first && at.0.abs_diff(answered_at.0) < SAME_REQUEST_MS;
             self.claims
                 .iter()
                 .filter(|other| other.mac != new.mac)
@@ -413,7 +413,7 @@ impl Neighbour {
         }
         let unsolicited = self.update_sender(FrameKind::Unsolicited, before, now, |claim| {
             claim.new_frames[ANNOUNCEMENTS] > 0
-                || claim.new_frames[REQUESTS] > 0 && !shared_macs.contains(&claim.mac)
+                || (claim.new_frames[REQUESTS] > 0 && !shared_macs.contains(&claim.mac))
         });
         let mut reply_changes = self.update_sender(FrameKind::Reply, before, now, |claim| {
             claim.new_frames[REPLIES] > 0

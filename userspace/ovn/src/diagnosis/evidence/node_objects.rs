@@ -33,8 +33,12 @@ pub(crate) struct NodeObjects {
 }
 
 impl NodeObjects {
-    /// Collects the nodes on the group's network. `own` is this node's name, if known.
-    pub(crate) fn new(inventory: &Inventory, own: Option<&Arc<str>>, group: &BridgeGroup) -> Self {
+    /// Collects the nodes on the group's network. `own_name` is this node's name, if known.
+    pub(crate) fn new(
+        inventory: &Inventory,
+        own_name: Option<&Arc<str>>,
+        group: &BridgeGroup,
+    ) -> Self {
         let object = |name: &Arc<str>, mac: Mac, networks: &[Prefix]| NodeObject {
             name: Arc::clone(name),
             mac,
@@ -46,7 +50,7 @@ impl NodeObjects {
         });
         let uplinks = inventory.uplinks.values().filter(|state| {
             let is_on_other_bridge =
-                Some(&state.node) == own && state.bridge.as_ref() != Some(&group.bridge);
+                Some(&state.node) == own_name && state.bridge.as_ref() != Some(&group.bridge);
             !is_on_other_bridge
         });
         let uplinks = uplinks.filter_map(|state| {
@@ -68,7 +72,7 @@ impl NodeObjects {
             let mut addresses = node.addresses.iter();
             node.mac == group.bridge_mac && addresses.any(|ip| group.node_addresses.contains(ip))
         };
-        let has_own_name = |node: &NodeObject| Some(&node.name) == own;
+        let has_own_name = |node: &NodeObject| Some(&node.name) == own_name;
         let position = others
             .iter()
             .position(has_address)
@@ -145,7 +149,8 @@ pub(crate) fn disagreements(
         let others = addresses
             .iter()
             .filter(|ip| families.contains(&ip.is_ipv4()));
-        Some(names(others)).filter(|others| !others.is_empty())
+        let list = names(others);
+        if list.is_empty() { None } else { Some(list) }
     };
     let host_addresses: Vec<_> = gateway
         .host_addresses()
@@ -163,7 +168,11 @@ pub(crate) fn disagreements(
     }
 
     if let Some(node) = &objects.own {
-        let mac = Some(node.mac).filter(|mac| *mac != group.bridge_mac);
+        let mac = if node.mac == group.bridge_mac {
+            None
+        } else {
+            Some(node.mac)
+        };
         let differing_mac = mac.iter().map(Mac::to_string);
         for value in differing_mac.chain(differing_addresses(&node.addresses)) {
             mismatches.push(Disagreement {

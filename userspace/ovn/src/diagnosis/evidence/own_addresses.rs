@@ -117,11 +117,13 @@ impl OwnAddresses {
             // Neighbours keep using the rival MAC until this node announces the address. NAT
             // addresses are excluded because they may have moved permanently.
             let previous = self.rival_claims.get(&address).filter(|claim| {
-                let mut own_claims = neighbour.claims.iter().filter(|own| own.mac == mac);
+                let takes_address_back = |own: &Claim| {
+                    own.mac == mac && own.announced_at.is_some_and(|at| at > claim.last)
+                };
                 matches!(role, Role::Node | Role::Host)
                     && !self.is_own_mac(claim.mac)
                     && now.since(claim.last) < BINDING_AGE_MS
-                    && !own_claims.any(|own| own.announced_at.is_some_and(|at| at > claim.last))
+                    && !neighbour.claims.iter().any(takes_address_back)
             });
             Some((address, recent.or(previous)?.clone()))
         });

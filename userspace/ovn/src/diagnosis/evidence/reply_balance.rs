@@ -211,10 +211,9 @@ impl ProbeReplies {
     pub fn note(&mut self, received: &ReceivedFrame, interface: usize) {
         self.is_resolved = true;
         self.frames += 1;
-        if received.form == FrameKind::Reply
-            && !received.destination.is_multicast()
-            && self.replies.len() < MAX_REPLIERS
-        {
+        let is_unicast_reply =
+            received.form == FrameKind::Reply && !received.destination.is_multicast();
+        if is_unicast_reply && self.replies.len() < MAX_REPLIERS {
             *self.replies.entry((received.mac, interface)).or_default() += 1;
         }
     }

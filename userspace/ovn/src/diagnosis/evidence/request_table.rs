@@ -214,10 +214,8 @@ impl RequestTable {
             let has_sent_since_request =
                 neighbour.is_some_and(|neighbour| neighbour.last_seen() > target.last);
             let is_idle = now.since(target.last) >= BUFFER_TIMEOUT_MS;
-            if is_idle
-                && has_sent_since_request
-                && target.unanswered.is_some_and(|series| series.max_rows == 0)
-            {
+            let is_back = is_idle && has_sent_since_request;
+            if is_back && target.unanswered.is_some_and(|series| series.max_rows == 0) {
                 target.unanswered = None;
             }
 

@@ -83,7 +83,7 @@ impl UplinkCounts {
             let is_outgoing = key.is_outgoing;
             let is_known = merged.total.is_some();
             // The increase in `[requests, replies, announcements]`.
-            let mut new = [0; 3];
+            let mut new_frames = [0; 3];
             for (interface, copy) in copies
                 .iter()
                 .filter(|(_, copy)| !is_reflected(key, copy.last))
@@ -92,7 +92,7 @@ impl UplinkCounts {
                 if is_known && !previous_interfaces.contains(interface) {
                     continue;
                 }
-                for (new, increase) in new
+                for (new, increase) in new_frames
                     .iter_mut()
                     .zip(merged.new_frames(interface, copy.frames))
                 {
@@ -107,13 +107,13 @@ impl UplinkCounts {
             }
 
             if let Some(total) = &mut merged.total {
-                for (total, new) in total.frames.iter_mut().zip(new) {
+                for (total, new) in total.frames.iter_mut().zip(new_frames) {
                     *total += new;
                 }
             }
             // A newly added interface brings frames of unknown age, which would distort the rate.
             if !is_outgoing && self.interfaces.is_subset(&previous_interfaces) {
-                incoming_frames += new.iter().sum::<u64>();
+                incoming_frames += new_frames.iter().sum::<u64>();
             }
             let last_counts = copies
                 .iter()
@@ -157,11 +157,11 @@ impl MergedSender {
     fn new_frames(&self, interface: &Arc<str>, mut frames: [u64; 3]) -> [u64; 3] {
         let before = self.last_counts.iter().find(|(name, _)| name == interface);
         let before = before.map_or([0; 3], |(_, before)| *before);
-        if frames
+        let was_reset = frames
             .iter()
             .zip(before)
-            .all(|(count, before)| *count >= before)
-        {
+            .any(|(count, before)| *count < before);
+        if !was_reset {
             for (count, before) in frames.iter_mut().zip(before) {
                 *count -= before;
             }
@@ -260,8 +260,9 @@ mod tests {
         let mut counts = UplinkCounts::default();
         // Takes each member's counter, and returns the merged total and the number of new frames.
         let mut read = |eth0, eth1, second| {
-            let members = [eth0, eth1].map(|frames| [incoming(HOST, frames, second)]);
-            let (senders, frames) = counts.merge_senders(&group, reading(&members[0], &members[1]));
+            let on_eth0 = [incoming(HOST, eth0, second)];
+            let on_eth1 = [incoming(HOST, eth1, second)];
+            let (senders, frames) = counts.merge_senders(&group, reading(&on_eth0, &on_eth1));
             let [sender] = senders.try_into().unwrap();
             assert_eq!(sender.port.as_deref(), Some("patch-ex-to-phy"));
             assert_eq!(sender.place.vlan, 0);

@@ -78,10 +78,9 @@ impl Inspection<'_> {
             .mirror
             .map(|mirror| mirror.flapping_neighbours(now));
         for FlappingNeighbour { ip, macs, .. } in flapping.unwrap_or_default() {
-            if self.neighbour(ip).is_none()
-                && self.gateway.role(ip).is_neighbor()
-                && !are_forwarders(macs[0], macs[1])
-            {
+            let is_untracked_neighbour =
+                self.neighbour(ip).is_none() && self.gateway.role(ip).is_neighbor();
+            if is_untracked_neighbour && !are_forwarders(macs[0], macs[1]) {
                 findings.push(self.address_disputed_finding(
                     ip,
                     macs.into_iter().collect(),
@@ -189,13 +188,16 @@ impl Inspection<'_> {
 
         let name = self.describe_address(address);
         let hosts = names(macs.iter().map(|mac| self.own.objects.describe_mac(*mac)));
-        let host_count = Figures::new(macs.len(), "hosts");
+        let host_figures = Figures::new(macs.len(), "hosts");
         let (what, figures) = match dispute.map(|dispute| (dispute.kind, dispute.changes)) {
             Some((DisputeKind::TwoReplies, _)) => (
                 format!("{name} is claimed by {hosts}: each replies to the same request"),
-                host_count,
+                host_figures,
             ),
-            None => (format!("{name} is claimed in turn by {hosts}"), host_count),
+            None => (
+                format!("{name} is claimed in turn by {hosts}"),
+                host_figures,
+            ),
             Some((_, RecentChanges { count, seconds })) => (
                 format!(
                     "{name} is claimed in turn by {hosts}: its MAC changed at least {} in \

@@ -75,6 +75,6 @@ fn look_like_same_nic(macs: &BTreeSet<Mac>) -> bool {
         const LOCALLY_ADMINISTERED: u8 = 0x02;
         let Mac([first_octet, ..]) = *first;
         let is_local = first_octet & LOCALLY_ADMINISTERED != 0;
-        !is_local && (1..4).contains(&(to_u64(*last) - to_u64(*first)))
+        !is_local && (1..=3).contains(&(to_u64(*last) - to_u64(*first)))
     })
 }

@@ -135,7 +135,7 @@ impl WrongOption {
             .filter(|router| router_names.contains(&router.name))
             .collect();
         let rows: usize = routers.iter().map(|router| counts.for_router(router)).sum();
-        let (option, state, growth, correct_value) = match self {
+        let (option, wrong_setting, growth, correct_value) = match self {
             Self::AlwaysLearns => (
                 ALWAYS_LEARN,
                 format!("{ALWAYS_LEARN}=true"),
@@ -157,7 +157,7 @@ impl WrongOption {
             bridge: Some(Arc::clone(&group.bridge)),
             subject: option.into(),
             what: format!(
-                "MAC_Binding has {at_least}{} for {} with {state}: {}",
+                "MAC_Binding has {at_least}{} for {} with {wrong_setting}: {}",
                 pluralise(rows, "row"),
                 pluralise(routers.len(), "gateway router"),
                 names(router_names)

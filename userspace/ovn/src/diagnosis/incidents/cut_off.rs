@@ -77,7 +77,8 @@ impl Inspection<'_> {
         let only_gateways_down = (last_activity.is_some() || is_one_family)
             && on_other_vlan.is_none()
             && addresses.all(|ip| ip.is_some_and(|ip| self.is_next_hop(ip)));
-        if symptoms.len() < 2 || last_activity.is_some_and(|at| at >= since) || only_gateways_down {
+        let has_active_neighbour = last_activity.is_some_and(|at| at >= since);
+        if symptoms.len() < 2 || has_active_neighbour || only_gateways_down {
             return;
         }
 

@@ -129,8 +129,10 @@ impl Diagnosis {
 
 /// Formats a count and a noun, appending `s` unless the count is 1.
 pub(super) fn pluralise(count: impl Display, noun: &str) -> String {
-    match count.to_string() {
-        one if one == "1" => format!("1 {noun}"),
-        count => format!("{count} {noun}s"),
+    let count = count.to_string();
+    if count == "1" {
+        format!("1 {noun}")
+    } else {
+        format!("{count} {noun}s")
     }
 }

@@ -157,12 +157,12 @@ impl Inspection<'_> {
                 .or_else(|| rows.first().map(|(_, mac)| *mac));
 
             // Followers without a row use the shared lookup, so count them too.
-            let shared = if is_gateway_vlan {
+            let shared_mac = if is_gateway_vlan {
                 self.shared_mac(address)
             } else {
                 None
             };
-            let routers_with_any_mac = if shared.is_some() {
+            let routers_with_any_mac = if shared_mac.is_some() {
                 // Every follower, plus the source router.
                 rows.len().max(group.followers.len() + 1)
             } else {
@@ -172,8 +172,9 @@ impl Inspection<'_> {
                 .iter()
                 .filter(|(_, row_mac)| Some(*row_mac) == current_mac)
                 .count();
-            if shared == current_mac {
-                routers_with_current_mac += routers_with_any_mac - rows.len();
+            if shared_mac == current_mac {
+                let routers_using_shared_lookup = routers_with_any_mac - rows.len();
+                routers_with_current_mac += routers_using_shared_lookup;
             }
 
             let node = if is_gateway_vlan {

@@ -131,9 +131,8 @@ impl Inspection<'_> {
             self.now.at.since(series.last) >= BUFFER_TIMEOUT_MS
                 && mac.is_some_and(|mac| self.working_macs(address, series.last).contains(&mac))
         };
-        is_persistent
-            && !is_repaired()
-            && !self.gateway.is_service(address)
+        let is_unreachable = is_persistent && !is_repaired() && !self.gateway.is_service(address);
+        is_unreachable
             && (self.is_next_hop(address)
                 || waiting.is_repeated()
                 || self.exceeds_probes(address, series))
@@ -362,10 +361,10 @@ impl Inspection<'_> {
     }
 
     fn request_figures(&self, series: Option<Series>, waiting: &WaitingFollowers) -> Figures {
-        let figures = series.map_or_else(
-            || Figures::new(waiting.ports.len(), "routers"),
-            |series| Figures::new(series.requests, "requests"),
-        );
+        let figures = match series {
+            Some(series) => Figures::new(series.requests, "requests"),
+            None => Figures::new(waiting.ports.len(), "routers"),
+        };
         Figures {
             seconds: Some(
                 series

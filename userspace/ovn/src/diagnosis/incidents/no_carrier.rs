@@ -109,7 +109,7 @@ impl Carrier {
                 self.state = None;
                 return false;
             }
-            _ => return false,
+            None | Some(State::AwaitingFrames(_) | State::Working(_)) => return false,
         };
         self.state = Some(state);
         true
@@ -190,10 +190,11 @@ impl Carrier {
             }
             // BFD needs a handshake to come up again.
             Some(State::Working(since)) if now.since(since) <= BFD_START_MS => {
-                findings.retain(|finding| {
-                    finding.cause() != Cause::BfdDown
-                        || finding.diagnosis.bridge.as_ref() != Some(&group.bridge)
-                });
+                let is_bfd_down_on_bridge = |finding: &Finding| {
+                    finding.cause() == Cause::BfdDown
+                        && finding.diagnosis.bridge.as_ref() == Some(&group.bridge)
+                };
+                findings.retain(|finding| !is_bfd_down_on_bridge(finding));
             }
             Some(State::Working(_)) | None => {}
         }

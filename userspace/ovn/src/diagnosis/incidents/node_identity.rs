@@ -39,10 +39,11 @@ impl Inspection<'_> {
             }
             findings.retain(|finding| {
                 let subject = &finding.diagnosis.subject;
-                subject.mac() != Some(mac)
-                    && !subject
+                let is_about_clone = subject.mac() == Some(mac)
+                    || subject
                         .address()
-                        .is_some_and(|ip| clones.addresses.contains(&ip))
+                        .is_some_and(|ip| clones.addresses.contains(&ip));
+                !is_about_clone
             });
             findings.push(self.mac_taken_finding(mac, &clones));
         }
@@ -145,7 +146,9 @@ impl Inspection<'_> {
                 .flat_map(|neighbour| &neighbour.claims)
                 .any(|claim| claim.mac == mac && claim.is_recent(self.now.at))
         };
-        if !self.has_lasted(since, AGREEMENT_TIMEOUT_MS) && !group.other_mac.is_some_and(has_sent) {
+        let is_due =
+            self.has_lasted(since, AGREEMENT_TIMEOUT_MS) || group.other_mac.is_some_and(has_sent);
+        if !is_due {
             return None;
         }
 

@@ -31,7 +31,7 @@ impl Inspection<'_> {
         // If no change was seen, count from the first frame of the newest claim.
         let changed_at = neighbour
             .changed
-            .or_else(|| Some(neighbour.claims.first()?.first))?;
+            .or_else(|| neighbour.claims.first().map(|newest| newest.first))?;
         if !self.has_lasted(changed_at, LEARN_TIMEOUT_MS) {
             return None;
         }
@@ -86,7 +86,7 @@ impl Inspection<'_> {
             }
             self.add_shared_bindings(address, &mut routers);
         }
-        let routers_with_mac = routers.len();
+        let total_routers = routers.len();
         routers.retain(|(port, stored_mac)| is_old(*stored_mac) && !self.gateway.is_bypassed(port));
         let is_source_stale = routers.iter().any(|(port, _)| *port == source);
         // Whether the new MAC has sent nothing but Neighbor Solicitations since the change.
@@ -142,7 +142,7 @@ impl Inspection<'_> {
             ..self.new_diagnosis(Cause::OldMac, address)
         };
         Some(diagnosis.with_figures(Figures {
-            limit: Some(routers_with_mac as u64),
+            limit: Some(total_routers as u64),
             macs: std::iter::once(mac).chain(old_macs).collect(),
             networks: self.network_names(routers.iter().map(|(port, _)| *port)),
             ..Figures::new(routers.len(), "routers")

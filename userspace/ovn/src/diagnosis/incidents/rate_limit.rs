@@ -28,7 +28,7 @@ const MANY_DROPS: u64 = 100;
 /// Drops seen in this many meter reads are considered harmful regardless of what was dropped.
 const SUSTAINED_READS: u32 = 3;
 /// How long to keep checking the routers' rows after the last drop, in ms.
-const ASSESS_MS: u64 = 6_000;
+const ROW_CHECK_WINDOW_MS: u64 = 6_000;
 /// Time allowed for creating a row from a reply, in ms.
 const LEARN_MS: u64 = 500;
 /// Time allowed for a new MAC to propagate to all rows, in ms.
@@ -174,15 +174,15 @@ impl MeterHistory {
 
         let mut findings = Vec::new();
         for (meter, drops) in &mut self.meters {
-            let is_for_learning = !limits_requests(meter);
+            let limits_learning = !limits_requests(meter);
             let is_due = std::mem::take(&mut drops.is_new)
-                || is_for_learning && busiest.now.at.since(drops.last) < ASSESS_MS;
+                || limits_learning && busiest.now.at.since(drops.last) < ROW_CHECK_WINDOW_MS;
             if !is_due || !drops.are_harmful(meter, table) {
                 continue;
             }
 
             // `None` means that the impact on the routers' rows is unknown.
-            let by_bridge: Option<Vec<_>> = if is_for_learning {
+            let by_bridge: Option<Vec<_>> = if limits_learning {
                 bridges
                     .iter()
                     .map(|bridge| bridge.unlearnt_addresses(meter, drops.since))
@@ -208,8 +208,11 @@ impl Inspection<'_> {
     /// but whose MAC some router has not learnt. Returns `None` if frame or row data is
     /// unavailable.
     fn unlearnt_addresses(&self, meter: &str, since: Millis) -> Option<Vec<IpAddr>> {
-        // `requests` is only checked for presence: without it, no eBPF program observes frames.
-        let bindings = self.requests.and(self.bindings)?;
+        let observes_frames = self.requests.is_some();
+        if !observes_frames {
+            return None;
+        }
+        let bindings = self.bindings?;
         let now = self.now.at;
         let rows = bindings.index();
         let routers_in_use = self
@@ -352,12 +355,13 @@ impl Drops {
     /// fan-out also copies replies from known neighbours to routers that never requested them,
     /// especially while OVN is probing its rows.
     fn are_harmful(&self, meter: &str, busiest: Option<&NeighborTable>) -> bool {
-        let is_burst = || busiest.is_some_and(|table| table.new_since(self.since) >= METER_RATE);
+        let has_many_new_neighbours =
+            || busiest.is_some_and(|table| table.new_since(self.since) >= METER_RATE);
         self.packets >= MIN_DROPS
             && (limits_requests(meter)
                 || self.packets >= MANY_DROPS
                 || self.reads >= SUSTAINED_READS
-                || is_burst())
+                || has_many_new_neighbours())
     }
 
     /// Builds the `rate-limit` finding. `unlearnt` lists the addresses whose current MAC some

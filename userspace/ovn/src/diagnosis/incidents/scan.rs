@@ -17,6 +17,9 @@ use crate::{
     model::constants::BUFFER_TIMEOUT_MS,
 };
 
+/// An address stops counting towards a scan this many ms before OVN's buffer times out.
+const EXPIRY_MARGIN_MS: u64 = 1_000;
+
 impl Inspection<'_> {
     /// Adds a finding for each sender that is scanning, and returns the scanned addresses.
     pub(super) fn check_scans(
@@ -35,7 +38,7 @@ impl Inspection<'_> {
                     let never_had_row = series.max_rows == 0;
                     never_had_row
                         && first_age >= REPLY_TIMEOUT_MS
-                        && last_age < BUFFER_TIMEOUT_MS - 1_000
+                        && last_age < BUFFER_TIMEOUT_MS - EXPIRY_MARGIN_MS
                 };
                 requests
                     .targets()
@@ -89,11 +92,13 @@ impl Inspection<'_> {
             // At the start and end of a scan, too few addresses are pending to qualify as a scan.
             // Avoid reporting them individually.
             let is_part_of_scan = |series: Series| {
-                let is_in_use = series.span_ms() > BUFFER_TIMEOUT_MS
+                let is_still_requested = series.span_ms() > BUFFER_TIMEOUT_MS
                     && self.now.at.since(series.last) < 2 * REPLY_TIMEOUT_MS;
                 let never_had_row = series.max_rows == 0;
                 let last_scan = requests.last_sweep;
-                never_had_row && last_scan.is_some_and(|at| series.last <= at) && !is_in_use
+                never_had_row
+                    && last_scan.is_some_and(|at| series.last <= at)
+                    && !is_still_requested
             };
             let scan_targets = requests
                 .targets()

@@ -131,11 +131,11 @@ impl Inspection<'_> {
             return false;
         }
         let neighbour = self.neighbour(address);
-        let request = self.requests.and_then(|table| table.last_request(address));
+        let last_request = self.requests.and_then(|table| table.last_request(address));
         let mut claims = neighbour
             .into_iter()
             .flat_map(|neighbour| &neighbour.claims);
-        (request.is_some() && neighbour.and_then(Neighbour::last_reply).is_some())
+        (last_request.is_some() && neighbour.and_then(Neighbour::last_reply).is_some())
             || claims.any(|claim| claim.mac == attempts.mac && claim.last > attempts.first)
     }
 
@@ -205,8 +205,8 @@ impl Inspection<'_> {
         let claims = &neighbour.claims;
         let claim = claims.iter().find(|claim| claim.mac == mac)?;
         let replier = claims.iter().max_by_key(|claim| claim.last_answer)?;
-        let is_only_requests = claim.last_answer.or(claim.last_announcement()).is_none();
-        if is_only_requests && replier.last_answer? < claim.last {
+        let has_sent_only_requests = claim.last_answer.or(claim.last_announcement()).is_none();
+        if has_sent_only_requests && replier.last_answer? < claim.last {
             Some(replier.mac)
         } else {
             None
@@ -268,7 +268,7 @@ impl Inspection<'_> {
         let sent = format!(
             "this node has sent {count} TCP SYNs or echo requests to {destinations} in {seconds} s"
         );
-        let (protocol, announce) = if address.is_ipv4() {
+        let (protocol, announcement) = if address.is_ipv4() {
             ("ARP", "gratuitous ARP")
         } else {
             ("NDP", "an unsolicited neighbour advertisement")
@@ -325,7 +325,7 @@ impl Inspection<'_> {
                 format!(
                     "`neighsteer why NETWORK {destination}` sends a probe, which shows whether \
                      {protocol} is answered, and with which MAC; a host with a new MAC should \
-                     send {announce}, unless the agent runs with --heal; {other_reason}"
+                     send {announcement}, unless the agent runs with --heal; {other_reason}"
                 ),
             )
         };

@@ -131,13 +131,14 @@ impl Incidents {
             changes.push(incident.clone());
 
             // Make room by dropping the oldest closed incident with the same cause.
-            let mut same_cause = self
-                .closed
-                .iter()
-                .enumerate()
-                .filter(|(_, other)| other.cause() == incident.cause());
-            if let Some((oldest, _)) = same_cause.next()
-                && same_cause.count() + 1 >= MAX_CLOSED
+            let has_same_cause = |other: &Incident| other.cause() == incident.cause();
+            if let Some(oldest) = self.closed.iter().position(has_same_cause)
+                && self
+                    .closed
+                    .iter()
+                    .filter(|other| has_same_cause(other))
+                    .count()
+                    >= MAX_CLOSED
             {
                 self.closed.remove(oldest);
             }

@@ -33,10 +33,8 @@ impl Unrepaired {
 
         // Remember the current findings. An unchanged count means that no more packets were lost.
         for finding in &*findings {
-            if let Some(figures) = finding
-                .figures
-                .as_ref()
-                .filter(|figures| figures.is_next_hop)
+            if let Some(figures) = &finding.figures
+                && figures.is_next_hop
             {
                 // These addresses are already covered by the next hop's finding.
                 previous.retain(|address, _| !figures.addresses.contains(address));
@@ -52,14 +50,15 @@ impl Unrepaired {
             let has_room =
                 self.findings.len() + previous.len() < MAX_KEPT || inspection.is_next_hop(address);
             if has_room && matches!(finding.diagnosis.cause, Cause::NoAnswer | Cause::SilentHost) {
-                let since = unchanged.map_or(last_reading, |(_, since)| since);
-                self.findings.insert(address, (finding.clone(), since));
+                let silent_from = unchanged.map_or(last_reading, |(_, silent_from)| silent_from);
+                self.findings
+                    .insert(address, (finding.clone(), silent_from));
             }
         }
 
         // What is left in `previous` was not detected this time. Restore it if nothing shows a
         // repair.
-        for (address, (mut finding, since)) in previous {
+        for (address, (mut finding, silent_from)) in previous {
             let Some(figures) = &mut finding.figures else {
                 continue;
             };
@@ -68,19 +67,19 @@ impl Unrepaired {
             let is_silent = figures
                 .macs
                 .first()
-                .is_some_and(|mac| !destinations.has_answered(address, *mac, since))
+                .is_some_and(|mac| !destinations.has_answered(address, *mac, silent_from))
                 && inspection
                     .neighbour(address)
-                    .is_none_or(|neighbour| neighbour.last_seen() <= since);
+                    .is_none_or(|neighbour| neighbour.last_seen() <= silent_from);
             let has_same_role = inspection.gateway.role(address).is_neighbor()
                 && !inspection.gateway.is_service(address)
                 && inspection.is_next_hop(address) == figures.is_next_hop;
             let is_open = incidents.open().any(|open| open.issue == finding.diagnosis);
-            if is_open && is_silent && has_same_role && now.since(since) < BINDING_AGE_MS {
+            if is_open && is_silent && has_same_role && now.since(silent_from) < BINDING_AGE_MS {
                 // Mark the figures as describing earlier losses rather than ongoing ones.
                 figures.is_past = true;
                 findings.push(finding.clone());
-                self.findings.insert(address, (finding, since));
+                self.findings.insert(address, (finding, silent_from));
             }
         }
     }

@@ -121,7 +121,7 @@ impl FollowerReplies {
         let mut kinds = self.lost.remove(&reply.router).unwrap_or_default();
         // Once a reply gets through, the remaining kinds may be skipped, so only keep losses for
         // earlier kinds.
-        let earlier: Vec<_> = reply
+        let earlier_kinds: Vec<_> = reply
             .frames
             .iter()
             .map(|(other, _)| *other)
@@ -130,7 +130,7 @@ impl FollowerReplies {
         if is_lost {
             kinds.insert(kind);
         } else {
-            kinds.retain(|other| earlier.contains(other));
+            kinds.retain(|other| earlier_kinds.contains(other));
         }
         if !kinds.is_empty() {
             self.lost.insert(Arc::clone(&reply.router), kinds);

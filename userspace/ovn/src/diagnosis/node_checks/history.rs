@@ -63,10 +63,15 @@ struct TrackedFault {
 }
 
 impl TrackedFault {
+    const fn is_active(&self) -> bool {
+        self.repaired_at.is_none()
+    }
+
     /// Returns when the network backlog last made progress, taking the latest `fault` into account.
     /// Progress is ignored once an incident has opened.
     fn latest_progress_at(&self, fault: &Fault, now: Millis) -> Option<Millis> {
-        if self.is_confirmed || fault.networks.is_empty() || !fault.neighbours.is_empty() {
+        let is_per_network = !fault.networks.is_empty() && fault.neighbours.is_empty();
+        if self.is_confirmed || !is_per_network {
             return None;
         }
         let waiting: BTreeSet<_> = fault.networks.iter().collect();
@@ -150,9 +155,7 @@ impl FaultHistory {
                 bridge: fault.bridge.clone(),
                 subject: fault.subject.clone(),
             };
-            let old = previous
-                .remove(&key)
-                .filter(|old| old.repaired_at.is_none());
+            let old = previous.remove(&key).filter(|old| old.is_active());
             let affected = if !fault.neighbours.is_empty() {
                 fault.neighbours.clone()
             } else if !fault.networks.is_empty() {
@@ -194,7 +197,7 @@ impl FaultHistory {
 
         // What remains in `previous` was not found again by this check.
         for (key, mut entry) in previous {
-            if entry.is_confirmed && entry.repaired_at.is_none() && is_unchecked(&entry.fault) {
+            if entry.is_confirmed && entry.is_active() && is_unchecked(&entry.fault) {
                 self.entries.insert(key, entry);
                 continue;
             }
@@ -216,7 +219,7 @@ impl FaultHistory {
                 // This fault can only clear when ports or flows change.
                 Urgency::Timer
             } else if (entry.is_confirmed || entry.fault.certainty == Certainty::ExpectedAtStartup)
-                && entry.repaired_at.is_none()
+                && entry.is_active()
             {
                 Urgency::Fault
             } else {
@@ -233,7 +236,7 @@ impl FaultHistory {
     pub fn startup_faults(&self) -> impl Iterator<Item = &Fault> {
         self.entries
             .values()
-            .filter(|entry| !entry.is_confirmed && entry.repaired_at.is_none())
+            .filter(|entry| !entry.is_confirmed && entry.is_active())
             .map(|entry| &entry.fault)
             .filter(|fault| fault.certainty == Certainty::ExpectedAtStartup)
     }
@@ -258,7 +261,7 @@ impl FaultHistory {
         let confirmed = self
             .entries
             .values()
-            .filter(|entry| entry.is_confirmed && entry.repaired_at.is_none());
+            .filter(|entry| entry.is_confirmed && entry.is_active());
         // The number of open incidents is capped, so put faults first.
         findings.splice(..0, confirmed.map(|entry| entry.fault.clone().into()));
     }

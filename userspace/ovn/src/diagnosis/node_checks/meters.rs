@@ -188,10 +188,10 @@ fn is_local_gateway_route(route: &Row) -> Result<bool, RowError> {
         .is_none_or(|network| &**network == "default");
     let subnet = route.string("ip_prefix")?.parse::<Prefix>().ok();
     let next_hop = route.string("nexthop")?.parse().ok();
-    Ok(is_default
-        && subnet
-            .zip(next_hop)
-            .is_some_and(|(subnet, hop)| subnet.contains(hop)))
+    match (subnet, next_hop) {
+        (Some(subnet), Some(hop)) => Ok(is_default && subnet.contains(hop)),
+        _ => Ok(false),
+    }
 }
 
 #[cfg(test)]

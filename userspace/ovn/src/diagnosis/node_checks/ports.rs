@@ -39,15 +39,13 @@ const EGRESS_PRIORITIES: [u16; 2] = [100, 10];
 /// batches because a bridge has dozens per network.
 #[must_use]
 pub fn follower_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
-    let mut chunks = group.followers.chunks(FOLLOWERS_PER_ROUND);
-    // Cycle through the batches. There are none if the bridge has no followers.
-    round
-        .checked_rem(chunks.len())
-        .and_then(|index| chunks.nth(index))
-        .into_iter()
-        .flatten()
-        .map(in_port_match)
-        .collect()
+    if group.followers.is_empty() {
+        return Vec::new();
+    }
+    let mut batches = group.followers.chunks(FOLLOWERS_PER_ROUND);
+    let index = round % batches.len();
+    let batch = batches.nth(index).unwrap_or_default();
+    batch.iter().map(in_port_match).collect()
 }
 
 fn in_port_match(router: &GatewayRouter) -> Match {

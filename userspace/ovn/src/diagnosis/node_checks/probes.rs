@@ -22,6 +22,8 @@ use crate::{
     steering::plan::MANAGER_COOKIE,
 };
 
+/// The first two routers, the source and one follower, are always traced.
+const ALWAYS_TRACED_ROUTERS: usize = 2;
 /// Maximum number of extra followers to trace because a foreign flow matches their port.
 const MAX_SUSPECTS: usize = 4;
 
@@ -86,12 +88,14 @@ impl Subject {
             .collect();
         suspects.extend(lost.iter().filter_map(|probe| probe.router.map(Port::from)));
 
-        // The first two routers, the source and one follower, are always traced.
         let ports = || group.routers().map(|router| router.ofport);
         let suspects = ports()
-            .skip(2)
+            .skip(ALWAYS_TRACED_ROUTERS)
             .filter(|port| suspects.contains(&Port::from(*port)));
-        let senders: Vec<_> = ports().take(2).chain(suspects.take(MAX_SUSPECTS)).collect();
+        let senders: Vec<_> = ports()
+            .take(ALWAYS_TRACED_ROUTERS)
+            .chain(suspects.take(MAX_SUSPECTS))
+            .collect();
 
         // Frames arriving on the uplink.
         let localnet_vlans: BTreeSet<_> = self

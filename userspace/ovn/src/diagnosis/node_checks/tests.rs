@@ -12,6 +12,7 @@ use crate::{
     steering::plan::{Gates, Install, plan},
 };
 
+const CHECK_INTERVAL_SECS: usize = 6;
 /// With a check every 6 s, the first one after the 15.5 s grace period.
 const AFTER_GRACE_SECS: u64 = 18;
 /// The grace period during startup or a backlog.
@@ -105,7 +106,7 @@ fn fault_does_not_close_older_incident() {
 fn briefly_missing_flows_do_not_open_incident() {
     let mut history = FaultHistory::default();
     let incidents = Incidents::default();
-    for second in (0..120).step_by(6) {
+    for second in (0..120).step_by(CHECK_INTERVAL_SECS) {
         let fault = Fault {
             // Each network is affected in only two consecutive checks.
             networks: vec![second.to_string(), (second + 6).to_string()],
@@ -125,7 +126,7 @@ fn backlog_is_reported_on_stall_or_after_five_minutes() {
     let reported_at = |waiting: fn(u64) -> Vec<u64>| {
         let mut history = FaultHistory::default();
         let incidents = Incidents::default();
-        (0..400).step_by(6).find(|&second| {
+        (0..400).step_by(CHECK_INTERVAL_SECS).find(|&second| {
             let fault = Fault {
                 networks: waiting(second).iter().map(u64::to_string).collect(),
                 ..Fault::for_bridge(&"br-ex".into(), Cause::StaleFlows, "patch ports")
@@ -147,7 +148,10 @@ fn backlog_is_reported_on_stall_or_after_five_minutes() {
     );
     // Networks that receive their flows immediately aren't treated as a backlog.
     assert_eq!(
-        reported_at(|second| vec![second, 999]),
+        reported_at(|second| {
+            let stuck_network = 999;
+            vec![second, stuck_network]
+        }),
         Some(AFTER_GRACE_SECS)
     );
 }
@@ -310,7 +314,7 @@ fn startup_drop_flow_has_five_minute_grace_period() {
         assert!(fault.advice.starts_with(advice), "{fault}");
         let mut history = FaultHistory::default();
         let incidents = Incidents::default();
-        let reported = (0..400).step_by(6).find(|second| {
+        let reported = (0..400).step_by(CHECK_INTERVAL_SECS).find(|second| {
             reported_causes(&mut history, &incidents, *second, Some(fault.clone()))
                 .contains("frames-dropped")
         });

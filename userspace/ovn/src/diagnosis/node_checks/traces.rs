@@ -433,11 +433,13 @@ impl Traces {
                 let blocking_flags = flags
                     .filter(|flags| probe.router.is_none() && flags.traffic.contains(&probe.kind));
                 affected.retain(|router| {
-                    blocking_flags.is_none_or(|flags| !flags.ofports.contains(&router.ofport))
-                        && !faults
+                    let is_explained = blocking_flags
+                        .is_some_and(|flags| flags.ofports.contains(&router.ofport))
+                        || faults
                             .iter()
                             .take(port_fault_count)
-                            .any(|fault| fault.affects(router))
+                            .any(|fault| fault.affects(router));
+                    !is_explained
                 });
                 frames_dropped_fault(group, probe, summary, affected, is_partial)
             };

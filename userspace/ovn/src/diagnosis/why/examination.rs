@@ -163,8 +163,8 @@ impl Evidence<'_> {
             && self.no_flood.is_none();
         let is_agent_passive = matches!(self.agent, Agent::Absent | Agent::Observing);
         let routers_with_new_mac = self.current_routers;
-        let remedy = if is_agent_passive && has_fan_out && ip.is_ipv4() && routers_with_new_mac > 0
-        {
+        let suggests_meter_drops = has_fan_out && ip.is_ipv4() && routers_with_new_mac > 0;
+        let remedy = if is_agent_passive && suggests_meter_drops {
             format!(
                 "{} of {} gateway routers had the new MAC, as when OVN's meter drops the \
                      other copies of an announcement: start the agent with --steer, or at least \
@@ -407,11 +407,17 @@ impl Evidence<'_> {
 
     /// Describes any rows or FDB entry that the probe reply created or changed.
     fn probe_changes_note(&self) -> Option<Check> {
-        let routers = [&self.router, &self.group.source.name];
-        let changes = routers
+        let macs_by_router = [
+            (&self.router, self.before[ROUTER], self.after[ROUTER]),
+            (
+                &self.group.source.name,
+                self.before[SOURCE],
+                self.after[SOURCE],
+            ),
+        ];
+        let changes = macs_by_router
             .into_iter()
-            .zip(self.before.into_iter().zip(self.after))
-            .filter_map(|(router, (old, after))| {
+            .filter_map(|(router, old, after)| {
                 if old == after || after != self.mac() {
                     return None;
                 }

@@ -98,7 +98,7 @@ impl Evidence<'_> {
         let bridge = &self.group.bridge;
         let reply = self.reply;
         let reply_reaches_a_router = reply.router || reply.source;
-        let is_never_learnt = !reply.is_switched && !mac.is_multicast();
+        let flow_prevents_learning = !reply.is_switched && !mac.is_multicast();
         // Up to v1.3, ovnkube-node floods every NA, so even a healthy bridge never learns a virtual
         // router's MAC that way.
         let is_ovnkube_flow = self.is_managers_flow;
@@ -113,7 +113,7 @@ impl Evidence<'_> {
         );
 
         if !self.egress.is_switched {
-            return if is_never_learnt {
+            return if flow_prevents_learning {
                 Part::Forwarding.note(format!(
                     "{bridge} floods the packets for {mac} that it switches (this router's are \
                      not switched): {cause}"
@@ -125,7 +125,7 @@ impl Evidence<'_> {
                 ))
             };
         }
-        if !is_never_learnt {
+        if !flow_prevents_learning {
             return Part::Forwarding.note(format!(
                 "{bridge} has no forwarding entry for {mac}, and floods packets for it"
             ));

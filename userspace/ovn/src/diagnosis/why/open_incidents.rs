@@ -89,10 +89,8 @@ impl CheckedPath<'_> {
         let has_reply = self.hops.iter().any(|hop| hop.has_replied);
         // A reply overrides an incident whose evidence is no longer current.
         let is_disproved_by = |hop: &Hop| figures.is_past && hop.has_replied;
-        let mut unresolved_hops = self
-            .hops
-            .iter()
-            .filter(|hop| !is_routed_by_host && !hop.has_binding);
+        let is_unresolved = |hop: &Hop| !is_routed_by_host && !hop.has_binding;
+        let mut unresolved_hops = self.hops.iter().filter(|hop| is_unresolved(hop));
         let names_our_family = (issue.subject == "IPv4") == self.address.is_ipv4();
         let lists_our_network = figures
             .networks
@@ -124,7 +122,7 @@ impl CheckedPath<'_> {
                 hop.is_some_and(|hop| hop.mac.is_none_or(is_silent))
             }
             Cause::MacMoves => hop.is_some(),
-            Cause::Flood => unresolved_hops.next().is_some(),
+            Cause::Flood => self.hops.iter().any(is_unresolved),
             Cause::RateLimit => {
                 unresolved_hops.any(|hop| limits_family_of(&issue.subject, hop.address))
             }

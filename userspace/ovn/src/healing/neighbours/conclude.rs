@@ -200,7 +200,8 @@ impl Neighbours {
                     && entry.replies.announcer.is_none();
                 let replaced = if may_return { Some(old_mac) } else { None };
                 // The owner only counts as the successor once all rows were corrected.
-                let successor = entry.replies.healed_at.map(|_| owner);
+                let are_rows_correct = entry.replies.healed_at.is_some();
+                let successor = if are_rows_correct { Some(owner) } else { None };
                 vec![
                     (old_mac, failed(successor)),
                     (owner, ResultKind::Recovered { replaced }),

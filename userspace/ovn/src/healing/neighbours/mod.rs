@@ -53,8 +53,8 @@ const MAX_CORRECTION_MS: u64 = 10_000;
 /// another MAC replies first.
 const ROW_CHECK_INTERVAL_MS: u64 = 50;
 /// Number of answers needed to classify traffic as two-way and as steady, respectively.
-const TWO_WAY_ANSWERS: u32 = 3;
-const STEADY_ANSWERS: u32 = 8;
+const MIN_TWO_WAY_ANSWERS: u32 = 3;
+const MIN_STEADY_ANSWERS: u32 = 8;
 /// Limit on entries plus stored results for routine probes. It is doubled for two-way traffic and
 /// does not apply to next hops.
 const MAX_ENTRIES: usize = 8_192;
@@ -217,7 +217,7 @@ impl Neighbours {
         // More urgent classes may fill the table further.
         let (class, max_entries) = if is_next_hop && failed_since.is_none() {
             (Class::NextHop, usize::MAX)
-        } else if answers >= TWO_WAY_ANSWERS {
+        } else if answers >= MIN_TWO_WAY_ANSWERS {
             (Class::Interrupted, 2 * MAX_ENTRIES)
         } else {
             (Class::Routine, MAX_ENTRIES)
@@ -226,7 +226,7 @@ impl Neighbours {
             return;
         }
 
-        let rank = if is_next_hop || answers >= STEADY_ANSWERS {
+        let rank = if is_next_hop || answers >= MIN_STEADY_ANSWERS {
             Rank::SteadyTraffic(Reverse(now))
         } else if answers > 0 {
             Rank::FewAnswers(Reverse(now))
@@ -275,7 +275,7 @@ impl Neighbours {
     fn entry_probing(&mut self, (ip, mac): Target) -> Option<&mut Entry> {
         self.table
             .get_mut(&ip)
-            .filter(|entry| entry.destination() == Some(mac))
+            .filter(|entry| entry.target_mac() == Some(mac))
     }
 
     /// Returns whether the next frame for this target should still be sent. Finishes the entry if
@@ -529,7 +529,7 @@ fn probe_outcome((ip, mac): Target, owner: Mac) -> Outcome {
 
 impl Entry {
     /// Returns the destination MAC for frames sent in the current state.
-    const fn destination(&self) -> Option<Mac> {
+    const fn target_mac(&self) -> Option<Mac> {
         match self.state {
             State::Probe => Some(self.replies.probed_mac),
             State::Incomplete => Some(Mac::BROADCAST),

@@ -284,10 +284,8 @@ impl World {
             }
         }
 
-        if has_packets
-            || !replies.is_empty()
-            || self.healer.next_deadline().is_some_and(|at| at <= now)
-        {
+        let has_input = has_packets || !replies.is_empty();
+        if has_input || self.healer.next_deadline().is_some_and(|at| at <= now) {
             let output = self.healer.poll(&self.node, now);
             self.outcomes.extend(output.outcomes);
             self.unsent.extend(output.frames);
@@ -305,11 +303,10 @@ impl World {
     fn send_packet(&mut self, stream: Stream) {
         let mac = self.node.rows[&stream.neighbour][&self.node.group.source.ofport];
         let mut hosts = self.hosts[&stream.neighbour].iter();
-        let is_answered = !self.is_uplink_down
-            && hosts.any(|host| host.mac == mac && host.answers_packets)
-            && stream
-                .source
-                .is_none_or(|source| !self.misdirected.contains(&source));
+        let host_answers =
+            !self.is_uplink_down && hosts.any(|host| host.mac == mac && host.answers_packets);
+        let is_misdirected = |source: IpAddr| self.misdirected.contains(&source);
+        let is_answered = host_answers && !stream.source.is_some_and(is_misdirected);
         let path = (stream.destination, mac);
         if self.record_packet(path, is_answered) {
             self.healer.on_unanswered_path(path, &self.node, self.now);
@@ -329,7 +326,8 @@ impl World {
 
     /// Returns whether the eBPF program reports the packet.
     fn record_packet(&mut self, path: Path, is_answered: bool) -> bool {
-        let tick = ((self.now.0 * 1_000_000) >> TICK_SHIFT) as u32;
+        let now_ns = self.now.0 * 1_000_000;
+        let tick = (now_ns >> TICK_SHIFT) as u32;
         let set = self.node.paths.entry(path).or_default();
         // Each path has a set to itself, so they can all use the same ID.
         let path_id = 1;

@@ -82,7 +82,7 @@ fn scan_does_not_delay_other_tenants() {
 fn routine_probes_slow_down_with_large_fan_out() {
     let mut world = World::new();
     let followers = &mut world.node.group.followers;
-    // With 50 routers receiving each reply, routine probes are two seconds apart.
+    // The source and 49 followers receive each reply, so routine probes are two seconds apart.
     followers.resize(49, followers[0].clone());
     world.add_hosts(RACK, Host::one_way);
     world.advance_ms(20_000);
@@ -181,7 +181,7 @@ fn ongoing_scan_does_not_starve_other_paths() {
     let mut world = World::new();
     for step in 0..30 {
         // The scan reaches five new hosts per step, and keeps sending to the previous 15.
-        let first_new = 100 + 5 * step;
+        let first_new = MANY_HOSTS.start + 5 * step;
         world.add_hosts(first_new..first_new + 5, Host::one_way);
         world
             .streams

@@ -85,10 +85,10 @@ pub(crate) fn logical_port(row: &Row) -> Result<Arc<str>, RowSkip> {
         .ok_or(RowSkip::NoPort)
 }
 
-/// Returns whether a row was left behind by a previous router. `row` is the row's datapath, and
-/// `member` is the datapath that now owns the port. Always `false` if `row` is nil.
-pub(super) fn is_other_datapath(row: Uuid, member: Uuid) -> bool {
-    row != Uuid::NIL && row != member
+/// Returns whether a row was left behind by a previous router. `current_datapath` is the one that
+/// now owns the port. Always `false` if `row_datapath` is nil.
+pub(super) fn is_other_datapath(row_datapath: Uuid, current_datapath: Uuid) -> bool {
+    row_datapath != Uuid::NIL && row_datapath != current_datapath
 }
 
 /// The source's binding for a neighbour, which followers' rows are copied from.

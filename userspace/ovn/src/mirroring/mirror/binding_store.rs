@@ -138,7 +138,8 @@ impl Table {
 
     /// Returns whether a row exists at `key`.
     pub(super) fn contains(&self, key: Key) -> bool {
-        self.rows.rows_at(key.slot, key.ip).next().is_some()
+        let first_row = self.rows.rows_at(key.slot, key.ip).next();
+        first_row.is_some()
     }
 
     /// The newest timestamp of a port's rows for a neighbour, in ms since the epoch; `None` without
@@ -165,6 +166,11 @@ impl Table {
             .map(|(slot, row)| (*slot, row.mac))
     }
 
+    /// Whether any port has a row for a neighbour.
+    pub(super) fn has_rows(&self, ip: IpAddr) -> bool {
+        !self.rows.rows_for(ip).is_empty()
+    }
+
     /// The distinct MACs in the rows for a neighbour.
     pub(crate) fn macs(&self, ip: IpAddr) -> BTreeSet<Mac> {
         self.rows_for(ip).filter_map(|(_, mac)| mac).collect()
@@ -181,6 +187,12 @@ impl Table {
         self.rows_for(ip)
             .filter(move |(slot, _)| Some(*slot) != source)
             .map(|(_, mac)| mac)
+    }
+
+    /// Whether any port except the source has a row for a neighbour.
+    pub(super) fn has_non_source_rows(&self, ip: IpAddr) -> bool {
+        let first_mac = self.non_source_macs(ip).next();
+        first_mac.is_some()
     }
 
     /// Yields the slot of every row, including duplicates.
@@ -273,9 +285,9 @@ impl Table {
     }
 
     /// Returns `ip` exactly as written in the given row.
-    fn raw_ip(&self, row: Uuid, ip: IpAddr) -> Arc<str> {
+    fn raw_ip(&self, uuid: Uuid, ip: IpAddr) -> Arc<str> {
         self.raw_ips
-            .get(&row)
+            .get(&uuid)
             .cloned()
             .unwrap_or_else(|| ip.to_string().into())
     }

@@ -79,7 +79,7 @@ pub fn compare_rows<'a>(
 
     let mut comparisons = Vec::new();
     for (ip, source_binding) in source_bindings(rows, members) {
-        let source_threshold = source.and_then(|source| source.age_ms(ip));
+        let source_threshold = source.and_then(|source| source.age_threshold_ms(ip));
         for follower in &members.followers {
             if is_source(&follower.port) {
                 continue;
@@ -93,8 +93,8 @@ pub fn compare_rows<'a>(
                 .copied()
                 .min_by_key(|row| (row.mac == Some(source_binding.mac), row.timestamp, row.uuid));
 
-            let follower_threshold = follower.age_ms(ip);
-            let ages = AgeThresholds {
+            let follower_threshold = follower.age_threshold_ms(ip);
+            let thresholds = AgeThresholds {
                 source: source_threshold,
                 follower: follower_threshold,
                 cooldown: settings.cooldown(follower_threshold),
@@ -104,7 +104,7 @@ pub fn compare_rows<'a>(
                 &source_binding,
                 stored.as_ref(),
                 follower.datapath,
-                ages,
+                thresholds,
                 now,
             );
             // OVN creates and refreshes the rows of neighbours that are not copied to all

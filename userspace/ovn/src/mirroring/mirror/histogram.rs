@@ -49,13 +49,13 @@ impl Histogram {
             return None;
         }
         let rank = count.saturating_mul(percent).div_ceil(100).max(1);
-        let mut seen = 0;
+        let mut running_total = 0;
         let bound = self
             .counts
             .iter()
             .position(|samples| {
-                seen = samples.saturating_add(seen);
-                seen >= rank
+                running_total = samples.saturating_add(running_total);
+                running_total >= rank
             })
             .and_then(|bucket| BUCKETS.get(bucket));
         Some(bound.map_or(self.max, |bound| self.max.min(*bound)))

@@ -36,9 +36,9 @@ impl Member {
     }
 
     /// Returns the age threshold for `ip`, or `None` if its binding never expires.
-    pub(super) fn age_ms(&self, ip: IpAddr) -> Option<u64> {
-        let age = self.age.for_address(ip)?;
-        Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
+    pub(super) fn age_threshold_ms(&self, ip: IpAddr) -> Option<u64> {
+        let threshold = self.age.for_address(ip)?;
+        Some(u64::try_from(threshold.as_millis()).unwrap_or(u64::MAX))
     }
 }
 

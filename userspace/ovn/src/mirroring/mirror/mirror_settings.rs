@@ -66,12 +66,12 @@ impl Settings {
         self.neighbours.unwrap_or(default_limit)
     }
 
-    /// Returns the minimum interval in ms between refreshes or reinsertions of a row with age
-    /// threshold `age`.
-    pub(super) fn cooldown(&self, age: Option<u64>) -> u64 {
+    /// Returns the minimum interval in ms between refreshes or reinsertions of a row with this
+    /// age threshold.
+    pub(super) fn cooldown(&self, threshold: Option<u64>) -> u64 {
         let configured = self.cooldown_ms;
-        match age {
-            Some(age) => configured.unwrap_or(age / 2).min(age / 4 * 3),
+        match threshold {
+            Some(threshold) => configured.unwrap_or(threshold / 2).min(threshold / 4 * 3),
             None => configured.unwrap_or(COOLDOWN_WITHOUT_AGING_MS),
         }
     }

@@ -91,8 +91,11 @@ impl Mode {
     /// The OVN release in numeric form, or `None` if it is unknown or cannot be parsed.
     pub(crate) fn release_number(&self) -> Option<Release> {
         let mut parts = self.release()?.split('.');
-        let mut number = || parts.next()?.parse::<u32>().ok();
-        Some((number()?, number()?, number()?))
+        let mut next_number = || parts.next()?.parse::<u32>().ok();
+        let year = next_number()?;
+        let month = next_number()?;
+        let patch = next_number()?;
+        Some((year, month, patch))
     }
 
     /// A warning if OVN is newer than all tested releases.
@@ -100,7 +103,8 @@ impl Mode {
     #[must_use]
     pub fn untested_version_warning(&self) -> Option<String> {
         let release = self.release()?;
-        (self.release_number()? >= FIRST_UNTESTED).then(|| {
+        let is_untested = self.release_number()? >= FIRST_UNTESTED;
+        is_untested.then(|| {
             format!("OVN {release} is untested: the newest tested release is {NEWEST_TESTED}")
         })
     }
@@ -118,7 +122,7 @@ impl Mode {
             setting: self.setting,
             in_use: match recipients {
                 Recipients::Askers => MirrorTo::Asked,
-                _ => MirrorTo::All,
+                Recipients::All | Recipients::AskersFirst => MirrorTo::All,
             },
             why: match (recipients, self.setting) {
                 (Recipients::Askers, MirrorTo::Auto) => {

@@ -208,9 +208,9 @@ impl Queue {
 
     pub(super) fn remove(&mut self, ip: IpAddr) {
         if let Some(QueueEntry { lane, position, .. }) = self.waiting.remove(&ip)
-            && let Some(lane) = self.lanes.get_mut(&lane)
+            && let Some(ips_by_position) = self.lanes.get_mut(&lane)
         {
-            lane.remove(&position);
+            ips_by_position.remove(&position);
         }
     }
 }

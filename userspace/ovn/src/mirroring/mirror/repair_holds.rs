@@ -55,7 +55,8 @@ impl RepairHolds {
     /// Returns whether any row for `ip` has a recorded deletion or repair, even if its delay has
     /// elapsed.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
-        self.rows.range(keys_for(ip)).next().is_some()
+        let first_hold = self.rows.range(keys_for(ip)).next();
+        first_hold.is_some()
     }
 
     pub(super) fn is_deleted(&self, key: Key) -> bool {

@@ -56,7 +56,11 @@ impl<'a> RouterRows<'a> {
         self.table
             .rows_for(ip)
             .map(|(slot, _)| slot)
-            .filter(move |slot| previous_slot.replace(*slot) != Some(*slot))
+            .filter(move |slot| {
+                let is_new_slot = previous_slot != Some(*slot);
+                previous_slot = Some(*slot);
+                is_new_slot
+            })
             .filter_map(move |slot| {
                 let router = self.routers.get(&slot)?;
                 let (row, mac) = self.table.binding(Key { ip, slot }, router.datapath)?;
@@ -66,9 +70,12 @@ impl<'a> RouterRows<'a> {
 
     /// The addresses for which at least one of the routers has a binding, sorted.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        self.table
-            .ips()
-            .filter(|ip| self.bindings(*ip).next().is_some())
+        self.table.ips().filter(|ip| self.has_binding(*ip))
+    }
+
+    fn has_binding(&self, ip: IpAddr) -> bool {
+        let first_binding = self.bindings(ip).next();
+        first_binding.is_some()
     }
 
     /// Returns each router's external port and its MAC for `ip`, in router order.

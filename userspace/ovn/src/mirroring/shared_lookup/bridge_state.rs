@@ -137,8 +137,9 @@ impl Lookup {
         .into_iter()
         .chain(sources.map(|fields| (self.binding_table, fields)))
         .chain([FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE, LEASE_TABLE].map(whole_table));
-        // Take the first one that has not been returned yet, and remember it.
-        wanted_monitors.find(|monitor| self.monitors.insert(monitor.clone()))
+        let monitor = wanted_monitors.find(|monitor| !self.monitors.contains(monitor))?;
+        self.monitors.insert(monitor.clone());
+        Some(monitor)
     }
 
     /// Applies a flow monitor's event or a packet-in. Returns whether the flows have to be planned
@@ -316,7 +317,7 @@ impl Lookup {
         let Routers { source, followers } = self.routers.values().next()?;
         let PortKeys { datapath, port } = followers.keys().next()?;
         // Pick a learnt neighbour that has no exception flow.
-        let lookup = self
+        let neighbour_match = self
             .bindings
             .get(source)
             .into_iter()
@@ -327,7 +328,7 @@ impl Lookup {
         // The first lookup is for the random address, and must reach our flows. The
         // second skips the follower's own rows, and must reach the source's flow.
         let mut actions = format!("resubmit(,{})", self.binding_table);
-        for (field, value) in lookup.iter().flatten() {
+        for (field, value) in neighbour_match.iter().flatten() {
             // Registers 0 to 7 hold the next hop.
             if let Field::Reg(number @ ..8) = field {
                 actions += &format!(",set_field:{value}->reg{number}");
@@ -339,7 +340,7 @@ impl Lookup {
             ),
             actions: format!("{actions},resubmit(,{FOLLOWER_TABLE})"),
             binding_table: self.binding_table,
-            has_neighbour: lookup.is_some(),
+            has_neighbour: neighbour_match.is_some(),
         })
     }
 }
@@ -364,10 +365,10 @@ impl Check {
     /// Fails if a lookup did not take the expected path.
     pub fn verify(&self, trace: &str) -> Result<(), LookupError> {
         // Each step of a trace starts with its table number, as in "66. reg0=...".
-        let table = format!("{}. ", self.binding_table);
+        let step_prefix = format!("{}. ", self.binding_table);
         let reaches_our_flow = trace
             .lines()
-            .find(|line| line.trim_start().starts_with(&table))
+            .find(|line| line.trim_start().starts_with(&step_prefix))
             .is_some_and(|line| line.contains(&COOKIE.to_string()));
         let sets_destination_mac = trace.contains("->eth_dst");
         if reaches_our_flow && (!self.has_neighbour || sets_destination_mac) {

@@ -109,17 +109,17 @@ pub(super) fn lease_and_spacer(binding_table: u8) -> [PipelineFlow; 2] {
     // Register 0 selects the flow: 0 for the lease and 1 for the spacer. A renewal hits both, which
     // resets their idle timers. The `Owns` actions follow `Exit`, so they never run. They only make
     // Open vSwitch delete our flows in those tables together with the lease.
-    let step = Field::Reg(0);
-    let mut actions = vec![Set(step, 1), Resubmit(LEASE_TABLE), Exit];
+    let selector = Field::Reg(0);
+    let mut actions = vec![Set(selector, 1), Resubmit(LEASE_TABLE), Exit];
     for table in [binding_table, FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE] {
         actions.push(Owns(table, COOKIE));
     }
-    let lease_flow = |step_value, actions| PipelineFlow {
+    let lease_flow = |selector_value, actions| PipelineFlow {
         cookie: LEASE_COOKIE,
         ..flow(
             LEASE_TABLE,
             DEFAULT_PRIORITY,
-            [(step, step_value)].into(),
+            [(selector, selector_value)].into(),
             actions,
         )
     };

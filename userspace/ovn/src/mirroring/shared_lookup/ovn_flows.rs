@@ -30,7 +30,7 @@ impl PortKeys {
         })
     }
 
-    /// Like [`from_fields`](Self::from_fields), for a flow that matches nothing else.
+    /// Like [`from_fields`](Self::from_fields), for a flow that matches only these two keys.
     pub(super) fn from_output_flow(flow: &PipelineFlow) -> Option<Self> {
         if flow.fields.len() != 2 {
             return None;
@@ -60,7 +60,7 @@ pub fn binding_table(flows: &[PipelineFlow]) -> Option<u8> {
     flows
         .iter()
         .flat_map(|flow| flow.actions.windows(3))
-        .find_map(|run| match run {
+        .find_map(|actions| match actions {
             [
                 PipelineAction::Set(Field::EthDst, 0),
                 PipelineAction::Resubmit(table),

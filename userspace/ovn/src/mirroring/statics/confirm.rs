@@ -163,9 +163,10 @@ impl Confirmations {
                 proxied_nodes.entry(mac).or_default().insert(node_mac);
             }
             let has_other_mac = resolved_macs(*ip).any(|mac| mac != node_mac);
+            let is_resolved = || resolved(*ip).iter().any(Option::is_some);
             let next = if has_other_mac && *state == State::Unknown {
                 State::Contradicted
-            } else if !has_other_mac && resolved_macs(*ip).next().is_some() {
+            } else if !has_other_mac && is_resolved() {
                 State::Confirmed
             } else {
                 *state

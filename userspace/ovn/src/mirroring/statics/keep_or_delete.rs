@@ -106,7 +106,7 @@ pub(super) fn writes_for_rule<'a>(
     let delete = |row: &StoredRow, reason| (RowWrite::Delete { uuid: row.uuid }, reason);
     let ours = rows.clone().filter(|row| row.owner != Owner::Foreign);
     let delete_all = |reason| ours.clone().map(|row| delete(row, reason)).collect();
-    let (mac, insert) = match rule {
+    let (mac, may_insert) = match rule {
         Rule::Leave => return Vec::new(),
         Rule::Remove(reason) => return delete_all(reason),
         Rule::Ensure { mac, insert } => (mac, insert),
@@ -120,7 +120,7 @@ pub(super) fn writes_for_rule<'a>(
     // Keep the correct row, or replace an incorrect one. All further rows are duplicates.
     let correct_row = ours.clone().find(|row| row.is_ours_with(mac));
     let Some(primary_row) = correct_row.or_else(|| ours.clone().next()) else {
-        return if insert {
+        return if may_insert {
             vec![(RowWrite::Insert { mac }, Reason::Missing)]
         } else {
             Vec::new()

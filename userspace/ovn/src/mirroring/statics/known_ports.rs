@@ -40,10 +40,10 @@ impl Port {
     /// Returns the row counter for `owner`, if any. Rows from earlier releases are counted under
     /// `our_rows`.
     pub(super) fn counter_for(&mut self, owner: Option<Owner>) -> Option<&mut usize> {
-        Some(match owner? {
-            Owner::Ours | Owner::Earlier => &mut self.our_rows,
-            Owner::Foreign => &mut self.foreign_rows,
-        })
+        match owner? {
+            Owner::Ours | Owner::Earlier => Some(&mut self.our_rows),
+            Owner::Foreign => Some(&mut self.foreign_rows),
+        }
     }
 
     pub(super) fn treatment(&self) -> Option<Treatment> {

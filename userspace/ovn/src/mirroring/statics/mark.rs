@@ -13,6 +13,8 @@ use crate::{ids::Mac, ovsdb::Uuid};
 
 /// The marker stored in bytes 6 to 9 of every UUID that we generate.
 const TAG: [u8; 4] = [0x8e, 0x65, 0xa9, 0x67];
+/// The number of random bytes before the tag.
+const RANDOM_BYTES: usize = 6;
 
 /// Who wrote a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +34,8 @@ pub enum Owner {
 #[must_use]
 pub fn marked_uuid(mac: Mac) -> Uuid {
     let mut bytes = Uuid::random().0.into_bytes();
-    for (byte, marked) in bytes.iter_mut().skip(6).zip(TAG.into_iter().chain(mac.0)) {
+    let tag_and_mac = TAG.into_iter().chain(mac.0);
+    for (byte, marked) in bytes.iter_mut().skip(RANDOM_BYTES).zip(tag_and_mac) {
         *byte = marked;
     }
     Uuid(uuid::Uuid::from_bytes(bytes))

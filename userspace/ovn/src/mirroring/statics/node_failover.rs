@@ -21,7 +21,7 @@ const MAX_PROBES: usize = 16;
 const PROBE_MS: u64 = 600;
 /// Delays between retries of an unanswered probe. A bond may announce a MAC before it starts
 /// answering on it.
-const RETRIES_MS: [u64; 5] = [500, 1_000, 2_000, 4_000, 8_000];
+const RETRY_DELAYS_MS: [u64; 5] = [500, 1_000, 2_000, 4_000, 8_000];
 
 /// A bridge, and a node's address on its network.
 type Key = (Arc<str>, IpAddr);
@@ -43,7 +43,7 @@ struct Address {
     hold_off_until: Millis,
     /// When the claimant's probe starts.
     due: Option<Millis>,
-    /// Retries used for the last claim, as an index into [`RETRIES_MS`].
+    /// Retries used for the last claim, as an index into [`RETRY_DELAYS_MS`].
     retries: usize,
 }
 
@@ -142,7 +142,11 @@ impl Failovers {
                         is_inherited: false,
                         claimant: None,
                         // A change to the Node object supersedes all earlier claims.
-                        last_change: outdated_entry.map(|_| now),
+                        last_change: if outdated_entry.is_some() {
+                            Some(now)
+                        } else {
+                            None
+                        },
                         hold_off_until: now,
                         due: None,
                         retries: 0,
@@ -287,7 +291,7 @@ impl Failovers {
             // Skip the retry if a newer claim has already queued a probe.
             if address.claimant.is_none()
                 && let Some(mac) = probe.claimant
-                && let Some(pause) = RETRIES_MS.get(address.retries)
+                && let Some(pause) = RETRY_DELAYS_MS.get(address.retries)
             {
                 let ended = probe.started.after(PROBE_MS);
                 address.retries += 1;
@@ -295,7 +299,11 @@ impl Failovers {
             }
             // Without a reply, the Node object's MAC replaces the one inherited from an earlier
             // run's rows.
-            return is_inherited && address.failover_mac.take().is_some();
+            let is_changed = is_inherited && address.failover_mac.is_some();
+            if is_changed {
+                address.failover_mac = None;
+            }
+            return is_changed;
         };
 
         // The winner's reply may itself have been recorded as a claim. There is no need to probe it
@@ -369,9 +377,9 @@ mod tests {
         let Some(probe) = failovers.take_probe(Millis(now)) else {
             return Vec::new();
         };
-        let winner = probe.macs.iter().position(|mac| alive.contains(mac));
-        failovers.on_probe_result(&probe, winner.map(|at| probe.macs[at]));
-        let last_probed = winner.unwrap_or(probe.macs.len() - 1);
+        let winner_index = probe.macs.iter().position(|mac| alive.contains(mac));
+        failovers.on_probe_result(&probe, winner_index.map(|index| probe.macs[index]));
+        let last_probed = winner_index.unwrap_or(probe.macs.len() - 1);
         probe.macs[..=last_probed].to_vec()
     }
 
@@ -400,6 +408,7 @@ mod tests {
         assert!(!run_due_probe(&mut failovers, FIRST_RETRY_AT, &[MAC_B]).is_empty());
         // The monitor reads a unicast reply only some time after its arrival.
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), MAC_B, Millis(700));
+        // The next probe may start `HOLD_OFF_MS` after the retry.
         run_due_probe(&mut failovers, 3_101, &[MAC_B]);
         assert_eq!(
             planned_binding(&mut failovers, MAC_A, 3_101),

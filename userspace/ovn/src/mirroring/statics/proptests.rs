@@ -27,6 +27,8 @@ const ADDRESSES: [&str; 7] = [
     "fd69::4",
     "unknown",
 ];
+/// How many of `ADDRESSES` are node addresses.
+const NODE_ADDRESSES: usize = 4;
 /// Three gateway router ports, and one port that the agent must never touch.
 const PORTS: [&str; 4] = ["rtoe-GR_0", "rtoe-GR_1", "rtoe-GR_2", "rtos-node"];
 /// How many of `PORTS` are gateway router ports.
@@ -84,7 +86,7 @@ fn step() -> impl Strategy<Value = Step> {
     let address = 0..ADDRESSES.len();
     let port = 0..PORTS.len();
     prop_oneof![
-        6 => (0..4_usize, 0..4_usize)
+        6 => (0..NODE_ADDRESSES, 0..4_usize)
             .prop_map(|(address, wanted)| Step::SetNodeAddress { address, wanted }),
         1 => Just(Step::ToggleInventory),
         3 => (port.clone(), address.clone(), 0..3_u8, any::<bool>()).prop_map(
@@ -136,15 +138,13 @@ impl World {
     /// The ports, as the driver would find them.
     fn targets(&self) -> Vec<Target> {
         let remembered = self.harness.machine.remembered_ports();
-        let targets = self.treatments.iter().zip(PORTS).zip(self.generation).map(
-            |((treatment, port), generation)| {
-                let mut target = target(port, *treatment);
-                target.port_row = target
-                    .port_row
-                    .map(|Uuid(row)| uuid(row.as_u128() + generation));
-                target
-            },
-        );
+        let targets = (0..GATEWAY_PORTS).map(|index| {
+            let mut target = target(PORTS[index], self.treatments[index]);
+            target.port_row = target
+                .port_row
+                .map(|Uuid(row)| uuid(row.as_u128() + self.generation[index]));
+            target
+        });
         let is_known = |target: &Target| {
             target.treatment != Treatment::Gone || remembered.contains(&target.port)
         };
@@ -314,7 +314,8 @@ impl World {
                 self.generation[index] += 1;
             }
         }
-        for _ in 0..60 {
+        let max_rounds = 60;
+        for _ in 0..max_rounds {
             self.set_targets();
             while self.harness.deliver_next() || self.send() {}
             match self.harness.machine.next_deadline() {

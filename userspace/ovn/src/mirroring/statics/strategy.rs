@@ -129,10 +129,13 @@ pub fn strategy(
 /// since OVN 25.03, which uses the same UUID for a static binding in both databases.
 fn scales_linearly(version: &str) -> bool {
     let mut parts = version.trim().split(['.', '-']);
-    let mut number = || parts.next()?.parse::<u32>().ok();
-    let year = number();
-    let month = number();
-    year.zip(month).is_some_and(|version| version >= (25, 3))
+    let mut next_number = || parts.next()?.parse::<u32>().ok();
+    let year = next_number();
+    let month = next_number();
+    match (year, month) {
+        (Some(year), Some(month)) => (year, month) >= (25, 3),
+        _ => false,
+    }
 }
 
 #[cfg(test)]

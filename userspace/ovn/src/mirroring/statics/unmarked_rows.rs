@@ -63,7 +63,9 @@ pub fn claim_unmarked_rows(
     let to_candidate = |row: &StaticRow| -> Option<Candidate<'_>> {
         let ip = row.ip?;
         let mac = row.mac?;
-        if !row.override_dynamic_mac || masquerade.contains(ip) || !recorded.contains(&row.port) {
+        let may_be_ours =
+            row.override_dynamic_mac && !masquerade.contains(ip) && recorded.contains(&row.port);
+        if !may_be_ours {
             return None;
         }
         let Some(local) = recorded_routers.get(&*row.port) else {
@@ -98,16 +100,16 @@ pub fn claim_unmarked_rows(
         *copies.entry(candidate).or_default() += 1;
     }
     for row in rows.iter_mut().filter(|row| row.owner == Owner::Foreign) {
-        let is_from_older_release = to_candidate(row).is_some_and(|candidate| {
-            let port_count = candidate
-                .bridge
-                .and_then(|bridge| ports_per_bridge.get(bridge));
-            // Require a majority of the bridge's ports, unless the bridge is unknown.
-            copies
-                .get(&candidate)
-                .is_some_and(|copies| port_count.is_none_or(|count| 2 * copies > *count))
-        });
-        if is_from_older_release {
+        let Some(candidate) = to_candidate(row) else {
+            continue;
+        };
+        let port_count = candidate
+            .bridge
+            .and_then(|bridge| ports_per_bridge.get(bridge));
+        // Require a majority of the bridge's ports, unless the bridge is unknown.
+        if let Some(copy_count) = copies.get(&candidate)
+            && port_count.is_none_or(|port_count| 2 * copy_count > *port_count)
+        {
             row.owner = Owner::Earlier;
         }
     }

@@ -136,11 +136,11 @@ pub fn wanted(
         Some(_) => {}
     }
 
-    let annotated_subnets = own_name
+    let node_masquerade_subnets = own_name
         .and_then(|name| inventory.nodes.get(name))
         .into_iter()
         .flat_map(|node| &node.masquerade);
-    let masquerade = own.masquerade.with(annotated_subnets.copied());
+    let masquerade = own.masquerade.with(node_masquerade_subnets.copied());
     let mut planner = Planner {
         inventory,
         own_name,
@@ -285,7 +285,7 @@ struct Planner<'a> {
 struct Claimant<'a> {
     node: &'a Arc<str>,
     /// The name used in warnings. Includes the UplinkState name if the data came from one.
-    name: Arc<str>,
+    label: Arc<str>,
     ips: Vec<IpAddr>,
     mac: Result<Mac, &'a Problem>,
     problems: &'a [Problem],
@@ -299,7 +299,7 @@ impl<'a> Planner<'a> {
             .iter()
             .map(|(name, node)| Claimant {
                 node: name,
-                name: Arc::clone(name),
+                label: Arc::clone(name),
                 ips: node.internal_ips.iter().copied().collect(),
                 mac: node.gateway.as_ref().map(|gateway| gateway.mac),
                 problems: &node.problems,
@@ -331,7 +331,7 @@ impl<'a> Planner<'a> {
             .filter(|(_, state)| own_uplinks.contains(&state.uplink))
             .map(|(object, state)| Claimant {
                 node: &state.node,
-                name: format!("{} (UplinkState {object})", state.node).into(),
+                label: format!("{} (UplinkState {object})", state.node).into(),
                 ips: state
                     .addresses
                     .iter()
@@ -352,10 +352,10 @@ impl<'a> Planner<'a> {
         let mut claims = Claims::default();
         let mut local_claimants = Vec::new();
         for claimant in claimants {
-            let name = || Arc::clone(&claimant.name);
+            let label = || Arc::clone(&claimant.label);
             for problem in claimant.problems {
                 self.warnings.insert(Warning::NodeProblem {
-                    node: name(),
+                    node: label(),
                     problem: problem.clone(),
                 });
             }
@@ -370,7 +370,7 @@ impl<'a> Planner<'a> {
                 // The node's MAC is unknown, so its existing rows are kept.
                 Err(problem) => {
                     self.warnings.insert(Warning::NodeUntold {
-                        node: name(),
+                        node: label(),
                         problem: problem.clone(),
                     });
                 }

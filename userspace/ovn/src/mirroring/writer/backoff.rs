@@ -36,6 +36,7 @@ impl Retry {
             .saturating_mul(factor.unwrap_or(u64::MAX))
             .clamp(1, self.longest_ms.max(1));
         let max_jitter_ms = delay_ms / 8;
+        // The salt selects between zero and seven eighths of the maximum.
         let jitter_ms = max_jitter_ms.saturating_mul(salt % 8) / 8;
         delay_ms.saturating_add(jitter_ms)
     }

@@ -294,7 +294,8 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             return Origin::OtherClient;
         };
         let unreported = sent.unreported.get(&key);
-        if !unreported.is_some_and(|writes| writes.iter().all(is_applied)) {
+        let is_fully_visible = unreported.is_some_and(|writes| writes.iter().all(is_applied));
+        if !is_fully_visible {
             return Origin::WriteInFlight;
         }
 
@@ -385,7 +386,8 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             // The culprits are known, or there is only one row: back them off.
             _ => {
                 for (salt, (key, reason)) in (jitter_salt..).zip(rows) {
-                    if !at_fault.is_empty() && !at_fault.contains(&key) {
+                    let is_culprit = at_fault.is_empty() || at_fault.contains(&key);
+                    if !is_culprit {
                         rejected.others.push((key, reason));
                         continue;
                     }

@@ -214,6 +214,7 @@ impl<W: RowChange, R> Batch<W, R> {
         };
 
         let at_fault = match position {
+            // The server's position counts the guards too. If it is a guard's, no row is at fault.
             Some(position) => position.checked_sub(guard_count).into_iter().collect(),
             None => self.blame(error.details.as_deref().unwrap_or_default()),
         };

@@ -11,6 +11,7 @@ use crate::{
     },
 };
 
+const ETHERTYPE_OFFSET: usize = 12;
 /// Offset from the EtherType to the target address in an NS (EtherType + IPv6 header + ICMPv6
 /// header).
 const NS_TARGET_OFFSET: usize = 2 + IPV6_HEADER_LEN + 8;
@@ -40,8 +41,9 @@ impl Announcement {
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let received = ReceivedFrame::parse(frame)?;
         // Skip the MACs, and an 802.1Q tag if there is one.
-        let packet = match frame.get(12..)? {
-            [0x81, 0, _, _, packet @ ..] | packet => packet,
+        let packet = match frame.get(ETHERTYPE_OFFSET..)? {
+            [0x81, 0, _, _, after_tag @ ..] => after_tag,
+            untagged => untagged,
         };
         // The EtherType must be ARP or IPv6.
         let is_well_formed = match packet {

@@ -80,16 +80,16 @@ impl UplinkState {
         };
         let uplink = name_at(object, "/spec/uplinkName");
         let node = name_at(object, "/spec/nodeName");
-        let status = |field| object.pointer("/status")?.get(field);
+        let status_field = |field| object.pointer("/status")?.get(field);
         let mut problems = Vec::new();
         let next_hops = parse_list(
-            status("defaultGateways"),
+            status_field("defaultGateways"),
             "status.defaultGateways",
             &mut problems,
             parse_address,
         );
         let mut addresses = parse_list(
-            status("ipAddresses"),
+            status_field("ipAddresses"),
             "status.ipAddresses",
             &mut problems,
             parse_prefix,
@@ -105,7 +105,7 @@ impl UplinkState {
             uplink: uplink.ok_or_else(|| missing("spec.uplinkName"))?,
             node: node.ok_or_else(|| missing("spec.nodeName"))?,
             bridge: bridge.map(Arc::from),
-            mac: parse_mac(status("macAddress"), "status.macAddress"),
+            mac: parse_mac(status_field("macAddress"), "status.macAddress"),
             addresses,
             next_hops: next_hops.into_iter().collect(),
             problems,
@@ -147,11 +147,13 @@ fn internal_ips(
     let is_gateway_address = |ip: &IpAddr| networks.iter().any(|network| network.address == *ip);
     let (gateway_ips, others): (BTreeSet<_>, BTreeSet<_>) =
         status_ips.into_iter().partition(is_gateway_address);
-    let egress = egress_ips(object);
-    let on_network = |ip: &&IpAddr| networks.iter().any(|network| network.contains(**ip));
+    let egress_addresses = egress_ips(object);
+    let is_in_gateway_subnet = |ip: &&IpAddr| networks.iter().any(|network| network.contains(**ip));
     // We don't know the MAC for the remaining addresses. Report any in the gateway's subnet, except
     // EgressIPs.
-    let mut rejected_ips = others.difference(&egress).filter(on_network);
+    let mut rejected_ips = others
+        .difference(&egress_addresses)
+        .filter(is_in_gateway_subnet);
     if let Some(first) = rejected_ips.next() {
         let more = match rejected_ips.count() {
             0 => String::new(),

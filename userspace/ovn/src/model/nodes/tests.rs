@@ -212,6 +212,7 @@ fn address_lists_are_capped_at_eight() {
             .to_string()
             .contains("10000 entries")
     );
+    // Of the 10,000 addresses, eight are accepted and one is named in the message.
     assert!(
         with_extra_ips.problems[1]
             .to_string()

@@ -122,7 +122,10 @@ impl Representors {
     }
 
     fn switch_port(&self, interface: &str) -> Option<&SwitchPort> {
-        self.lookups.get(interface)?.as_ref().ok()?.as_ref()
+        match self.lookups.get(interface) {
+            Some(Ok(port)) => port.as_ref(),
+            Some(Err(_)) | None => None,
+        }
     }
 
     /// Returns `true` if `interface` is configured as a representor or its port name identifies it
@@ -170,8 +173,8 @@ impl Representors {
             .collect();
         let candidates = ports.iter().filter_map(|interface| {
             let SwitchPort { switch, name } = self.switch_port(interface)?;
-            let is_on_other_switch =
-                !uplink_switches.is_empty() && !uplink_switches.contains(&switch);
+            let is_uplink_known = !uplink_switches.is_empty();
+            let is_on_other_switch = is_uplink_known && !uplink_switches.contains(&switch);
             let (rank, simulated_name) = match name.leads_to {
                 PortEndpoint::Outside(_) => return None,
                 PortEndpoint::Pf(_) => (Rank::Pf, None),

@@ -91,7 +91,9 @@ impl NextHops {
         let previous = std::mem::take(self);
         for (router, port) in routers {
             let is_udn = router.network.is_some();
-            if is_udn && router.policies.is_empty() && *port != group.source.external_port {
+            let is_follower_without_egress_ip =
+                is_udn && router.policies.is_empty() && *port != group.source.external_port;
+            if is_follower_without_egress_ip {
                 self.without_egress_ip.insert(Arc::clone(port));
             }
             for ecmp in routes.ecmp_groups(router) {
@@ -108,12 +110,12 @@ impl NextHops {
         }
     }
 
-    /// Classifies the next hops in `ecmp` that are behind the port `external`, and records an
+    /// Classifies the next hops in `ecmp` that are behind `external_port`, and records an
     /// outage if BFD is down for all of them.
     fn classify_group(
         &mut self,
         ecmp: &EcmpGroup<'_>,
-        external: &Arc<str>,
+        external_port: &Arc<str>,
         nodes: &BTreeSet<IpAddr>,
         now: Millis,
     ) {
@@ -124,15 +126,15 @@ impl NextHops {
             .map(|(hop, _)| hop)
             .collect();
 
-        let mut lost = BTreeSet::new();
+        let mut lost_hops = BTreeSet::new();
         for &(hop, exit) in &ecmp.exits {
             let kind = match exit {
                 Exit::NoPort => continue,
-                Exit::Used(port) | Exit::BfdDown(port) if port.name != *external => continue,
+                Exit::Used(port) | Exit::BfdDown(port) if port.name != *external_port => continue,
                 _ if ecmp.may_be_for_pods && nodes.contains(&hop) => NextHop::Node,
                 Exit::BfdDown(_) if !active_hops.is_empty() => NextHop::Withdrawn,
                 Exit::BfdDown(_) => {
-                    lost.insert(hop);
+                    lost_hops.insert(hop);
                     NextHop::Lost
                 }
                 Exit::Used(_) if active_hops.len() > 1 => NextHop::Ecmp,
@@ -142,15 +144,15 @@ impl NextHops {
             *existing = kind.max(*existing);
         }
 
-        if !lost.is_empty() {
-            let outage = self.outages.entry(lost).or_insert_with(|| Outage {
+        if !lost_hops.is_empty() {
+            let outage = self.outages.entry(lost_hops).or_insert_with(|| Outage {
                 example: ecmp.rule.to_string(),
                 count: 0,
                 ports: BTreeSet::new(),
                 since: now,
             });
             outage.count += 1;
-            outage.ports.insert(Arc::clone(external));
+            outage.ports.insert(Arc::clone(external_port));
         }
     }
 
@@ -202,6 +204,7 @@ impl Routes {
             self.snat_of(router)
                 .map(|rule| rule.logical_prefix)
                 .any(|subnet| {
+                    // A /0 does not count as a pod network.
                     let is_wider = (1..prefix.length).contains(&subnet.length);
                     is_wider && subnet.contains(prefix.address)
                 })

@@ -96,7 +96,7 @@ impl Route {
             prefix: text(row, "ip_prefix"),
             is_by_source: &*text(row, "policy") == "src-ip",
             next_hop: text(row, "nexthop"),
-            output_port: Some(text(row, "output_port")).filter(|port| !port.is_empty()),
+            output_port: non_empty_text(row, "output_port"),
         })?;
         Some(Self {
             table: text(row, "route_table"),
@@ -176,7 +176,12 @@ pub(super) fn parse_node_set(row: &Row) -> Option<Vec<IpAddr>> {
 
 /// Returns the node address in an `Encap` row.
 pub(super) fn parse_tunnel_endpoint(row: &Row) -> Option<Vec<IpAddr>> {
-    Some(parse_column(row, "ip")).filter(|addresses| !addresses.is_empty())
+    let addresses = parse_column(row, "ip");
+    if addresses.is_empty() {
+        None
+    } else {
+        Some(addresses)
+    }
 }
 
 impl fmt::Display for Policy {
@@ -194,6 +199,12 @@ fn text(row: &Row, column: &str) -> Arc<str> {
         .ok()
         .flatten()
         .unwrap_or_default()
+}
+
+/// Reads a string column, or returns `None` if it is unset or empty.
+fn non_empty_text(row: &Row, column: &str) -> Option<Arc<str>> {
+    let value = text(row, column);
+    if value.is_empty() { None } else { Some(value) }
 }
 
 fn references(row: &Row, column: &str) -> Vec<Uuid> {

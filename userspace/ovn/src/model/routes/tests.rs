@@ -74,7 +74,8 @@ impl Zone {
     pub(crate) fn add(&mut self, table: &str, columns: &[(&str, Datum)]) -> Uuid {
         let names = columns.iter().map(|(name, _)| Arc::from(*name)).collect();
         let values = columns.iter().map(|(_, value)| value.clone()).collect();
-        let uuid = uuid(10_000 + self.rows.len() as u128);
+        let uuid_offset = 10_000;
+        let uuid = uuid(uuid_offset + self.rows.len() as u128);
         self.rows.push(Change {
             table: table.into(),
             uuid,
@@ -198,7 +199,7 @@ fn recorded_node_has_only_default_gateways() {
 fn bfd_state_determines_next_hop_kind() {
     use NextHop::{Ecmp, Gateway, Lost, Withdrawn};
     for family in FAMILIES {
-        for (states, expected, outages) in [
+        for (states, expected, outage_count) in [
             ([NO_BFD, NO_BFD], [Ecmp, Ecmp], 0),
             (["up", "init"], [Ecmp, Ecmp], 0),
             (["up", "down"], [Gateway, Withdrawn], 0),
@@ -216,7 +217,11 @@ fn bfd_state_determines_next_hop_kind() {
                     expected,
                     "{states:?}"
                 );
-                assert_eq!(zone.next_hops(&[]).outages().count(), outages, "{states:?}");
+                assert_eq!(
+                    zone.next_hops(&[]).outages().count(),
+                    outage_count,
+                    "{states:?}"
+                );
             }
         }
     }

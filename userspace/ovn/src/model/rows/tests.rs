@@ -59,6 +59,7 @@ fn reapplying_row_reports_unchanged() {
 
 #[test]
 fn unassigned_or_reserved_ofport_parses_as_none() {
+    // -1 means that the interface could not be added, and 65534 is the bridge's local port.
     for ofport in [Datum::Set(Vec::new()), number(-1), number(65534)] {
         let mut rows = Rows::default();
         let row = row(Table::Interface, &[("ofport", ofport)]);

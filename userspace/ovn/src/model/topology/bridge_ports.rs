@@ -21,7 +21,7 @@ const MAX_OTHER_PORTS: usize = 16;
 pub(super) struct BridgeView<'a> {
     pub(super) bridge: &'a Bridge,
     /// Each port's interfaces, keyed by port name.
-    ports: BTreeMap<&'a str, Vec<&'a Interface>>,
+    interfaces_by_port: BTreeMap<&'a str, Vec<&'a Interface>>,
     port_rows: BTreeMap<&'a str, &'a Port>,
     /// Patch port names, keyed by localnet port.
     pub(super) patches_by_localnet: BTreeMap<&'a str, BTreeSet<&'a str>>,
@@ -29,7 +29,7 @@ pub(super) struct BridgeView<'a> {
 
 impl<'a> BridgeView<'a> {
     pub(super) fn new(rows: &'a Rows, bridge: &'a Bridge) -> Self {
-        let mut ports = BTreeMap::new();
+        let mut interfaces_by_port = BTreeMap::new();
         let mut port_rows = BTreeMap::new();
         let mut patches_by_localnet: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for port in bridge.ports.iter().filter_map(|uuid| rows.ports.get(uuid)) {
@@ -39,7 +39,7 @@ impl<'a> BridgeView<'a> {
                 .filter_map(|uuid| rows.interfaces.get(uuid))
                 .collect();
             interfaces.sort_by_key(|interface| &interface.name);
-            ports.insert(&*port.name, interfaces);
+            interfaces_by_port.insert(&*port.name, interfaces);
             port_rows.insert(&*port.name, port);
             if let Some(localnet) = port.external_ids.get(LOCALNET_PORT_KEY) {
                 patches_by_localnet
@@ -50,7 +50,7 @@ impl<'a> BridgeView<'a> {
         }
         Self {
             bridge,
-            ports,
+            interfaces_by_port,
             port_rows,
             patches_by_localnet,
         }
@@ -72,7 +72,10 @@ impl<'a> BridgeView<'a> {
 
     /// Returns a port along with its interfaces, sorted by name.
     pub(super) fn port(&self, name: &str) -> Option<(&'a Port, &[&'a Interface])> {
-        Some((self.port_rows.get(name)?, self.ports.get(name)?))
+        Some((
+            self.port_rows.get(name)?,
+            self.interfaces_by_port.get(name)?,
+        ))
     }
 
     /// Finds the physical port on a bridge that sits behind a patch uplink. Uses that bridge's
@@ -80,7 +83,7 @@ impl<'a> BridgeView<'a> {
     pub(super) fn physical_port(&self) -> Option<(&'a Port, &[&'a Interface])> {
         let only_bond = || {
             let bonds = self
-                .ports
+                .interfaces_by_port
                 .iter()
                 .filter(|(_, interfaces)| interfaces.len() > 1);
             exactly_one(bonds).map(|(name, _)| *name)
@@ -95,7 +98,7 @@ impl<'a> BridgeView<'a> {
 
     /// Returns the interface name and OpenFlow number for a port. Fails for bonds.
     pub(super) fn ingress_port(&self, name: &str) -> Result<IngressPort, SkipReason> {
-        let found = match self.ports.get(name).map(Vec::as_slice) {
+        let found = match self.interfaces_by_port.get(name).map(Vec::as_slice) {
             Some([only]) => only.ofport.map(|ofport| (&only.name, ofport)),
             _ => None,
         };
@@ -110,7 +113,7 @@ impl<'a> BridgeView<'a> {
 
     /// Returns the local port's MAC from `mac_in_use`, falling back to `other_config:hwaddr`.
     pub(super) fn mac(&self) -> Option<Mac> {
-        self.ports
+        self.interfaces_by_port
             .get(&*self.bridge.name)
             .into_iter()
             .flatten()
@@ -123,7 +126,7 @@ impl<'a> BridgeView<'a> {
     /// the host representors.
     pub(super) fn device_ports(&self) -> Vec<&'a str> {
         let is_internal = |interface: &&Interface| matches!(&*interface.kind, "patch" | "internal");
-        self.ports
+        self.interfaces_by_port
             .iter()
             .filter(|(_, interfaces)| !interfaces.iter().any(is_internal))
             .map(|(name, _)| *name)
@@ -135,7 +138,7 @@ impl<'a> BridgeView<'a> {
     /// as well as VLAN-tagged ports since they aren't on the gateway routers' network.
     pub(super) fn other_ports(&self, uplink: &str) -> Vec<Arc<str>> {
         let has_one_interface = |name: &str| {
-            self.ports
+            self.interfaces_by_port
                 .get(name)
                 .is_some_and(|interfaces| interfaces.len() == 1)
         };
@@ -192,7 +195,7 @@ impl<'a> BridgeView<'a> {
         system_ports.retain(|name| self.is_system(name));
         let name = match system_ports.as_slice() {
             [only] => *only,
-            _ if self.ports.contains_key(implied_name) => implied_name,
+            _ if self.interfaces_by_port.contains_key(implied_name) => implied_name,
             [] if let Some(name) = self.dpdk_uplink(&host_ports) => name,
             [] if host_ports.is_empty() => {
                 let reason = "it has no uplink: name one in \
@@ -220,16 +223,25 @@ impl<'a> BridgeView<'a> {
     /// Infers the uplink on a DPDK bridge, since NVIDIA DPF doesn't set `bridge-uplink`. There must
     /// be exactly one DPDK or patch port that isn't connected to the host or OVN.
     fn dpdk_uplink(&self, host_ports: &[&str]) -> Option<&'a str> {
-        // Give up unless the bridge has a DPDK port.
-        self.dpdk_ports().next()?;
+        if !self.has_dpdk_port() {
+            return None;
+        }
         let dpdk = self.dpdk_ports().filter(|name| !host_ports.contains(name));
         let patches = self.non_ovn_patches().map(|(name, _)| name);
         exactly_one(dpdk.chain(patches))
     }
 
+    /// Whether any interface on the bridge has the type `dpdk`.
+    pub(super) fn has_dpdk_port(&self) -> bool {
+        self.interfaces_by_port
+            .values()
+            .flatten()
+            .any(|interface| &*interface.kind == "dpdk")
+    }
+
     /// The ports that have an interface of type `dpdk`.
     pub(super) fn dpdk_ports(&self) -> impl Iterator<Item = &'a str> {
-        self.ports
+        self.interfaces_by_port
             .iter()
             .filter(|(_, members)| members.iter().any(|member| &*member.kind == "dpdk"))
             .map(|(name, _)| *name)
@@ -237,19 +249,21 @@ impl<'a> BridgeView<'a> {
 
     /// Iterates over patch ports that aren't associated with an OVN localnet port.
     pub(super) fn non_ovn_patches(&self) -> impl Iterator<Item = (&'a str, &'a Interface)> {
-        self.ports.iter().filter_map(|(name, interfaces)| {
-            let patch = interfaces.first().filter(|first| &*first.kind == "patch")?;
-            let is_localnet = self
-                .port_rows
-                .get(name)?
-                .external_ids
-                .contains_key(LOCALNET_PORT_KEY);
-            if is_localnet {
-                None
-            } else {
-                Some((*name, *patch))
-            }
-        })
+        self.interfaces_by_port
+            .iter()
+            .filter_map(|(name, interfaces)| {
+                let patch = interfaces.first().filter(|first| &*first.kind == "patch")?;
+                let is_localnet = self
+                    .port_rows
+                    .get(name)?
+                    .external_ids
+                    .contains_key(LOCALNET_PORT_KEY);
+                if is_localnet {
+                    None
+                } else {
+                    Some((*name, *patch))
+                }
+            })
     }
 
     /// Returns `true` if there is a port that an eBPF program could attach to.
@@ -259,7 +273,10 @@ impl<'a> BridgeView<'a> {
 
     /// Returns `true` if the port has interfaces and they all have a `system` or empty `type`.
     fn is_system(&self, name: &str) -> bool {
-        let interfaces = self.ports.get(name).map_or(&[][..], Vec::as_slice);
+        let interfaces = self
+            .interfaces_by_port
+            .get(name)
+            .map_or(&[][..], Vec::as_slice);
         let is_system = |interface: &&Interface| matches!(&*interface.kind, "" | "system");
         !interfaces.is_empty() && interfaces.iter().all(is_system)
     }

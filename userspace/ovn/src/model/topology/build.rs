@@ -95,6 +95,13 @@ pub(super) struct Member {
     pub(super) networks: Vec<Prefix>,
 }
 
+/// A southbound datapath.
+struct Datapath {
+    uuid: Uuid,
+    /// The router that owns the datapath, if known.
+    router: Option<Uuid>,
+}
+
 /// A southbound port still belongs to a deleted router with the same name.
 pub(super) struct StaleDatapath;
 
@@ -112,8 +119,8 @@ pub(super) struct Builder<'a> {
     switches: HashMap<&'a str, &'a LogicalSwitch>,
     /// The localnet ports of secondary localnet networks.
     pub(super) secondary_localnets: BTreeSet<&'a str>,
-    /// Maps each `logical_port` to its datapath and, if known, the owning router.
-    datapaths: HashMap<&'a str, (Uuid, Option<Uuid>)>,
+    /// Maps each `logical_port` to its datapath.
+    datapaths: HashMap<&'a str, Datapath>,
     /// Localnet ports used by local gateway routers, including routers that were skipped.
     pub(super) claimed_localnets: BTreeSet<&'a str>,
     /// The name of the default network's gateway router, if it exists but was skipped.
@@ -144,7 +151,8 @@ impl<'a> Builder<'a> {
         let datapaths = rows.port_bindings.values().map(|binding| {
             let row = rows.datapath_bindings.get(&binding.datapath);
             let router = row.and_then(|row| row.router);
-            (&*binding.logical_port, (binding.datapath, router))
+            let uuid = binding.datapath;
+            (&*binding.logical_port, Datapath { uuid, router })
         });
         Self {
             rows,
@@ -354,8 +362,10 @@ impl<'a> Builder<'a> {
     /// yet to clean up.
     pub(super) fn datapath(&self, router: Uuid, port: &str) -> Result<Option<Uuid>, StaleDatapath> {
         match self.datapaths.get(port) {
-            Some((_, Some(owner))) if *owner != router => Err(StaleDatapath),
-            Some((datapath, _)) => Ok(Some(*datapath)),
+            Some(datapath) if datapath.router.is_some_and(|owner| owner != router) => {
+                Err(StaleDatapath)
+            }
+            Some(datapath) => Ok(Some(datapath.uuid)),
             None => Ok(None),
         }
     }

@@ -76,6 +76,7 @@ impl Builder<'_> {
     /// Keeps only one router per patch port. Duplicates occur when routers share an external
     /// switch. The default network's router takes priority, followed by the others in name order.
     fn without_shared_ports(&mut self, mut members: Vec<Member>) -> Vec<Member> {
+        // `false` sorts first, which puts the default network's router in front.
         members.sort_by_key(|member| !member.is_default());
         let mut owners = BTreeMap::new();
         members.retain(|member| {

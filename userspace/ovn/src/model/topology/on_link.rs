@@ -52,14 +52,15 @@ impl OnLink {
             // An ordinary route such as 10.0.0.0/8 via 10.0.0.4 can look like the masquerade route,
             // so rule out next hops in a connected subnet. The exception is a node without an
             // uplink, where the masquerade subnet itself is connected.
-            let subnet = route.masquerade.filter(|subnet| {
+            if let Some(subnet) = route.masquerade {
                 let is_ordinary_route = on_link.networks().any(|network| {
                     network.length != subnet.length
                         && route.next_hop.is_some_and(|hop| network.contains(hop))
                 });
-                !is_ordinary_route
-            });
-            on_link = on_link.with_masquerade(subnet);
+                if !is_ordinary_route {
+                    on_link = on_link.with_masquerade([subnet]);
+                }
+            }
         }
         on_link
     }

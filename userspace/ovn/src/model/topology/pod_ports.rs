@@ -58,6 +58,12 @@ fn relevant_part(rows: &Rows, table: Table, uuid: Uuid) -> RelevantPart {
             .map_or(&[][..], |port| &port.interfaces)
     };
     let is_patch_port = |port: &Uuid| interfaces(port).iter().any(is_patch);
+    let is_relevant_port =
+        |port: &Uuid| is_patch_port(port) || non_integration_ports().any(|other| other == port);
+    let is_relevant_interface = |interface: &Uuid| {
+        is_patch(interface)
+            || non_integration_ports().any(|port| interfaces(port).contains(interface))
+    };
     match table {
         _ if rows.unreadable.contains_key(&(table, uuid)) => RelevantPart::All,
         Table::LogicalSwitch if let Some(switch) = rows.switches.get(&uuid) => {
@@ -79,17 +85,8 @@ fn relevant_part(rows: &Rows, table: Table, uuid: Uuid) -> RelevantPart {
                 .retain(|key, _| !key.starts_with("ct-zone-"));
             RelevantPart::Bridge(bridge)
         }
-        Table::Port
-            if !is_patch_port(&uuid) && non_integration_ports().all(|port| *port != uuid) =>
-        {
-            RelevantPart::Nothing
-        }
-        Table::Interface
-            if !is_patch(&uuid)
-                && non_integration_ports().all(|port| !interfaces(port).contains(&uuid)) =>
-        {
-            RelevantPart::Nothing
-        }
+        Table::Port if !is_relevant_port(&uuid) => RelevantPart::Nothing,
+        Table::Interface if !is_relevant_interface(&uuid) => RelevantPart::Nothing,
         _ => RelevantPart::All,
     }
 }

@@ -21,6 +21,9 @@ use crate::{
     model::rows::{Bridge, Interface, Port, Rows},
 };
 
+/// The VLAN ID that stands for untagged frames.
+const UNTAGGED: u16 = 0;
+
 /// An uplink port and the path behind it. The path is `None` for a plain interface.
 pub(super) type Uplink = (IngressPort, Option<UplinkPath>);
 
@@ -102,7 +105,7 @@ fn leads_to_dpdk<'a>(rows: &'a Rows, origin: &'a Bridge, first: &'a Bridge) -> b
     let mut pending = vec![first];
     while let Some(bridge) = pending.pop() {
         let view = BridgeView::new(rows, bridge);
-        if view.dpdk_ports().next().is_some() {
+        if view.has_dpdk_port() {
             return true;
         }
         let peers = view
@@ -164,10 +167,9 @@ fn path_behind_patch(
 pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
     let mut groups: Vec<_> = groups.iter_mut().collect();
     groups.sort_by_key(|group| {
-        (
-            group.physical_bridge().is_some(),
-            !group.is_default_bridge(),
-        )
+        let is_behind_patch_port = group.physical_bridge().is_some();
+        // `false` sorts first.
+        (is_behind_patch_port, !group.is_default_bridge())
     });
 
     // Maps each interface to the bridge that its frames are counted for.
@@ -182,7 +184,7 @@ pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
                 path.not_counted = Some(format!(
                     "the eBPF program on {interface} already counts frames for bridge {owner}"
                 ));
-            } else if path.wire_tag(vlan.unwrap_or(0)).is_none()
+            } else if path.wire_tag(vlan.unwrap_or(UNTAGGED)).is_none()
                 && let Some(bridge) = &path.bridge
             {
                 let frames = vlan.map_or("untagged frames".into(), |id| format!("VLAN {id}"));
@@ -276,8 +278,8 @@ impl BridgeGroup {
     pub fn wire_vlan(&self) -> Option<u16> {
         match &self.uplink_path {
             Some(path) => path
-                .wire_tag(self.gateway_vlan.unwrap_or(0))
-                .filter(|tag| *tag != 0),
+                .wire_tag(self.gateway_vlan.unwrap_or(UNTAGGED))
+                .filter(|tag| *tag != UNTAGGED),
             None => self.gateway_vlan,
         }
     }

@@ -70,6 +70,12 @@ impl SourceCorrections {
             })
             .collect();
 
+        let bypasses_source = |frame: &Announcement| {
+            frame
+                .target()
+                .is_some_and(|target| bypassed.contains(&target))
+        };
+
         let mut offers = Vec::new();
         for frame in latest_frames.into_values() {
             let (ip, mac) = frame.sender();
@@ -79,9 +85,7 @@ impl SourceCorrections {
                 Some(previous_mac) => previous_mac != mac,
                 None => {
                     self.0.len() < MAX_CORRECTIONS
-                        && frame
-                            .target()
-                            .is_some_and(|target| bypassed.contains(&target))
+                        && bypasses_source(frame)
                         && source_disagrees(mirror, ip, mac)
                 }
             };

@@ -27,7 +27,7 @@ const REORDER_MS: u64 = 50;
 const MAX_RECENT_REPLIES: usize = 64;
 /// The maximum number of announcements forwarded per second across all followers. Each one costs a
 /// pass through a router's pipeline.
-const MAX_FORWARDS: usize = 1_000;
+const MAX_FORWARDS_PER_SECOND: usize = 1_000;
 /// The number of unicast packet-ins per second at which we assume that our meter may be dropping
 /// replies. This is half the meter's rate.
 const FLOOD_THRESHOLD: usize = PACKET_IN_RATE as usize / 2;
@@ -64,7 +64,7 @@ pub struct Relay {
     /// The start of the current one-second rate limit window.
     window_start: Millis,
     /// Calls to `may_forward` in the current window, including rejected ones.
-    forwards: usize,
+    forward_attempts: usize,
     last_purge: Millis,
 }
 
@@ -164,10 +164,10 @@ impl Relay {
     pub const fn may_forward(&mut self, now: Millis) -> bool {
         if now.since(self.window_start) >= 1_000 {
             self.window_start = now;
-            self.forwards = 0;
+            self.forward_attempts = 0;
         }
-        self.forwards = self.forwards.saturating_add(1);
-        self.forwards <= MAX_FORWARDS
+        self.forward_attempts = self.forward_attempts.saturating_add(1);
+        self.forward_attempts <= MAX_FORWARDS_PER_SECOND
     }
 
     /// Records a packet-in for a frame addressed to the shared MAC.
@@ -285,7 +285,7 @@ mod tests {
         let mut relay = Relay::default();
         // Ten attempts per millisecond, for three seconds.
         let forwarded = (0..30_000).filter(|number| relay.may_forward(NOW.after(number / 10)));
-        assert_eq!(forwarded.count(), 3 * MAX_FORWARDS);
+        assert_eq!(forwarded.count(), 3 * MAX_FORWARDS_PER_SECOND);
     }
 
     #[test]

@@ -144,14 +144,16 @@ fn external_replies_are_relayed_but_requests_only_recorded() {
 #[test]
 fn scanning_port_does_not_starve_other_ports() {
     let mut inbox = Inbox::default();
+    let scanning_port = 1;
+    let quiet_port = 2;
     for host in 0..10_000 {
-        inject_request(&mut inbox, 1, host);
+        inject_request(&mut inbox, scanning_port, host);
     }
-    inject_request(&mut inbox, 2, NEIGHBOUR);
+    inject_request(&mut inbox, quiet_port, NEIGHBOUR);
     let requests = inbox.take_requests().unwrap();
-    assert_eq!(requests[&port(1)].len(), MAX_REQUESTS_PER_PORT);
+    assert_eq!(requests[&port(scanning_port)].len(), MAX_REQUESTS_PER_PORT);
     assert_eq!(
-        requests[&port(2)],
+        requests[&port(quiet_port)],
         [NeighborRequest {
             ip: ip(NEIGHBOUR),
             is_probe: false
@@ -262,6 +264,7 @@ fn observed_mac_is_claimed_only_if_newer_than_rows() {
             |_| [(NEW_MAC, Millis(NOW.at.0 - age_ms)), (OLD_MAC, Millis(1))].into_iter();
         missed_claims(&group, &mirror, observed_macs, NOW)
     };
+    // The row is 1,000 ms old.
     assert_eq!(
         claims(500),
         [(ip(NEIGHBOUR), (NEW_MAC, reply_frame(&group, NEW_MAC)))].into()

@@ -42,7 +42,7 @@ pub struct ServerClock {
 struct Window {
     /// The highest offset among timestamps that were at most `TOLERANCE_MS` ahead of the node's
     /// clock.
-    not_ahead: Option<i64>,
+    trusted_offset: Option<i64>,
     /// The two highest readings that were more than [`TOLERANCE_MS`] ahead of the node's clock, in
     /// descending order of offset. Timestamps are deduplicated so that a repeated or copied row
     /// cannot confirm itself.
@@ -58,8 +58,12 @@ struct Reading {
 impl Window {
     /// Keeps `reading` if its timestamp is new and its offset is one of the two highest.
     fn add_ahead(&mut self, reading: Reading) {
-        let mut known = self.ahead.iter().flatten();
-        if known.any(|other| other.timestamp == reading.timestamp) {
+        let is_duplicate = self
+            .ahead
+            .iter()
+            .flatten()
+            .any(|other| other.timestamp == reading.timestamp);
+        if is_duplicate {
             return;
         }
         let [first, second] = &mut self.ahead;
@@ -72,7 +76,7 @@ impl Window {
 
     /// Merges two windows.
     fn merge(mut self, later: Self) -> Self {
-        self.not_ahead = self.not_ahead.max(later.not_ahead);
+        self.trusted_offset = self.trusted_offset.max(later.trusted_offset);
         for reading in later.ahead.into_iter().flatten() {
             self.add_ahead(reading);
         }
@@ -95,7 +99,7 @@ impl ServerClock {
         let offset = timestamp.saturating_sub(now.at.signed());
         if timestamp.saturating_sub(now.wall_ms) <= TOLERANCE_MS {
             self.has_seen_fresh_row |= is_fresh;
-            self.current.not_ahead = self.current.not_ahead.max(Some(offset));
+            self.current.trusted_offset = self.current.trusted_offset.max(Some(offset));
         } else if is_fresh {
             self.current.add_ahead(Reading { timestamp, offset });
         }
@@ -109,7 +113,7 @@ impl ServerClock {
         // confirmation.
         let [_, confirmed] = window.ahead;
         let offset = window
-            .not_ahead
+            .trusted_offset
             .max(confirmed.map(|reading| reading.offset))?;
         Some(offset.saturating_add(now.at.signed()))
     }

@@ -123,7 +123,8 @@ fn outlier_is_ignored_when_local_clock_is_slow() {
         clock.observe(wall + HOUR_MS, FRESH_ROW, now(monotonic_ms, wall));
     }
     let instant = now(56_100, 1_056_100);
-    clock.observe(instant.wall_ms + 6_000_000, FRESH_ROW, instant);
+    let outlier = instant.wall_ms + 6_000_000;
+    clock.observe(outlier, FRESH_ROW, instant);
     assert_eq!(clock.state(instant), ClockState::Behind(HOUR_MS));
     assert_eq!(clock.latest(instant), 1_056_100 + HOUR_MS);
 }

@@ -183,8 +183,8 @@ impl PendingRequests {
             !address.waiters.is_empty()
         });
         self.by_port.retain(|port, requested| {
-            let is_waiting = |address: &PendingAddress| address.waiters.contains_key(port);
-            requested.retain(|ip| self.addresses.get(ip).is_some_and(is_waiting));
+            let has_port = |address: &PendingAddress| address.waiters.contains_key(port);
+            requested.retain(|ip| self.addresses.get(ip).is_some_and(has_port));
             !requested.is_empty()
         });
     }

@@ -19,12 +19,14 @@ const MAX_REQUESTS_PER_PORT: usize = 64;
 /// The maximum number of senders per report.
 pub(super) const MAX_CLAIMS: usize = 16_384;
 
+/// Whether every request for an address was a unicast probe.
+type OnlyUnicast = bool;
+
 /// Follower requests and sender MACs seen by the resolver since its last report.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// The addresses requested by each port. The flag is `true` if every request for the address
-    /// was a unicast probe.
-    requests: BTreeMap<OfPort, BTreeMap<IpAddr, bool>>,
+    /// The addresses requested by each port.
+    requests: BTreeMap<OfPort, BTreeMap<IpAddr, OnlyUnicast>>,
     /// The latest frame from each sender that OVN would learn from.
     claims: BTreeMap<IpAddr, Announcement>,
     /// Senders of multicast NS, which only the source can have learnt from. These are newer than

@@ -233,7 +233,7 @@ impl Resolver {
         request: &[u8],
         now: Millis,
     ) -> CacheLookup {
-        self.purge(now);
+        self.advance_window(now);
         if ip.is_ipv6() {
             self.floods.record_request(port, now);
         }
@@ -263,7 +263,7 @@ impl Resolver {
     /// that is resolving its sender. If OVN would learn from the frame, the sender's MAC is also
     /// reported to the mirror and replies are cached.
     pub fn on_ingress(&mut self, port: Port, frame: Frame, now: Millis) -> Vec<PacketOut> {
-        self.purge(now);
+        self.advance_window(now);
 
         if unicast_destination(&frame).is_some() {
             self.unicasts = self.unicasts.saturating_add(1);
@@ -281,7 +281,7 @@ impl Resolver {
             .group
             .secondary
             .iter()
-            .any(|other| Port::from(other.ofport) == port);
+            .any(|secondary| Port::from(secondary.ofport) == port);
         let origin = if is_secondary_port {
             Origin::OtherPort
         } else {
@@ -310,7 +310,7 @@ impl Resolver {
     /// If OVN would learn from `frame`, the new MAC is reported to the mirror. Any conflicting
     /// cached reply is then evicted, unless `frame` is a multicast NS for another host.
     pub fn on_mac_change(&mut self, frame: &[u8], now: Millis) {
-        self.purge(now);
+        self.advance_window(now);
         if let Some(claim) =
             Announcement::parse(frame).and_then(|claim| claim.on_bridge(&self.group))
         {
@@ -395,7 +395,7 @@ impl Resolver {
     /// `Known` only produces replies while unicast packet-ins arrive at half the meter's rate or
     /// more. `Deleted` just evicts the cached reply.
     pub fn on_row_event(&mut self, event: RowEvent, now: Millis) -> Vec<PacketOut> {
-        self.purge(now);
+        self.advance_window(now);
         let is_flooded = self.unicasts.max(self.previous_unicasts) >= PACKET_IN_RATE / 2;
         match event {
             RowEvent::Deleted(ip) => {
@@ -464,7 +464,7 @@ impl Resolver {
     }
 
     /// Removes expired state and rotates the `unicasts` window. Runs at most once per second.
-    fn purge(&mut self, now: Millis) {
+    fn advance_window(&mut self, now: Millis) {
         let elapsed = now.since(self.window_start);
         if elapsed >= SECOND_MS {
             self.previous_unicasts = if elapsed < 2 * SECOND_MS {

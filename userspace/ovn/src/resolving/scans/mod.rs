@@ -52,14 +52,20 @@ pub type Routers = BTreeSet<Arc<str>>;
 /// The targets of ARP requests, by router.
 type Requests = BTreeMap<Arc<str>, Vec<Ipv4Addr>>;
 
+/// The unanswered requests that unlimited routers sent between two ticks.
+#[derive(Clone, Debug)]
+struct Tick {
+    requests: Requests,
+    elapsed: Duration,
+}
+
 /// Tracks the routers' unanswered ARP requests, and decides which routers need a rate limit.
 #[derive(Clone, Debug, Default)]
 pub struct Scanners {
     /// The requests since the last tick.
     current: Requests,
-    /// The last `REPLY_TIMEOUT_S + WINDOW_S` ticks, newest first. Each entry holds the unanswered
-    /// requests from unlimited routers and the tick's duration.
-    history: VecDeque<(Requests, Duration)>,
+    /// The last `REPLY_TIMEOUT_S + WINDOW_S` ticks, newest first.
+    history: VecDeque<Tick>,
     /// Maps each limited router to the number of seconds until its limit expires.
     limited: BTreeMap<Arc<str>, u32>,
 }
@@ -87,13 +93,15 @@ impl Scanners {
         elapsed: Duration,
         has_answered: impl Fn(IpAddr) -> bool,
     ) -> Routers {
-        self.history
-            .push_front((mem::take(&mut self.current), elapsed));
+        self.history.push_front(Tick {
+            requests: mem::take(&mut self.current),
+            elapsed,
+        });
         self.history.truncate(REPLY_TIMEOUT_S + WINDOW_S);
 
         // Drop answered requests. A limited router's requests are dropped too, after extending its
         // limit if it is still scanning.
-        for (requests, elapsed) in &mut self.history {
+        for Tick { requests, elapsed } in &mut self.history {
             requests.retain(|router, targets| {
                 targets.retain(|ip| !has_answered((*ip).into()));
                 let Some(seconds_left) = self.limited.get_mut(router) else {
@@ -119,7 +127,7 @@ impl Scanners {
     fn limit_busiest(&mut self) {
         // Collect each router's rates above `RATE`, counting only ticks with an overload.
         let mut excess_rates = BTreeMap::<_, Vec<usize>>::new();
-        for (requests, elapsed) in self.history.iter().skip(REPLY_TIMEOUT_S) {
+        for Tick { requests, elapsed } in self.history.iter().skip(REPLY_TIMEOUT_S) {
             let rates = requests
                 .iter()
                 .map(|(router, targets)| (router, rate(targets, *elapsed)));
@@ -135,9 +143,9 @@ impl Scanners {
         // Rank the routers by the number of requests that they sent in those ticks.
         let mut scanners: Vec<_> = excess_rates
             .iter()
-            .map(|(router, rates)| (*router, rates.iter().sum()))
+            .map(|(router, rates)| (*router, rates.iter().sum::<usize>()))
             .collect();
-        scanners.sort_by_key(|(_, sent): &(_, usize)| Reverse(*sent));
+        scanners.sort_by_key(|(_, sent)| Reverse(*sent));
         scanners.truncate(MAX_ROUTERS - self.limited.len());
         let busiest_sent = scanners.first().map_or(0, |(_, sent)| *sent);
         for (router, sent) in scanners {
@@ -159,7 +167,7 @@ impl Scanners {
 
     /// Drops all state for routers that are not in `routers`.
     pub fn retain(&mut self, routers: &Routers) {
-        let history = self.history.iter_mut().map(|(requests, _)| requests);
+        let history = self.history.iter_mut().map(|tick| &mut tick.requests);
         for requests in history.chain([&mut self.current]) {
             requests.retain(|router, _| routers.contains(router));
         }

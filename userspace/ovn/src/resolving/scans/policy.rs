@@ -73,7 +73,7 @@ pub fn difference(
             .rows(POLICY)
             .find(|(uuid, _)| router_policies.contains(uuid));
         match current_policy {
-            // If our policy has lost its meter, remove it. The next call recreates both.
+            // A policy that has lost its meter is removed below. The next call recreates both.
             Some((_, policy)) if is_ours(policy) => {
                 let has_meter = our_rows(METER).any(|(_, meter)| name(meter) == name(policy));
                 if has_meter {

@@ -66,11 +66,11 @@ impl BridgePlan {
 
 /// Inserts an action before the flow's `NORMAL`, if it has one.
 fn insert_before_normal(flow: &mut Flow, action: Action) {
-    if let Some(normal) = flow
+    if let Some(normal_index) = flow
         .actions
         .iter()
         .position(|other| *other == Action::Normal)
     {
-        flow.actions.insert(normal, action);
+        flow.actions.insert(normal_index, action);
     }
 }

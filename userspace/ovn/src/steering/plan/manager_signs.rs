@@ -69,9 +69,7 @@ impl Sign {
             }
             (0, CONNTRACK_PRIORITY) if matches_destination_mac => Self::ConntrackByMac,
             (0, HOST_NDP_PRIORITY) if is_na => Self::HostNaToNormal,
-            (1, UNTRACKED_PRIORITY) if is_na && outputs(flow).next().is_some() => {
-                Self::NaToEachRouter
-            }
+            (1, UNTRACKED_PRIORITY) if is_na && has_output(flow) => Self::NaToEachRouter,
             _ => return None,
         })
     }
@@ -165,6 +163,13 @@ impl ManagerSigns {
             FlowEvent::Paused | FlowEvent::Resumed => false,
         }
     }
+}
+
+/// Whether the flow outputs to a numbered port.
+fn has_output(flow: &Flow) -> bool {
+    flow.actions
+        .iter()
+        .any(|action| matches!(action, Action::Output(Port::Number(_))))
 }
 
 fn outputs(flow: &Flow) -> impl Iterator<Item = OfPort> {

@@ -97,8 +97,8 @@ fn node_request_flows(group: &BridgeGroup, request_kind: Request, matches: &Matc
         ..matches.clone()
     };
     let to_tables = [RESOLVER_LEASE.table, REQUESTS_TABLE].map(Action::Resubmit);
-    let to_agent = |id| Action::Controller {
-        id,
+    let to_agent = |controller_id| Action::Controller {
+        id: controller_id,
         max_len: RELAYED_BYTES,
     };
     let learn = Action::Learn(LearnReply {
@@ -163,12 +163,12 @@ pub fn flood_bypass(port: OfPort) -> Flow {
 /// ingress ports.
 fn exempt_ports(group: &BridgeGroup) -> BTreeSet<Port> {
     let ingress = group.ingress_ports().map(|port| port.ofport.into());
-    let node = [
+    let node_ports = [
         group.source.ofport.into(),
         host_port(&group.host),
         Port::Local,
     ];
-    ingress.chain(node).collect()
+    ingress.chain(node_ports).collect()
 }
 
 /// Builds the flows for broadcast ARP requests from the uplink. Packet-ins are gated on

@@ -80,7 +80,7 @@ impl BridgePlan {
         // Select the bypass flows to override, and remove the followers from their outputs.
         let is_follower =
             |port: &Port| matches!(port, Port::Number(number) if self.no_flood.contains(number));
-        let mut by_address = BTreeMap::new();
+        let mut ranked_bypasses = BTreeMap::new();
         for manager_flow in installed_flows().filter(|flow| scope.depends_on(flow)) {
             let Some(mut bypass) = scope.parse_bypass(manager_flow) else {
                 continue;
@@ -93,12 +93,12 @@ impl BridgePlan {
                 bypass.ports.retain(|port| !is_follower(port));
                 // Addresses that already have our flows sort first.
                 let is_new = !covered_addresses.contains(&bypass.address);
-                by_address.insert((is_new, bypass.address), bypass);
+                ranked_bypasses.insert((is_new, bypass.address), bypass);
             }
         }
 
-        let address_count = by_address.len().min(MAX_SERVICE_ADDRESSES);
-        let chosen = by_address.values().take(address_count);
+        let address_count = ranked_bypasses.len().min(MAX_SERVICE_ADDRESSES);
+        let chosen = ranked_bypasses.values().take(address_count);
         let omitting_source = chosen
             .clone()
             .filter(|bypass| !bypass.ports.contains(&scope.source.into()));
@@ -109,7 +109,7 @@ impl BridgePlan {
         ServiceFlows {
             flows,
             addresses: address_count,
-            over_max: by_address.len() - address_count,
+            over_max: ranked_bypasses.len() - address_count,
             bypassed: omitting_source.map(|bypass| bypass.address).collect(),
         }
     }

@@ -64,9 +64,9 @@ impl ServiceScope {
     #[must_use]
     pub fn matches(self) -> [Option<Match>; 2] {
         self.protocols().map(|protocol| {
-            Some(Match {
+            protocol.map(|protocol| Match {
                 in_port: Some(self.uplink.into()),
-                protocol: Some(protocol?),
+                protocol: Some(protocol),
                 ..Match::default()
             })
         })

@@ -114,13 +114,14 @@ struct Moves(VecDeque<Millis>);
 
 impl Moves {
     fn push(&mut self, now: Millis) {
+        // Keep one more than `MAX_MOVES`, to detect that the limit was exceeded.
         if self.0.len() > MAX_MOVES {
             self.0.pop_front();
         }
         self.0.push_back(now);
     }
 
-    fn count(&self, now: Millis) -> usize {
+    fn count_recent(&self, now: Millis) -> usize {
         self.0
             .iter()
             .filter(|at| now.since(**at) < FLAP_WINDOW_MS)
@@ -135,7 +136,7 @@ pub struct Redirects {
     active: BTreeMap<IpAddr, ActiveRedirect>,
     moves: BTreeMap<IpAddr, Moves>,
     /// The latest MAC announced by each next hop, and when. The rows may not reflect it yet.
-    next_hops: BTreeMap<IpAddr, (Mac, Millis)>,
+    next_hop_macs: BTreeMap<IpAddr, (Mac, Millis)>,
     started: u64,
     skipped: u64,
 }
@@ -178,7 +179,7 @@ impl Redirects {
 
         // Start a redirect for each announced MAC change.
         let is_next_hop = |ip| group.on_link.is_next_hop(ip) || routing.is_next_hop(ip);
-        self.next_hops.retain(|ip, _| is_next_hop(*ip));
+        self.next_hop_macs.retain(|ip, _| is_next_hop(*ip));
         let mut started = BTreeSet::new();
         for announcement in announcements {
             if !announcement.is_accepted(group, &gateway) {
@@ -186,7 +187,7 @@ impl Redirects {
             }
             let (ip, mac) = announcement.sender();
             if is_next_hop(ip) {
-                self.next_hops.insert(ip, (mac, now));
+                self.next_hop_macs.insert(ip, (mac, now));
             }
             match self.on_announcement(group, ip, mac, &lookup_rows, now) {
                 Outcome::Unchanged => {}
@@ -284,14 +285,14 @@ impl Redirects {
     /// not redirected until it stabilises.
     fn admit_move(&mut self, ip: IpAddr, is_next_hop: bool, now: Millis) -> bool {
         if !self.moves.contains_key(&ip) {
-            self.moves.retain(|_, moves| moves.count(now) > 0);
+            self.moves.retain(|_, moves| moves.count_recent(now) > 0);
             if self.moves.len() >= MAX_TRACKED_ADDRESSES && !is_next_hop {
                 return false;
             }
         }
         let moves = self.moves.entry(ip).or_default();
         moves.push(now);
-        moves.count(now) <= MAX_MOVES
+        moves.count_recent(now) <= MAX_MOVES
     }
 
     /// Recomputes each redirect's `routed`: the old MACs to rewrite in packets that use the
@@ -324,14 +325,17 @@ impl Redirects {
             for (hop, routes_ipv4) in &hops {
                 let mut rows = lookup_rows(*hop);
                 let last_announced = self
-                    .next_hops
+                    .next_hop_macs
                     .get(hop)
                     .filter(|(_, at)| now.since(*at) < FLAP_WINDOW_MS);
                 if let Some((mac, _)) = last_announced {
                     rows.macs.insert(*mac);
                 }
                 let redirect = self.active.get(hop).map(|active| active.redirect.clone());
-                let moves = self.moves.get(hop).map_or(0, |moves| moves.count(now));
+                let moves = self
+                    .moves
+                    .get(hop)
+                    .map_or(0, |moves| moves.count_recent(now));
                 let is_flapping = moves > MAX_MOVES;
                 let is_mac_unknown = rows.is_static || (is_flapping && redirect.is_none());
                 hop_states.push(NextHopState {

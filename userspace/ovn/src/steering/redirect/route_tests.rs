@@ -106,7 +106,8 @@ fn ambiguous_route_prevents_redirecting_routed_traffic() {
         ("10.96.0.0/16", "169.254.0.4", &[], true),
     ] {
         let mut northbound = Northbound::new();
-        northbound.set_route(1, prefix, next_hop, port);
+        let route_id = 1;
+        northbound.set_route(route_id, prefix, next_hop, port);
         assert_eq!(
             northbound.redirects_routed_traffic(),
             is_redirected,

@@ -403,6 +403,7 @@ fn frames_ignored_by_ovn_do_not_start_redirects() {
     const HOP_LIMIT: usize = 25;
     const ICMPV6_CODE: usize = 59;
     const NDP_OPTION_TYPE: usize = 82;
+    const INSIDE_NDP_OPTION: usize = 86;
 
     let request = |address| {
         let request = NeighbourMessage {
@@ -460,7 +461,7 @@ fn frames_ignored_by_ovn_do_not_start_redirects() {
         ),
         (
             "a truncated frame",
-            reply_frame(HOST6, MAC_B)[..86].to_vec(),
+            reply_frame(HOST6, MAC_B)[..INSIDE_NDP_OPTION].to_vec(),
         ),
         ("a remote address", reply_frame(REMOTE, MAC_B)),
         ("the node's address", reply_frame("172.18.0.3", MAC_B)),

@@ -266,7 +266,7 @@ impl Wait {
 }
 
 /// Implements `filter` and `by_uuid` for the builders that have a `where`.
-macro_rules! conditional {
+macro_rules! impl_filters {
     ($($builder:ident),*) => {$(
         impl $builder {
             /// Adds a clause that the rows must match, in addition to earlier ones.
@@ -284,7 +284,7 @@ macro_rules! conditional {
         }
     )*};
 }
-conditional!(Update, Delete, Select, Mutate, Wait);
+impl_filters!(Update, Delete, Select, Mutate, Wait);
 
 macro_rules! into_operation {
     ($($builder:ident),*) => {$(

@@ -256,23 +256,27 @@ impl From<RawBase> for AtomicType {
 
 impl From<RawType> for ColumnType {
     fn from(raw: RawType) -> Self {
-        let (key, value, min, max) = match raw {
-            RawType::Atomic(key) => (key, None, None, None),
+        match raw {
+            RawType::Atomic(key) => Self {
+                key,
+                value: None,
+                min: 1,
+                max: 1,
+            },
             RawType::Full {
                 key,
                 value,
                 min,
                 max,
-            } => (key.into(), value.map(Into::into), min, max),
-        };
-        Self {
-            key,
-            value,
-            min: min.unwrap_or(1),
-            max: match max {
-                None => 1,
-                Some(RawMax::Number(number)) => number,
-                Some(RawMax::Unlimited) => u64::MAX,
+            } => Self {
+                key: key.into(),
+                value: value.map(Into::into),
+                min: min.unwrap_or(1),
+                max: match max {
+                    None => 1,
+                    Some(RawMax::Number(number)) => number,
+                    Some(RawMax::Unlimited) => u64::MAX,
+                },
             },
         }
     }

@@ -64,8 +64,8 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
     figures.extend(compare("program-xdp", &xdp, None, rounds)?);
     for (name, frame) in test_frames() {
         report_activity(format_args!("veth pair, {name}"));
-        let rounds = if plan.quick { 3 } else { 7 };
-        figures.extend(veth::measure(name, &frame, rounds)?);
+        let veth_rounds = if plan.quick { 3 } else { 7 };
+        figures.extend(veth::measure(name, &frame, veth_rounds)?);
     }
     Ok(())
 }

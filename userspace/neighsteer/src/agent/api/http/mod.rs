@@ -166,13 +166,13 @@ async fn listen(address: SocketAddr, allowlist: Vec<Prefix>, server: Arc<Server>
 
 async fn serve(listener: TcpListener, allowlist: &[Prefix], server: Arc<Server>) {
     let mut connections = VecDeque::<JoinHandle<()>>::new();
-    let mut next_log = Instant::now();
+    let mut next_log_at = Instant::now();
     loop {
         match listener.accept().await {
             // Close the connection without a response, before it can evict another.
             Ok((_, client)) if !is_allowed(client.ip(), allowlist) => {
-                if Instant::now() >= next_log {
-                    next_log = Instant::now() + LOG_INTERVAL;
+                if Instant::now() >= next_log_at {
+                    next_log_at = Instant::now() + LOG_INTERVAL;
                     tracing::warn!(client = %client.ip(), "refused a metrics client that is not in --metrics-from");
                 }
             }
@@ -268,7 +268,8 @@ impl Server {
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = pin!(connection);
         let mut result = timeout(TIMEOUT, &mut connection).await;
-        if result.is_err() && is_why.load(Ordering::Relaxed) {
+        let has_timed_out = result.is_err();
+        if has_timed_out && is_why.load(Ordering::Relaxed) {
             result = timeout(why::TIMEOUT, &mut connection).await;
         }
         if let Ok(Err(error)) = result {
@@ -402,8 +403,11 @@ fn has_address_or_mac(neighbour: &Value, wanted: &str) -> bool {
 /// a web page whose name resolves to 127.0.0.1 could otherwise read the responses in a local
 /// browser.
 fn is_local_host_header(host: Option<&header::HeaderValue>) -> bool {
-    let Some(host) = host.and_then(|host| host.to_str().ok()) else {
-        return host.is_none();
+    let Some(host) = host else {
+        return true;
+    };
+    let Ok(host) = host.to_str() else {
+        return false;
     };
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.parse::<u16>().is_ok() => name,

@@ -72,13 +72,13 @@ impl WhyHandler {
             let report = async { timeout(TIMEOUT, run_passive_why(request)).await };
             runtime.block_on(report).context("the checks timed out")?
         };
-        let (sender, report) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         thread::Builder::new().name("why".into()).spawn(move || {
             // Hold the permit until the checks finish, even if the client disconnects.
             let _permit = permit;
             // Sending fails only if the client has gone.
             drop(sender.send(run_checks()));
         })?;
-        report.await?
+        receiver.await?
     }
 }

@@ -114,10 +114,10 @@ impl Task {
         let mut last_connected = Instant::now();
         // `has_changed` fails only once the driver has dropped the sender.
         while self.setup.has_changed().is_ok() {
-            let is_down = self.status.borrow().is_down;
+            let was_down = self.status.borrow().is_down;
             match self.connect().await {
                 Ok(mut connections) => {
-                    if is_down {
+                    if was_down {
                         tracing::info!(%bridge, "the OpenFlow connection for packet-ins is up again");
                         self.status.send_modify(|status| status.is_down = false);
                         self.report_connection_change().await;
@@ -131,7 +131,7 @@ impl Task {
                     tracing::debug!(%bridge, error = %chain(&error), "the OpenFlow connection for packet-ins has ended");
                     last_connected = Instant::now();
                 }
-                Err(error) if last_connected.elapsed() >= OUTAGE_THRESHOLD && !is_down => {
+                Err(error) if last_connected.elapsed() >= OUTAGE_THRESHOLD && !was_down => {
                     tracing::warn!(%bridge, error = %chain(&error), "no OpenFlow connection for packet-ins: followers resolve neighbours without the agent");
                     self.status.send_modify(|status| status.is_down = true);
                     self.report_connection_change().await;
@@ -222,8 +222,12 @@ impl Task {
     /// Releases both leases while continuing to serve in-flight requests.
     async fn stop(&mut self, connections: &mut Connections) {
         let released = self.release_leases();
+        let linger_end = async {
+            released.await;
+            sleep(LINGER).await;
+        };
         tokio::select! {
-            () = async { released.await; sleep(LINGER).await } => {}
+            () = linger_end => {}
             Ok(never) = self.linger(connections) => match never {},
         }
     }

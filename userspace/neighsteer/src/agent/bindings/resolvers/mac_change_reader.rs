@@ -98,7 +98,8 @@ impl MacChangeReader {
         for old in changes.extract_if(.., |change| change.age >= MAX_REPORT_AGE) {
             // Don't count reports from before startup or `resume` as lost, since the agent wasn't
             // steering then.
-            if self.opened_at.is_some_and(|at| old.age < at.elapsed()) {
+            let arrived_while_open = self.opened_at.is_some_and(|at| old.age < at.elapsed());
+            if arrived_while_open {
                 self.lost_reports += 1;
             }
             if let Some(ring) = &mut self.ring {

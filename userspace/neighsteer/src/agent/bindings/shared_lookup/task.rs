@@ -90,7 +90,8 @@ impl Task {
                         if !matches!(error, Error::Switch(SwitchError::Timeout { .. })) {
                             self.uninstall(&bridge).await;
                         }
-                        sleep(backoff(&error).wait(self.failures, fastrand::f64())).await;
+                        let delay = backoff(&error).wait(self.failures, fastrand::f64());
+                        sleep(delay).await;
                     }
                     continue;
                 }
@@ -195,8 +196,8 @@ impl Task {
             tokio::select! {
                 changed = connection.pipeline.changed() => changed?,
                 Ok(()) = self.desired.changed() => match &*self.desired.borrow_and_update() {
-                    Some((name, desired)) if **name == *bridge && !desired.is_empty() => {
-                        groups = desired.clone();
+                    Some((new_bridge, new_groups)) if **new_bridge == *bridge && !new_groups.is_empty() => {
+                        groups = new_groups.clone();
                         is_outdated = true;
                     }
                     _ => return Ok(()),

@@ -218,13 +218,13 @@ impl StaticRows {
     ) -> bool {
         let has_all_rows =
             self.connected && self.has_targets && self.writer.covered_ports.has_all_rows();
-        // Finds a MAC in our rows that differs from `mac`, which indicates an earlier failover.
-        let other_mac = |bridge: &str, ip, mac| self.machine.other_mac(bridge, ip, mac);
         if !has_all_rows {
             return false;
         }
 
         let confirmations_changed = confirmations.inherit(&self.machine);
+        // Finds a MAC in our rows that differs from `mac`, which indicates an earlier failover.
+        let other_mac = |bridge: &str, ip, mac| self.machine.other_mac(bridge, ip, mac);
         let failovers_changed = failovers.inherit(other_mac);
         confirmations_changed || failovers_changed
     }
@@ -246,9 +246,9 @@ impl StaticRows {
 
     /// Applies a batch of `Static_MAC_Binding` changes.
     ///
-    /// `conditions` numbers the OVSDB monitor condition under which the server sent the batch. The
-    /// last `plan` takes effect once that condition includes all of the plan's ports.
-    pub fn apply(&mut self, changes: &[Change], conditions: u64) {
+    /// `condition_number` identifies the OVSDB monitor condition under which the server sent the
+    /// batch. The last `plan` takes effect once that condition includes all of the plan's ports.
+    pub fn apply(&mut self, changes: &[Change], condition_number: u64) {
         let now = self.now();
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
             self.is_dirty = true;
@@ -272,7 +272,8 @@ impl StaticRows {
                 None => self.machine.remove(change.uuid, now),
             }
         }
-        let have_awaited_rows_arrived = self.writer.covered_ports.on_batch_applied(conditions);
+        let have_awaited_rows_arrived =
+            self.writer.covered_ports.on_batch_applied(condition_number);
         if have_awaited_rows_arrived {
             self.apply_targets();
         }
@@ -365,10 +366,11 @@ impl StaticRows {
     /// Clears an earlier release's port list from the state file once all its rows are gone, so
     /// that future rows aren't attributed to that release.
     fn clear_recorded_ports(&mut self) {
-        let mut legacy_rows = self.inherited.legacy_rows.keys();
-        if !self.inherited.may_clear_recorded_ports
-            || legacy_rows.any(|row| self.machine.owner(*row).is_some())
-        {
+        if !self.inherited.may_clear_recorded_ports {
+            return;
+        }
+        let still_exists = |row: &Uuid| self.machine.owner(*row).is_some();
+        if self.inherited.legacy_rows.keys().any(still_exists) {
             return;
         }
         match self.state.set_static_ports(BTreeSet::new()) {

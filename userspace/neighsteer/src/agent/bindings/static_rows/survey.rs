@@ -120,16 +120,16 @@ impl Survey {
         recorded: &BTreeSet<Arc<str>>,
         masquerade: &Masquerade,
     ) -> Result<Self, SnapshotError> {
-        let routes = Table::StaticRoute.name();
+        let route_table = Table::StaticRoute.name();
         let columns = ["ip_prefix", "nexthop", "output_port"];
         let request =
-            bindings_and_ports_request(&COLUMNS).table(TableRequest::new(routes, columns));
+            bindings_and_ports_request(&COLUMNS).table(TableRequest::new(route_table, columns));
         let snapshot = oneshot::read(connection, request).await?;
         let ports = Ports::from_snapshot(&snapshot, local_routers);
         // OVN-Kubernetes writes its own static bindings for addresses in the masquerade subnets.
         // The local routers' routes show which subnets those are.
-        let route_subnets = snapshot.rows(routes).filter_map(|(_, route)| {
-            let port = route.optional_string("output_port").ok()??;
+        let route_subnets = snapshot.rows(route_table).filter_map(|(_, route)| {
+            let port = route.optional_string("output_port").ok().flatten()?;
             if !ports.local.contains(&port) {
                 return None;
             }

@@ -226,7 +226,7 @@ impl Attachments {
         // A running job may be attaching to the old name.
         let may_have_pins = self.attempts.contains_key(from)
             || !self.tasks.is_empty()
-            || self.renames.iter().any(|(_, name)| name == from);
+            || self.renames.iter().any(|(_, new_name)| new_name == from);
         if may_have_pins && self.renames.len() < MAX_RENAMES {
             self.renames.push((from.to_owned(), to.to_owned()));
         }
@@ -362,8 +362,9 @@ impl Attachments {
         let interface = options.interface.clone();
         let wanted = self.wanted.get(&interface);
         let bond = mem::take(&mut self.attempted_bond);
-        if wanted.is_some_and(|wanted| *wanted != options || bond != self.bond_members(&interface))
-        {
+        let is_outdated = wanted
+            .is_some_and(|wanted| *wanted != options || bond != self.bond_members(&interface));
+        if is_outdated {
             // The MAC, the VLAN or the bond changed during the attempt.
             self.waiting.insert(interface.clone());
         }

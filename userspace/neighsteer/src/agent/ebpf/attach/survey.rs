@@ -27,11 +27,14 @@ impl Survey {
     pub(super) fn run(mut self) -> Self {
         let mut renames = mem::take(&mut self.renames).into_iter();
         while let Some((from, to)) = renames.next() {
-            let is_target_renamed_later = renames.as_slice().iter().any(|(next, _)| *next == to);
-            if is_target_renamed_later
+            let is_target_renamed_later = renames
+                .as_slice()
+                .iter()
+                .any(|(later_from, _)| *later_from == to);
+            let is_swap = is_target_renamed_later
                 && self.attached.contains(&from)
-                && self.attached.contains(&to)
-            {
+                && self.attached.contains(&to);
+            if is_swap {
                 // The two names were swapped, so both interfaces are reattached. With TCX, that
                 // moves their pins. With clsact, each continues with the counters under its current
                 // name.

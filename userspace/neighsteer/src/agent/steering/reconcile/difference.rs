@@ -81,7 +81,8 @@ impl Difference {
             && self.fallback.is_empty()
             && self.meters.is_empty()
             && self.no_flood.is_empty()
-            && self.fdb().next().is_none()
+            && self.fdb_addition.is_none()
+            && self.fdb_reverts.is_empty()
     }
 
     /// Whether the steering lease is to be deleted.

@@ -30,8 +30,9 @@ impl Bridge<'_> {
         let adopt_flags = adopt_flags && manager.relies_on_floods();
         let has_recorded_flags =
             !record.no_flood_set.is_empty() || !record.no_flood_cleared.is_empty();
-        if !adopt_flags && !has_recorded_flags && plan.no_flood.is_empty() && plan.flood.is_empty()
-        {
+        let has_planned_flags = || !plan.no_flood.is_empty() || !plan.flood.is_empty();
+        let has_work = adopt_flags || has_recorded_flags || has_planned_flags();
+        if !has_work {
             return Ok(());
         }
 
@@ -107,12 +108,14 @@ fn record_flag_changes(
         let cleared_by_us = cleared.contains(&**name);
         if plan.no_flood.contains(ofport) {
             // If we had cleared another program's flag, setting it again does not make it ours.
-            if (set_by_us || !no_flood) && !cleared_by_us {
+            let is_our_change = set_by_us || !no_flood;
+            if is_our_change && !cleared_by_us {
                 record.no_flood_set.insert(name.to_string());
             }
         } else if plan.flood.contains(ofport) {
             // Remember that we cleared another program's flag, so that it can be restored.
-            if cleared_by_us || (no_flood && !set_by_us) {
+            let is_foreign_flag = no_flood && !set_by_us;
+            if cleared_by_us || is_foreign_flag {
                 record.no_flood_cleared.insert(name.to_string());
             }
         } else if (set_by_us && no_flood) || (cleared_by_us && !no_flood) {

@@ -70,8 +70,9 @@ pub(crate) async fn ensure_unmanaged(
 ) -> Result<(), Managed> {
     if config.install == Install::Complete {
         for group in &model.topology().groups {
-            let flows = switch.dump_flows(&group.bridge, None).await;
-            if let Some(flows) = flows.ok().and_then(|flows| manager_flows(&flows)) {
+            if let Ok(installed) = switch.dump_flows(&group.bridge, None).await
+                && let Some(flows) = manager_flows(&installed)
+            {
                 let bridge = group.bridge.to_string();
                 return Err(Managed { bridge, flows });
             }
@@ -244,10 +245,13 @@ impl Bridge<'_> {
                 flows.extend(self.switch.dump_flows_matching(self.name, &matches).await?);
             }
             flows.retain(|installed| !installed.flow.cookie.is_own());
-        } else if self.desired.may_be_taken_over()
+            return Ok(flows);
+        }
+
+        let needs_manager_flows = self.desired.may_be_taken_over()
             || *record != BridgeState::default()
-            || purpose == Purpose::Cleanup
-        {
+            || purpose == Purpose::Cleanup;
+        if needs_manager_flows {
             flows = self
                 .switch
                 .dump_flows(self.name, Some(MANAGER_COOKIE))

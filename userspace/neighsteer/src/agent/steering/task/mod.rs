@@ -161,7 +161,9 @@ impl BridgeTask {
         };
         let plan = &desired.plan;
         // Never restore flows from the old plan, even if the following passes fail.
-        self.is_installed &= plan.flows == self.desired.plan.flows;
+        if plan.flows != self.desired.plan.flows {
+            self.is_installed = false;
+        }
         self.watches
             .set_matches((!plan.flows.is_empty()).then(|| damage::covering_matches(plan)));
         self.desired = desired.clone();
@@ -250,9 +252,9 @@ impl BridgeTask {
                 self.failures = 0;
                 // Stop checking bridges with no plan and no routers. Our flows won't appear there
                 // spontaneously, and dumping br-int costs more than all other bridges combined.
-                let needs_no_checks = self.desired.plan.is_empty()
-                    && !self.desired.may_be_taken_over()
-                    && !changes.stands_down();
+                let needs_checks = !self.desired.plan.is_empty()
+                    || self.desired.may_be_taken_over()
+                    || changes.stands_down();
                 // Without its flow monitor, a steered bridge is repaired only by comparisons.
                 let is_unwatched = !self.wanted_flows.is_empty() && !self.watches.is_watching();
                 let interval = if is_unwatched {
@@ -260,7 +262,7 @@ impl BridgeTask {
                 } else {
                     schedule::comparison_interval(check_interval, changes.flows_read)
                 };
-                (!needs_no_checks).then(|| now + interval)
+                needs_checks.then(|| now + interval)
             }
             Err(error) if error.is::<AwaitsManager>() => {
                 self.failures = 0;

@@ -166,7 +166,8 @@ impl BridgeTask {
             .filter_map(|key| self.wanted_flows.get(key))
             .cloned()
             .collect();
-        if !lost.is_empty() && self.may_write() && self.write_flows(&lost).await {
+        let should_restore = !lost.is_empty() && self.may_write();
+        if should_restore && self.write_flows(&lost).await {
             tracing::debug!(bridge = %self.bridge, flows = lost.len(), "restored flows that another program had removed");
             let planned = lost.iter().filter(|flow| flow.cookie == COOKIE);
             self.status.flows_added += planned.count() as u64;
@@ -187,8 +188,8 @@ impl BridgeTask {
             for (index, bundle) in bundles.iter().enumerate() {
                 self.watches.write(bundle).await?;
                 // Renew the lease here because the resolver task, which normally does so, only
-                // starts after the first pass. There is only a lease with lasting flows, which
-                // survive ovnkube-node's syncs. Sending a frame through its table renews it.
+                // starts after the first pass. The lease exists only if lasting flows are in use,
+                // and is renewed by sending a frame through the lease's table.
                 let switch = &self.steering.switch;
                 if switch.has_lasting_flows() && index.is_multiple_of(BUNDLES_PER_RENEWAL) {
                     let (table, frame) = steering_renewal();

@@ -61,7 +61,7 @@ mod tests {
         .concat();
         let bundles = bundles(&flows, flows.iter());
         let sizes: Vec<usize> = bundles.iter().map(Vec::len).collect();
-        // Each size includes the lease.
+        // The 70 steering flows exceed the limit but stay together. Each size includes the lease.
         assert_eq!(sizes, [71, 65, 65, 3]);
         assert!(bundles.iter().all(|bundle| bundle.last() == Some(&lease)));
     }

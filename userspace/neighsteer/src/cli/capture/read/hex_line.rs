@@ -7,6 +7,9 @@ pub(super) const OD_OFFSET_DIGITS: usize = 7;
 const OD_HEX_OFFSET_DIGITS: usize = 6;
 /// The widest ASCII column: 16 characters between two delimiters.
 const MAX_ASCII_COLUMN: usize = 18;
+const XXD_DIGITS_PER_LINE: usize = 60;
+const OD_BYTES_PER_LINE: usize = 16;
+const OD_DIGITS_PER_LINE: usize = 2 * OD_BYTES_PER_LINE;
 
 /// A hex dump row: an offset, groups of bytes and an optional ASCII column.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +49,7 @@ impl<'a> Row<'a> {
             // hexdump and od end with a row that contains only the total length.
             0 => in_dump,
             _ if !is_hex(group) => false,
-            // Plain hex has no such offset.
+            // Only a dump starts with a colon-terminated or seven-digit number.
             _ if first.ends_with(':') || offset.len() == OD_OFFSET_DIGITS => true,
             // Single bytes, as in Wireshark and `hexdump -C`.
             2 => in_dump || has_wide_gap || (is_zero_offset && has_only_short_groups),
@@ -114,6 +117,7 @@ pub(super) fn parse_plain(text: &str) -> Result<Vec<u8>, String> {
     let mut characters = (1..).zip(text.chars().chain([' '])).peekable();
     while let Some((column, character)) = characters.next() {
         let may_start_prefix = high_nibble.is_none() && matches!(character, '0' | '\\');
+        // Skip both characters of a `0x` or `\x` prefix.
         if may_start_prefix
             && characters
                 .next_if(|(_, next)| matches!(next, 'x' | 'X'))
@@ -155,8 +159,8 @@ impl WrapStyle {
     pub(super) fn detect_full_line(line: &str) -> Option<Self> {
         let digits = line.bytes().filter(u8::is_ascii_hexdigit).count();
         let style = match digits {
-            60 => Self::Digits,
-            32 => Self::Bytes,
+            XXD_DIGITS_PER_LINE => Self::Digits,
+            OD_DIGITS_PER_LINE => Self::Bytes,
             _ => return None,
         };
         if style.fits(line) { Some(style) } else { None }
@@ -166,9 +170,9 @@ impl WrapStyle {
     pub(super) fn fits(self, line: &str) -> bool {
         let mut groups = line.split_whitespace();
         match self {
-            Self::Digits => is_hex(line.trim()) && line.trim().len() <= 60,
+            Self::Digits => is_hex(line.trim()) && line.trim().len() <= XXD_DIGITS_PER_LINE,
             Self::Bytes => {
-                (1..=16).contains(&groups.clone().count())
+                (1..=OD_BYTES_PER_LINE).contains(&groups.clone().count())
                     && groups.all(|group| group.len() == 2 && is_hex(group))
             }
         }

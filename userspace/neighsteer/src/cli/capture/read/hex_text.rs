@@ -125,7 +125,8 @@ impl<'a> HexText<'a> {
         // `tcpdump -vv` prints some options as separate dumps, indented further than the frame.
         let is_option = line.trim_start().starts_with("0x")
             && (line.starts_with("\t ") || line.starts_with(&" ".repeat(12)));
-        if is_option && self.after_option_heading && !self.pending_errors.is_empty() {
+        let is_in_option_description = self.after_option_heading && !self.pending_errors.is_empty();
+        if is_option && is_in_option_description {
             return;
         }
         if let Some(dump) = &mut self.current_dump
@@ -160,10 +161,7 @@ impl<'a> HexText<'a> {
             self.pending_errors.clear();
             // The line that declares the array contains no bytes.
             self.begin_dump(Layout::Array, "", "");
-        } else if text.starts_with("  0x")
-            && text.trim_end().ends_with(',')
-            && text.matches(',').count() == XXD_ARRAY_BYTES_PER_LINE
-        {
+        } else if is_full_array_line(text) {
             self.may_be_other_format = false;
             self.report_pending_errors();
             self.begin_dump(Layout::BareArray, line, text);
@@ -178,7 +176,8 @@ impl<'a> HexText<'a> {
 
     /// Handles a line outside any dump, which is either a whole frame or part of a description.
     fn push_standalone_line(&mut self, line: &str, text: &str) {
-        self.after_option_heading = line.starts_with([' ', '\t']) && line.contains(" option ");
+        let is_indented = line.starts_with([' ', '\t']);
+        self.after_option_heading = is_indented && line.contains(" option ");
         // A line with over 80% hex digits is a frame with a typo, not another format.
         let count = |predicate: fn(&u8) -> bool| text.bytes().filter(predicate).count();
         let digits = count(u8::is_ascii_hexdigit);
@@ -191,10 +190,8 @@ impl<'a> HexText<'a> {
         self.add_plain_line(parse_plain(text));
         // A frame with a typo (over 95% hex digits) is an error, not the description of the
         // dump that follows.
-        if digits >= HEADER_DIGITS
-            && 100 * digits > 95 * alphanumerics
-            && !line.starts_with([' ', '\t'])
-        {
+        let looks_like_frame = digits >= HEADER_DIGITS && 100 * digits > 95 * alphanumerics;
+        if looks_like_frame && !is_indented {
             self.report_pending_errors();
         }
     }
@@ -221,9 +218,9 @@ impl<'a> HexText<'a> {
                 let frame = Link::Ethernet.frame(&bytes, UNKNOWN_WIRE_LENGTH);
                 self.ready.push_back(frame.map_err(CaptureError::Frame));
             }
-            other => {
+            invalid_or_too_long => {
                 let line = self.line_number;
-                let problem = other.err().unwrap_or_else(too_long);
+                let problem = invalid_or_too_long.err().unwrap_or_else(too_long);
                 let error = format!("line {line} is not a frame in hex: {problem}");
                 self.pending_errors.push(error);
                 if self.pending_errors.len() > MAX_DESCRIPTION_LINES {
@@ -332,8 +329,8 @@ impl Dump {
                     frame.extend(&bytes);
                     self.last_row = bytes;
                 }
-                other => {
-                    let problem = other.err().unwrap_or_else(too_long);
+                invalid_or_too_long => {
+                    let problem = invalid_or_too_long.err().unwrap_or_else(too_long);
                     self.bytes = Err(format!("cannot be read at line {line_number}: {problem}"));
                 }
             }
@@ -408,6 +405,13 @@ fn is_summary(line: &str) -> bool {
     let line = line.trim_start_matches("^C");
     let after_count = line.trim_start_matches(|c: char| c.is_ascii_digit());
     line.is_empty() || after_count.starts_with(" packet") || line.starts_with("unsigned int ")
+}
+
+/// Whether `text` is a full line of `xxd -i` output, with more bytes to follow.
+fn is_full_array_line(text: &str) -> bool {
+    text.starts_with("  0x")
+        && text.trim_end().ends_with(',')
+        && text.matches(',').count() == XXD_ARRAY_BYTES_PER_LINE
 }
 
 fn unknown_format(problem: &dyn std::fmt::Display) -> CaptureError {

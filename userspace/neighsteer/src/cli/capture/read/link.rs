@@ -113,10 +113,11 @@ impl Link {
             Self::Sll => (14, 5, 16),
             Self::Sll2 => (0, 11, 20),
         };
-        let (protocol, payload) = captured
+        let truncated = "ends inside its link-layer header";
+        let protocol = captured
             .get(protocol_at..protocol_at + 2)
-            .zip(captured.get(payload_at..))
-            .ok_or("ends inside its link-layer header")?;
+            .ok_or(truncated)?;
+        let payload = captured.get(payload_at..).ok_or(truncated)?;
         let address_is_mac = captured.get(address_length_at) == Some(&6);
         let source = if address_is_mac {
             mac_at(address_length_at + 1)

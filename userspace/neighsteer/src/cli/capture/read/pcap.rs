@@ -122,8 +122,10 @@ impl<'a> RecordReader<'a> {
 /// Builds a timestamp from `seconds` since the epoch plus `ticks`.
 fn timestamp(seconds: i64, ticks: u64, ticks_per_second: u64) -> Option<Timestamp> {
     let nanos = (i128::from(ticks) * 1_000_000_000).checked_div(ticks_per_second.into())?;
-    let seconds = seconds.checked_add((nanos / 1_000_000_000).try_into().ok()?)?;
-    Timestamp::new(seconds, (nanos % 1_000_000_000).try_into().ok()?).ok()
+    let extra_seconds = i64::try_from(nanos / 1_000_000_000).ok()?;
+    let seconds = seconds.checked_add(extra_seconds)?;
+    let subsecond_nanos = i32::try_from(nanos % 1_000_000_000).ok()?;
+    Timestamp::new(seconds, subsecond_nanos).ok()
 }
 
 /// A pcap file reader.

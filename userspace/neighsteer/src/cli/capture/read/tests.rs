@@ -426,6 +426,7 @@ proptest! {
             [section(BIG), ethernet_interface(BIG)].concat(),
             [section(LITTLE), ethernet_interface(LITTLE), packet_block(LITTLE, FRAME_ONE)].concat(),
         ]),
+        // The pcapng block type.
         kind in prop::sample::select(vec![1u32, 2, 3, 4, 5, 6, 10, 0x0bad, 0x0a0d_0d0a]),
         body in prop::collection::vec(any::<u8>(), 0..64),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),

@@ -151,7 +151,7 @@ impl Handover {
 
     /// Whether another agent holds the node's lock, or is about to take it.
     fn is_locked_or_requested(&self) -> bool {
-        // A reload can begin between the first two checks.
+        // Check for a request again, because a reload can begin between the first two checks.
         self.is_requested() || is_locked(&self.config) || self.is_requested()
     }
 
@@ -184,7 +184,11 @@ impl Handover {
 /// recovers its own request after a reload.
 fn inherited_request(request_file: &File) -> Option<File> {
     let input = File::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
-    let identity = |file: &File| file.metadata().ok().map(|file| (file.dev(), file.ino()));
+    let identity = |file: &File| {
+        file.metadata()
+            .ok()
+            .map(|metadata| (metadata.dev(), metadata.ino()))
+    };
     if identity(&input)? == identity(request_file)? {
         Some(input)
     } else {

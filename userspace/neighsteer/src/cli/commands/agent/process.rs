@@ -81,13 +81,13 @@ pub(super) async fn run(
 
     watchdog::start().context("cannot start the watchdog's thread")?;
     // In standby, an agent that has handed over waits to take the node back.
-    let enter_standby = Cell::new(false);
+    let should_stand_by = Cell::new(false);
     // The locked request file, which reserves the node lock across a reload.
     let lock_request = Cell::new(None);
 
+    let will_restart = || should_restart.get() && !shutting_down.load(Ordering::SeqCst);
     // If another agent follows this one, our flows are left in place for it.
-    let has_successor =
-        || enter_standby.get() || (should_restart.get() && !shutting_down.load(Ordering::SeqCst));
+    let has_successor = || should_stand_by.get() || will_restart();
     // `why::run_passive` is the handler for the HTTP endpoint `/why`.
     let run_agent = async {
         if !waits_for_lock {
@@ -104,7 +104,7 @@ pub(super) async fn run(
                     // After a reload, an agent in standby must not request the lock from its
                     // successor.
                     let was_in_standby = || std::env::var_os(STANDBY_VARIABLE).is_some();
-                    enter_standby.set(should_restart.get() && was_in_standby());
+                    should_stand_by.set(should_restart.get() && was_in_standby());
                     return Ok(());
                 }
             }
@@ -112,12 +112,12 @@ pub(super) async fn run(
             let stop_or_handover = async {
                 tokio::select! {
                     () = &mut stop => stopped_by_signal.set(true),
-                    () = handover.wait_for_request() => enter_standby.set(true),
+                    () = handover.wait_for_request() => should_stand_by.set(true),
                 }
                 if should_restart.get() {
                     // Reserve the lock for our own restart. If a new agent got there first, stand by.
                     match handover.request_for_reload().await {
-                        None => enter_standby.set(handover.is_requested()),
+                        None => should_stand_by.set(handover.is_requested()),
                         Some(file) => lock_request.set(Some(file)),
                     }
                 }
@@ -141,14 +141,14 @@ pub(super) async fn run(
     };
     watchdog::task("running the main loop", run_agent).await?;
 
-    if should_restart.get() || enter_standby.get() {
+    if should_restart.get() || should_stand_by.get() {
         // Entering standby also requires an `exec`, so that none of our threads can keep writing.
         let mut command = current_command_line();
         if let Some(lock_request) = lock_request.take() {
             // As standard input, the request file stays open and locked across `exec`.
             command.stdin(lock_request);
         }
-        if enter_standby.get() {
+        if should_stand_by.get() {
             command.env(STANDBY_VARIABLE, "true");
         } else {
             command.env_remove(STANDBY_VARIABLE);

@@ -232,9 +232,9 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         }
         Ok(())
     })?;
-    Ok(Finding::if_any(
-        has_faults(&audits) && !is_fan_out_expected && !is_v0_1_0_limitation,
-    ))
+    let are_faults_expected = is_fan_out_expected || is_v0_1_0_limitation;
+    let has_unexpected_faults = has_faults(&audits) && !are_faults_expected;
+    Ok(Finding::if_any(has_unexpected_faults))
 }
 
 async fn is_agent_observing(source: &Source) -> bool {
@@ -380,7 +380,8 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
             return Err(error);
         }
         // On a steered bridge, the audit findings explain dropped frames more precisely.
-        if audit.steered && !audit.findings.is_empty() && !has_only_service_fan_out {
+        let is_steered_with_findings = audit.steered && !audit.findings.is_empty();
+        if is_steered_with_findings && !has_only_service_fan_out {
             node_faults.retain(|fault| !fault.is(Cause::FramesDropped));
         }
 
@@ -465,11 +466,14 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
         }
         output.lines("  ", &findings)?;
         output.lines("  note: ", &report.untraced_note)?;
-        let fallback = format!("cookie={}", crate::plan::FALLBACK_COOKIE);
-        if findings.iter().any(|finding| finding.contains(&fallback)) {
+        let fallback_cookie = format!("cookie={}", crate::plan::FALLBACK_COOKIE);
+        if findings
+            .iter()
+            .any(|finding| finding.contains(&fallback_cookie))
+        {
             writeln!(
                 output,
-                "  note: the flows with {fallback} are neighsteer's fallback flows; to do: \
+                "  note: the flows with {fallback_cookie} are neighsteer's fallback flows; to do: \
                  start the agent, or run `neighsteer cleanup`; do not delete them by hand"
             )?;
         }

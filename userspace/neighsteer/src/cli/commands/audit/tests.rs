@@ -149,7 +149,7 @@ fn flows_from_older_releases_need_no_lease() {
 
 #[test]
 fn applying_plan_clears_findings_on_recorded_nodes() {
-    let mut service_addresses = Vec::new();
+    let mut service_address_counts = Vec::new();
     for node in RECORDED {
         for group in &node.topology().groups {
             let gates = steering_gates().unwrap();
@@ -177,7 +177,7 @@ fn applying_plan_clears_findings_on_recorded_nodes() {
             let manager = crate::plan::ManagerSigns::from_flows(&observed.flows);
             let overlay = plan(group, gates, Install::Overlay).adapted_to(&manager);
             let services = overlay.service_flows(&observed.flows);
-            service_addresses.push(services.addresses);
+            service_address_counts.push(services.addresses);
             let ours = services.appended_to(&overlay.flows).into_iter();
             observed.flows.extend(ours.map(|flow| InstalledFlow {
                 flow,
@@ -199,5 +199,5 @@ fn applying_plan_clears_findings_on_recorded_nodes() {
         }
     }
     // One count per bridge, in the order of `RECORDED`.
-    assert_eq!(service_addresses, [0, 2, 0, 6, 6, 6, 6]);
+    assert_eq!(service_address_counts, [0, 2, 0, 6, 6, 6, 6]);
 }

@@ -84,8 +84,11 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     while !persistent_faults.is_empty() {
         if source.bundle().is_none() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
-        } else if !source.use_later_bindings() {
-            break;
+        } else {
+            let has_later_snapshot = source.use_later_bindings();
+            if !has_later_snapshot {
+                break;
+            }
         }
         reports = read_reports(&source, bridge, node_addresses).await?;
         let still_differing = differences(&reports);
@@ -94,6 +97,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
 
     let valid_rows = rows_with_valid_other_mac(&source, &reports, is_unmirrored).await;
     persistent_faults.retain(|fault| !valid_rows.contains(fault));
+    let has_faults = !persistent_faults.is_empty();
     let controller_problem = controller_fault(&source).await;
     output.report(&reports, |output| {
         table::print(&reports, args.all, output)?;
@@ -107,7 +111,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
             )?;
         }
         // If the table shows differences that are not faults, explain why.
-        if !persistent_faults.is_empty() || differences(&reports).is_subset(&valid_rows) {
+        if has_faults || differences(&reports).is_subset(&valid_rows) {
             return Ok(());
         }
         if is_unmirrored {
@@ -122,7 +126,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
             )
         }
     })?;
-    Ok(Finding::if_any(!persistent_faults.is_empty()))
+    Ok(Finding::if_any(has_faults))
 }
 
 /// Whether any follower row differs from the source, in which case `bindings` would reread the

@@ -41,7 +41,9 @@ impl<'a> OtherSources<'a> {
         let mut result = Self::default();
         for row in rows {
             let source = sources.iter().find(|(_, source)| row.belongs_to(source));
-            if let Some(((bridge, _), mac)) = source.zip(row.mac) {
+            if let Some((bridge, _)) = source
+                && let Some(mac) = row.mac
+            {
                 let bindings = result.bindings.entry(row.ip).or_default();
                 bindings.push(SourceRow {
                     bridge,

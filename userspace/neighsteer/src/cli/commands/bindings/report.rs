@@ -190,10 +190,10 @@ pub fn report(
             if source_binding.is_none() {
                 follower.follower_only += 1;
             }
-            if source_binding.is_none_or(|binding| binding.learned_on.is_some())
-                && !members.node_ips.contains(&row.ip)
-                && let Some(bridge) = others.learned_on(row)
-            {
+            let source_learned_it_here =
+                source_binding.is_some_and(|binding| binding.learned_on.is_none());
+            let is_local = source_learned_it_here || members.node_ips.contains(&row.ip);
+            if !is_local && let Some(bridge) = others.learned_on(row) {
                 follower.learned_elsewhere.push(RowFromOtherBridge {
                     ip: row.ip,
                     bridge: bridge.to_owned(),
@@ -253,7 +253,7 @@ fn source_bindings(
     let bindings = rows.into_iter().map(|row| SourceBinding {
         ip: row.ip,
         mac: row.mac,
-        age_ms: age(row, now),
+        age_ms: age_ms(row, now),
         node: members.node_ips.contains(&row.ip),
         origin: "source",
         skip_reason: row
@@ -276,12 +276,12 @@ fn difference(compared: &RowComparison<'_>, now: Now) -> Option<Difference> {
             ip: compared.ip,
             state,
             mac: compared.row.and_then(|row| row.mac),
-            age_ms: compared.row.and_then(|row| age(row, now)),
+            age_ms: compared.row.and_then(|row| age_ms(row, now)),
         }),
     }
 }
 
-fn age(row: &BindingRow, now: Now) -> Option<i64> {
+fn age_ms(row: &BindingRow, now: Now) -> Option<i64> {
     if row.timestamp <= 0 {
         return None;
     }

@@ -78,9 +78,10 @@ fn print_bridge(
     }
 
     // One line per follower that needs attention.
-    let should_list = |follower: &&FollowerBindings| {
-        list_all || !follower.rows.is_in_sync() || !follower.learned_elsewhere.is_empty()
+    let is_healthy = |follower: &FollowerBindings| {
+        follower.rows.is_in_sync() && follower.learned_elsewhere.is_empty()
     };
+    let should_list = |follower: &&FollowerBindings| list_all || !is_healthy(follower);
     let mut followers = report.followers.iter().filter(should_list).peekable();
     if followers.peek().is_some() {
         writeln!(output)?;
@@ -161,6 +162,7 @@ fn describe_differences(follower: &FollowerBindings) -> String {
         (RowState::OtherDatapath, "of a former router"),
         (RowState::Stale, "stale"),
     ];
+    // Each section is a heading and its rows.
     let mut sections: Vec<(String, Vec<String>)> = Vec::new();
     for (state, name) in states {
         let differences = follower

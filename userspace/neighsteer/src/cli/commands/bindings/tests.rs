@@ -50,6 +50,7 @@ fn members() -> GroupMembers {
 /// A router's binding that was last refreshed `age_ms` ago.
 fn row((port, datapath): Router, ip: &str, mac: &str, age_ms: i64) -> BindingRow {
     BindingRow {
+        // Rows get distinct UUIDs as long as their routers or ages differ.
         uuid: uuid(u128::from(age_ms.unsigned_abs()) + datapath * 1_000_000),
         port: port.into(),
         datapath: uuid(datapath),

@@ -129,7 +129,8 @@ impl Watcher<'_> {
         let is_live = matches!(event, Event::Changes(_));
         let batch = match event {
             Event::Disconnected { error } => {
-                if self.disconnected_databases.insert(name) {
+                let was_connected = self.disconnected_databases.insert(name);
+                if was_connected {
                     let error = agent::chain(&*error);
                     print_to_stderr(&format!("lost {name}: {error}; trying again"));
                 }
@@ -144,7 +145,8 @@ impl Watcher<'_> {
             self.apply_binding_changes(&batch, is_live);
         }
         // Rebuild the topology if its input rows changed, and the groups if the topology did.
-        if self.model.apply(&batch.changes)
+        let rows_changed = self.model.apply(&batch.changes);
+        if rows_changed
             && representors::read_and_rebuild(&mut self.model, self.dpu_host.as_mut()).await?
         {
             self.rebuild_groups()?;

@@ -57,8 +57,9 @@ pub(crate) async fn run(
 ) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let is_piped = args.file.as_deref() == Some(Path::new("-"));
+    let writes_to_terminal = is_piped && io::stdout().is_terminal();
     ensure!(
-        !is_piped || !io::stdout().is_terminal(),
+        !writes_to_terminal,
         "standard output is a terminal: redirect it to a file, and run `kubectl exec` without --tty"
     );
     let bundle =
@@ -66,11 +67,11 @@ pub(crate) async fn run(
     let manifest = &bundle.manifest;
     let archive = bundle.pack()?;
 
-    let mut by_reason = std::collections::BTreeMap::<&str, Vec<&str>>::new();
+    let mut parts_by_reason = std::collections::BTreeMap::<&str, Vec<&str>>::new();
     for (part, reason) in &manifest.missing {
-        by_reason.entry(reason).or_default().push(part);
+        parts_by_reason.entry(reason).or_default().push(part);
     }
-    for (reason, parts) in by_reason {
+    for (reason, parts) in parts_by_reason {
         let warning = format!("the bundle lacks {}: {reason}", parts.join(", "));
         log::warn(output.format, &warning);
     }

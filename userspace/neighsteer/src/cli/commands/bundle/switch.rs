@@ -168,8 +168,9 @@ impl Recorder {
         let record = async |bridge: &str, flow: &str| {
             // Start the clock at the first trace, since parsing the rows beforehand puts no load on
             // ovs-vswitchd.
-            self.deadline
-                .get_or_insert_with(|| Instant::now() + MAX_TRACING_TIME);
+            if self.deadline.is_none() {
+                self.deadline = Some(Instant::now() + MAX_TRACING_TIME);
+            }
             self.record(bridge, flow).await.map(drop)
         };
         why::record::trace_frames(bundle, model, addresses, record).await

@@ -198,11 +198,12 @@ fn print(
     let index = line.index;
     let kind = verdict.kind;
     let decision = verdict.decision;
-    let mut details = vec![if verdict.notes.is_empty() {
+    let notes = if verdict.notes.is_empty() {
         "-".to_owned()
     } else {
         verdict.notes.to_string()
-    }];
+    };
+    let mut details = vec![notes];
     if let Some(time) = &line.time {
         details.push(time.clone());
     }

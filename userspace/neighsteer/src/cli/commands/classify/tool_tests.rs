@@ -182,7 +182,8 @@ fn output_is_independent_of_timestamp_precision() {
 fn short_message_is_still_flagged_in_truncated_capture() {
     let mut capture = read_fixture("made-snaplen-64.pcap");
     // Shrink the IPv6 payload length. The offset skips the pcap file, record and Ethernet headers.
-    capture[24 + 16 + 14 + 5] = 16;
+    let payload_length_low_byte = 24 + 16 + 14 + 5;
+    capture[payload_length_low_byte] = 16;
     assert_eq!(
         summary(&capture),
         [TRUNCATED_NS.replace("[]", "[too-short]")]

@@ -61,10 +61,12 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
     let interfaces = datapath::pins::interfaces_of_every_version(bpffs)
         .with_context(|| format!("cannot list the pins below {}", bpffs.display()));
     for interface in report.ok_or_record(interfaces).unwrap_or_default() {
-        let detached = args.dry_run
-            || report
-                .ok_or_record(datapath::detach(&interface, bpffs))
-                .is_some();
+        let detached = if args.dry_run {
+            true
+        } else {
+            let result = datapath::detach(&interface, bpffs);
+            report.ok_or_record(result).is_some()
+        };
         if detached {
             report.detached.push(interface);
         }
@@ -75,7 +77,8 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
             .await
             .context("could not delete scan limits");
         // Avoid reporting an unreachable database twice.
-        if deleted.is_ok() || report.static_bindings_unknown.is_none() {
+        let is_repeated_error = deleted.is_err() && report.static_bindings_unknown.is_some();
+        if !is_repeated_error {
             report.limits_deleted = report.ok_or_record(deleted).unwrap_or_default();
         }
     }
@@ -132,9 +135,14 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
         report.errors.push(damage);
     }
     if let Some(state) = state.as_ref().filter(|state| state.paused()) {
-        report.pause_ended = args.dry_run || report.ok_or_record(state.set_paused(false)).is_some();
+        report.pause_ended = if args.dry_run {
+            true
+        } else {
+            let result = state.set_paused(false);
+            report.ok_or_record(result).is_some()
+        };
     }
-    let Some((state, model)) = state.zip(model) else {
+    let (Some(state), Some(model)) = (state, model) else {
         return delete_flows_and_meters_only(&switch, report).await;
     };
 
@@ -241,10 +249,12 @@ async fn delete_flows_and_meters_only(switch: &Switch, report: &mut Report) -> a
             .into_iter()
             .map(|installed| installed.flow)
             .collect();
-        let is_deleted = report.dry_run
-            || report
-                .ok_or_record(switch.delete_flows(bridge, &our_flows).await)
-                .is_some();
+        let is_deleted = if report.dry_run {
+            true
+        } else {
+            let result = switch.delete_flows(bridge, &our_flows).await;
+            report.ok_or_record(result).is_some()
+        };
 
         // Keep the meters if their flows remain, and count them only if they were deleted.
         let mut meters = report
@@ -253,12 +263,11 @@ async fn delete_flows_and_meters_only(switch: &Switch, report: &mut Report) -> a
         if !is_deleted {
             meters.clear();
         }
-        if !report.dry_run
-            && report
-                .ok_or_record(switch.delete_meters(bridge, &meters).await)
-                .is_none()
-        {
-            meters.clear();
+        if !report.dry_run {
+            let result = switch.delete_meters(bridge, &meters).await;
+            if report.ok_or_record(result).is_none() {
+                meters.clear();
+            }
         }
 
         let lookup = delete_shared_lookup(switch, bridge, report.dry_run).await;

@@ -55,9 +55,13 @@ impl Report {
         &mut self,
         result: Result<T, impl Into<anyhow::Error>>,
     ) -> Option<T> {
-        result
-            .map_err(|error| self.errors.push(chain(error.into().as_ref())))
-            .ok()
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.errors.push(chain(error.into().as_ref()));
+                None
+            }
+        }
     }
 
     /// Adds a bridge to the report, unless nothing on it changed.

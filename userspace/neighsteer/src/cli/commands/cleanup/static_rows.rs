@@ -30,18 +30,18 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
     let state = StateFile::open(&args.state.state_dir).ok();
     report.may_have_rows = report.bridges.iter().any(|bridge| bridge.flows_deleted > 0);
     let recorded_ports = state.as_ref().map(StateFile::static_ports);
-    let has_empty_record = recorded_ports.as_ref().is_some_and(BTreeSet::is_empty);
+    let state_lists_no_ports = recorded_ports.as_ref().is_some_and(BTreeSet::is_empty);
     match delete(args, &recorded_ports.unwrap_or_default(), report).await {
         Ok(may_forget_ports) => {
             if let Some(state) = state
                 && may_forget_ports
                 && !args.dry_run
             {
-                report.ok_or_record(state.set_static_ports([].into()));
+                report.ok_or_record(state.set_static_ports(BTreeSet::new()));
             }
         }
         // Nothing suggests that we wrote any rows, so only note that they were not checked.
-        Err(error) if has_empty_record && !report.may_have_rows => {
+        Err(error) if state_lists_no_ports && !report.may_have_rows => {
             report.static_bindings_unknown = Some(chain(error.as_ref()));
         }
         Err(error) => report.errors.push(chain(error.as_ref())),

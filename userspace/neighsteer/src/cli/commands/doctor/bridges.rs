@@ -237,7 +237,8 @@ pub(super) fn check_steering(
 
     // With `--flows complete` and the feature gate off, our flows are installed but don't steer.
     let our_flows_steer = should_steer || expected.install == Install::Overlay;
-    if our_count > 0 && our_flows_steer && !expected.is_running {
+    let is_steered_by_us = our_count > 0 && our_flows_steer;
+    if is_steered_by_us && !expected.is_running {
         let is_unmanaged = manager_note.is_empty();
         let effect = if is_unmanaged {
             "if a neighbour's MAC changes, followers keep the old MAC until their MAC_Binding rows age out"
@@ -256,6 +257,9 @@ pub(super) fn check_steering(
         .iter()
         .filter(|installed| installed.flow.cookie == FALLBACK_COOKIE)
         .count();
+    let is_unsteered = our_count == 0 && foreign_count == 0;
+    let has_only_our_flows = our_count > 0 && foreign_count == 0;
+    let expects_no_flows = !should_steer && expected.install == Install::Overlay;
     let (found, advice) = if fallback_count > 0 && !expected.is_running {
         (
             format!(
@@ -270,18 +274,14 @@ pub(super) fn check_steering(
             "turn steering off in neighsteer (--steer=false) or in that program (ovnkube: \
              --disable-udn-arp-ndp-flood=false); until then the agent does not steer this bridge",
         )
-    } else if our_count == 0 && foreign_count == 0 && should_steer {
+    } else if is_unsteered && should_steer {
         let advice = if expected.is_running {
             "see `neighsteer status` and the agent's log"
         } else {
             "start the agent, then see `neighsteer status`"
         };
         ("the bridge has no steering flow of ours".to_owned(), advice)
-    } else if our_count > 0
-        && foreign_count == 0
-        && !should_steer
-        && expected.install == Install::Overlay
-    {
+    } else if has_only_our_flows && expects_no_flows {
         (
             format!("the bridge has {our_flows} of ours, although the agent observes or is paused"),
             "if the agent has `--flows complete`, run `doctor` with it too; otherwise see \

@@ -169,7 +169,9 @@ async fn check_ovs_and_ovn(
     if let Some(config) = config {
         mirror::check_release(report, &dry_run::planned_mirror_mode(config, &model));
     }
-    if let Some(config) = config.filter(|config| config.gates.steering()) {
+    if let Some(config) = config
+        && config.gates.steering()
+    {
         mirror::check(
             report,
             &dry_run::planned_mirror_mode(config, &model),
@@ -203,12 +205,12 @@ async fn check_databases(report: &mut Report, connection: &Connection) -> Option
                 };
                 report.unreachable(name, error.as_ref(), advice);
                 // The later databases cannot be read without this one.
-                for other in live::DATABASES
+                for later in live::DATABASES
                     .into_iter()
-                    .filter(|other| *other > database)
+                    .filter(|later| *later > database)
                 {
                     let found = format!("not checked, because {name} does not answer");
-                    report.warn(other.name(), found, format!("repair {name} first"));
+                    report.warn(later.name(), found, format!("repair {name} first"));
                 }
                 return None;
             }

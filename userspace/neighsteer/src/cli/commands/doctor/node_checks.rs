@@ -76,7 +76,9 @@ pub(super) async fn check_bridge(
     for fault in faults.iter().filter(|fault| !fault.is(Cause::LookupLimit)) {
         let found = format!("{}; {}", fault.what, fault.effect);
         // Only warn if steering may fix the fault, or ovnkube-node has yet to install its flows.
-        if will_steer && (fault.is(Cause::FramesDropped) || awaits_manager(flows)) {
+        let may_be_temporary =
+            will_steer && (fault.is(Cause::FramesDropped) || awaits_manager(flows));
+        if may_be_temporary {
             report.warn(&check, found, &fault.advice);
         } else {
             report.error(&check, found, &fault.advice);

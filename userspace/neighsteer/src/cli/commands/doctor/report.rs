@@ -70,8 +70,8 @@ impl Report {
     pub(super) fn already_reported(&self, found: &str) -> bool {
         self.checks
             .iter()
-            .filter(|fault| fault.verdict != Verdict::Ok)
-            .any(|fault| found.contains(&fault.found))
+            .filter(|check| check.verdict != Verdict::Ok)
+            .any(|check| found.contains(&check.found))
     }
 
     pub(super) fn has_errors(&self) -> bool {

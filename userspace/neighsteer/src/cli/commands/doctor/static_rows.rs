@@ -58,17 +58,19 @@ pub(super) async fn check(
         report.error(CHECK, found, advice);
     }
     // Foreign rows are those that cannot be attributed to neighsteer.
-    let (foreign_orphans, foreign_rows): (Vec<_>, Vec<_>) =
+    let (foreign_orphans, other_foreign_rows): (Vec<_>, Vec<_>) =
         survey.unexplained().partition(is_orphan);
-    if let Some((found, first)) = describe_orphans(&foreign_orphans).zip(foreign_orphans.first()) {
+    if let Some(found) = describe_orphans(&foreign_orphans)
+        && let Some(first) = foreign_orphans.first()
+    {
         let found = format!("{found}; there is no evidence that neighsteer wrote them");
         report.error(CHECK, found, removal_advice(first));
     }
-    if let Some(first) = foreign_rows.first() {
+    if let Some(first) = other_foreign_rows.first() {
         let found = format!(
             "this node's gateway routers have {} without neighsteer's mark, the first at {}: the agent \
              neither corrects nor deletes such rows",
-            count(foreign_rows.len(), "row"),
+            count(other_foreign_rows.len(), "row"),
             first.port
         );
         let advice = format!(

@@ -113,7 +113,7 @@ async fn plan_bridges(
             install,
         );
         let installed = match dump_flows(&plan.bridge).await {
-            // Only a diff cannot do without the installed flows.
+            // A diff needs the installed flows, but a plain listing can go on without them.
             Err(error) if !compare => {
                 tracing::warn!(%error, "the flows for service addresses are not shown");
                 Vec::new()

@@ -88,7 +88,8 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
         }
         Ok(())
     })?;
-    Ok(Finding::if_any(!problems.is_empty()))
+    let has_problems = !problems.is_empty();
+    Ok(Finding::if_any(has_problems))
 }
 
 /// Describes the agent's current activity as a phrase that completes "the agent is ...".
@@ -100,7 +101,7 @@ pub(super) fn activity(status: &AgentStatus) -> String {
     let is_steered_by_others =
         !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down);
     let awaits_ovnkube = bridges.iter().any(|bridge| bridge.waits_for_manager);
-    let lost_port = status
+    let missing_port_incident = status
         .incidents
         .iter()
         .find(|incident| incident.cause() == Cause::PortMissing);
@@ -114,7 +115,7 @@ pub(super) fn activity(status: &AgentStatus) -> String {
     } else if status.paused {
         "observing, and paused until `neighsteer resume`"
     } else if status.steering_gate && status.groups.is_empty() {
-        match lost_port {
+        match missing_port_incident {
             Some(incident) => return format!("not steering: {}", incident.issue.what),
             None => "idle: there is nothing to steer",
         }

@@ -42,10 +42,10 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
         }
     };
     let strategy_line = if status.should_steer() {
-        nodes
-            .strategy
-            .zip(nodes.why.as_ref())
-            .map(|(strategy, why)| describe_strategy(strategy, why))
+        match (nodes.strategy, &nodes.why) {
+            (Some(strategy), Some(why)) => Some(describe_strategy(strategy, why)),
+            _ => None,
+        }
     } else if nodes.keep_rows {
         Some("node IPs: static bindings stay as they are (--keep-rows)".to_owned())
     } else {

@@ -149,10 +149,10 @@ fn warning_lines(status: &AgentStatus) -> Vec<String> {
             lines.extend(explanation(status, bridge, need, Verbosity::Detailed));
         }
     }
-    for (bridge, cost) in status.resubmits.iter().flatten() {
+    for (bridge, resubmits) in status.resubmits.iter().flatten() {
         // Once the limit is exceeded, the advice appears in an incident instead.
-        if let Some(advice) = &cost.advice
-            && cost.is_near_limit()
+        if let Some(advice) = &resubmits.advice
+            && resubmits.is_near_limit()
         {
             lines.push(format!(
                 "warning: bridge {bridge} is near the resubmit limit; to do: {advice}"
@@ -308,6 +308,7 @@ mod tests {
         let with_incidents = lines(&parse_status(status), &[], Verbosity::Brief);
         assert!(with_incidents[0].starts_with("NOT OK: "));
         assert!(with_incidents[1].starts_with("incident: "));
-        assert!(with_incidents.len() < 24, "{with_incidents:?}");
+        let screen_height = 24;
+        assert!(with_incidents.len() < screen_height, "{with_incidents:?}");
     }
 }

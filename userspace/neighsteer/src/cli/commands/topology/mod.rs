@@ -62,15 +62,20 @@ pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow:
     let source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let model = source.model_of_every_chassis().await?;
     let status = source.query_agent::<AgentStatus>(Command::Status).await;
+    // The strategy does not apply while the agent is observing or paused.
     let nodes = status
         .ok()
         .filter(AgentStatus::should_steer)
         .and_then(|status| status.nodes);
-    // The strategy does not apply while the agent is observing or paused.
-    let node_ips = nodes.and_then(|nodes| nodes.strategy.zip(nodes.why));
+    let node_ips = nodes.and_then(|nodes| {
+        Some(NodeIps {
+            strategy: nodes.strategy?,
+            why: nodes.why?,
+        })
+    });
     let report = Report {
         topology: model.topology(),
-        node_ips: node_ips.map(|(strategy, why)| NodeIps { strategy, why }),
+        node_ips,
     };
     output.report(&report, |output| {
         print(report.topology, output)?;

@@ -8,7 +8,7 @@ use std::{
     str::FromStr,
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 
 use crate::{
     cli::{
@@ -116,12 +116,12 @@ impl FrameArgs {
         let input: Box<dyn Read> = match &self.hex {
             Some(hex) => {
                 // Check only the first character. The capture parser reports any later error.
-                let non_hex = hex
+                let starts_with_hex_or_is_empty = hex
                     .trim_start()
                     .chars()
                     .next()
-                    .filter(|c| !c.is_ascii_hexdigit());
-                ensure!(non_hex.is_none(), "--hex is not a frame in hex");
+                    .is_none_or(|first| first.is_ascii_hexdigit());
+                ensure!(starts_with_hex_or_is_empty, "--hex is not a frame in hex");
                 Box::new(io::Cursor::new(hex.clone()))
             }
             None => read::open(self.pcap.as_deref())?,
@@ -162,10 +162,9 @@ impl FrameArgs {
     /// Builds the frame described by the flags. `group` supplies the destination MAC, as well as
     /// the default destination IP and VLAN.
     pub(super) fn build_frame(&self, group: &BridgeGroup) -> anyhow::Result<Vec<u8>> {
-        let (message, from) = self
-            .message()
-            .zip(self.from)
-            .context("there is no message")?;
+        let (Some(message), Some(from)) = (self.message(), self.from) else {
+            bail!("there is no message");
+        };
         let is_ipv4 = matches!(message, Message::ArpReply | Message::ArpRequest);
         let mut addresses = group.node_addresses.iter().copied();
         let destination_ip = match self.to {

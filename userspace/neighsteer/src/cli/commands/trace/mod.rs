@@ -95,10 +95,12 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
     };
     let datapath = DatapathPorts::parse(&control.call("dpif/show", &[]).await?);
 
-    let mut agrees = true;
+    let mut has_disagreements = false;
     for (position, frame) in frames.iter().enumerate() {
         let report = trace(group, &observed, in_port, frame, &datapath, &mut control).await?;
-        agrees &= report.disagreements.is_empty();
+        if !report.disagreements.is_empty() {
+            has_disagreements = true;
+        }
         output.record(&report, |output| {
             if position > 0 {
                 writeln!(output)?;
@@ -106,7 +108,7 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
             report.print(args.all, output)
         })?;
     }
-    Ok(Finding::if_any(!agrees))
+    Ok(Finding::if_any(has_disagreements))
 }
 
 async fn trace(

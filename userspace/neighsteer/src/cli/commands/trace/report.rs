@@ -73,11 +73,14 @@ impl Report {
             line("DISAGREE", &disagreement.to_string())?;
         }
         let resubmits = translation.lookups;
-        let is_over = translation.over_limit;
-        let over = if is_over { ": over the limit" } else { "" };
+        let limit_note = if translation.over_limit {
+            ": over the limit"
+        } else {
+            ""
+        };
         line(
             "resubmits",
-            &format!("{resubmits} of {RESUBMIT_LIMIT}{over}"),
+            &format!("{resubmits} of {RESUBMIT_LIMIT}{limit_note}"),
         )?;
         for failure in &translation.failures {
             line("failed", failure)?;
@@ -85,19 +88,18 @@ impl Report {
         for actions in &translation.datapath_actions {
             line("datapath", actions)?;
         }
-        if translation
+        let uses_conntrack = translation
             .datapath_actions
             .iter()
-            .any(|action| action.contains("ct(") && action.contains("recirc("))
-        {
+            .any(|action| action.contains("ct(") && action.contains("recirc("));
+        if uses_conntrack {
             line("conntrack", "treated as the first packet of its connection")?;
         }
 
         let routers: BTreeSet<_> = self
             .seen_by
             .iter()
-            .filter(|delivery| delivery.router.is_some())
-            .map(|delivery| &delivery.router)
+            .filter_map(|delivery| delivery.router.as_ref())
             .collect();
         line("seen by", &format!("gateway routers: {}", routers.len()))?;
         for delivery in &self.seen_by {

@@ -59,16 +59,16 @@ pub(super) async fn checks(
 /// the address to correct a stale MAC on the next hop.
 fn check(silent: &SilentEgressIp, state: State, is_used_by_pod: bool) -> Check {
     let address = silent.address;
-    let owner = if is_used_by_pod {
+    let label = if is_used_by_pod {
         "the pod's EgressIP"
     } else {
         "this node's EgressIP"
     };
     let seconds = silent.silent_ms / 1_000;
     let mut finding = format!(
-        "packets leave with {owner} {address}, and none has come back to it for {seconds} s"
+        "packets leave with {label} {address}, and none has come back to it for {seconds} s"
     );
-    let wrong_mac = "the next hop may have another MAC for it";
+    let likely_cause = "the next hop may have another MAC for it";
     let advice = if let Some(mac) = silent.other_mac {
         finding += &format!("; another host with the MAC {mac} has answered for it");
         "find that host: `kubectl get egressips` names the node that should have the address"
@@ -82,21 +82,22 @@ fn check(silent: &SilentEgressIp, state: State, is_used_by_pod: bool) -> Check {
     } else {
         match state {
             State::Active => format!(
-                "{wrong_mac}: the agent announces it if the next hop answers and no other host \
+                "{likely_cause}: the agent announces it if the next hop answers and no other host \
                  has it, so run this command again in a minute"
             ),
             State::Paused => {
-                format!("{wrong_mac}: after `neighsteer resume`, the agent announces it")
+                format!("{likely_cause}: after `neighsteer resume`, the agent announces it")
             }
             State::Off | State::Unavailable => format!(
-                "{wrong_mac}: an agent with --heal announces it, unless another host has it"
+                "{likely_cause}: an agent with --heal announces it, unless another host has it"
             ),
         }
     };
+    let may_affect_sender = is_used_by_pod || silent.was_answered || !silent.is_announced;
     // `Part::Answer` is the step of `why` that covers the return path.
     if is_used_by_pod && silent.other_mac.is_some() {
         Part::Answer.failed(finding, advice)
-    } else if is_used_by_pod || silent.was_answered || !silent.is_announced {
+    } else if may_affect_sender {
         Part::Answer.unknown(finding, advice)
     } else {
         // Announcing the address made no difference, so this is probably one-way traffic from

@@ -39,7 +39,7 @@ use crate::{
 /// How long the resolver's lease can be absent in normal operation. The lease is an expiring flow
 /// that shows that the agent is handling followers' requests. A `replace-flows` may delete it, and
 /// the agent renews it twice a second.
-const LEASE_GAP: Duration = Duration::from_millis(700);
+const MAX_LEASE_GAP: Duration = Duration::from_millis(700);
 /// How long to wait for the `MAC_Binding` row to appear after a probe reply.
 const LEARNING_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -238,12 +238,14 @@ impl<'a> Examiner<'a> {
 
         // Give the routers time to learn from the probe reply.
         let deadline = Instant::now() + LEARNING_TIMEOUT;
-        while matches!(evidence.wire, OnWire::Probed(_)) {
-            evidence.after = self.learnt_macs(neighbour).await?;
-            if !evidence.awaits_learning() || Instant::now() > deadline {
-                break;
+        if matches!(evidence.wire, OnWire::Probed(_)) {
+            loop {
+                evidence.after = self.learnt_macs(neighbour).await?;
+                if !evidence.awaits_learning() || Instant::now() > deadline {
+                    break;
+                }
+                sleep(POLL_INTERVAL).await;
             }
-            sleep(POLL_INTERVAL).await;
         }
         evidence.changed_rows = self.changed_rows(&probe_result).await?;
         let checks = probe_result.amend_checks(evidence.checks());
@@ -270,7 +272,7 @@ impl<'a> Examiner<'a> {
     }
 
     /// Traces the router's ARP request or NS. On a live node, a trace that finds no lease is
-    /// repeated once, after [`LEASE_GAP`].
+    /// repeated once, after [`MAX_LEASE_GAP`].
     async fn trace_request(
         &self,
         tracer: &mut Tracer<'_>,
@@ -280,7 +282,7 @@ impl<'a> Examiner<'a> {
         if !trace.lacks_lease() || self.source.bundle().is_some() {
             return Ok(trace);
         }
-        sleep(LEASE_GAP).await;
+        sleep(MAX_LEASE_GAP).await;
         tracer.trace(&frames.request()).await
     }
 
@@ -321,11 +323,12 @@ impl<'a> Examiner<'a> {
     /// Runs the checks that are still possible when a bundle is missing the traces. If none fail,
     /// appends a single "unknown" result in place of the remaining checks.
     fn checks_without_traces(&self, evidence: &Evidence<'_>) -> Vec<Check> {
-        let has_port = evidence.port.is_some() || self.group.describe_mac_mismatch().is_some();
+        let can_check_forwarding =
+            evidence.port.is_some() || self.group.describe_mac_mismatch().is_some();
         let mut checks = evidence.checks();
         checks.retain(|check| match check.part {
             Part::Wire | Part::Binding => true,
-            Part::Forwarding => has_port,
+            Part::Forwarding => can_check_forwarding,
             _ => false,
         });
         if verdict(&checks) != Outcome::Wrong {

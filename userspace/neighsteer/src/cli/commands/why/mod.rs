@@ -121,8 +121,10 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
         .steps
         .iter()
         .find(|step| step.outcome == Outcome::Unknown && !is_skipped_probe(step));
+    if report.verdict == Outcome::Wrong {
+        return Ok(Finding::Found);
+    }
     match inconclusive {
-        _ if report.verdict == Outcome::Wrong => Ok(Finding::Found),
         Some(step) => bail!("the result is unknown: {}", step.found),
         None => Ok(Finding::Clean),
     }
@@ -324,7 +326,7 @@ impl Report {
                 output,
                 "no check failed, but it is unknown whether {address} is reachable"
             ),
-            _ => Ok(()),
+            Outcome::Wrong | Outcome::Note => Ok(()),
         }
     }
 }

@@ -79,14 +79,14 @@ pub(super) async fn add_node_faults(
         .into_iter()
         .find(|fault| fault.bridge.as_ref() == Some(&group.bridge) && fault.affects(router));
     if let Some(fault) = controller_fault(source).await.or(mirror_fault) {
-        let lacks_binding = !examiner.has_binding(neighbour).await?;
+        let has_binding = examiner.has_binding(neighbour).await?;
         let binding_check = checks.iter_mut().find(|check| {
             check.part == Part::Binding && matches!(check.outcome, Outcome::Note | Outcome::Ok)
         });
         match binding_check {
             // Only ovn-controller turns a row into flows, and the row may have changed since it
             // stopped.
-            Some(check) if !lacks_binding && fault.is(Cause::DaemonDown) => {
+            Some(check) if has_binding && fault.is(Cause::DaemonDown) => {
                 let finding = format!(
                     "{}, but {}, so the router's flows may have an older MAC or none",
                     check.found, fault.what
@@ -94,7 +94,7 @@ pub(super) async fn add_node_faults(
                 *check = Part::Binding.unknown(finding, fault.advice);
             }
             _ => insert_fault(checks, &fault, |check| {
-                lacks_binding && check.part == Part::Binding
+                !has_binding && check.part == Part::Binding
             }),
         }
     }
@@ -132,15 +132,15 @@ pub(super) async fn explain_no_router(
 /// Replaces the first check that matches `is_symptom` with `fault`, and drops later checks except
 /// those about probes and incidents. If none matches, appends `fault` as a note.
 fn insert_fault(checks: &mut Vec<Check>, fault: &Fault, is_symptom: impl Fn(&Check) -> bool) {
-    let Some((position, part)) = checks
+    let first_symptom = checks
         .iter()
         .enumerate()
-        .find(|(_, check)| is_symptom(check))
-        .map(|(position, check)| (position, check.part))
-    else {
+        .find(|(_, check)| is_symptom(check));
+    let Some((position, symptom)) = first_symptom else {
         checks.push(Part::Incident.note(fault.to_string()));
         return;
     };
+    let part = symptom.part;
     let later = checks.split_off(position);
     checks.push(part.failed(format!("{}; {}", fault.what, fault.effect), &fault.advice));
     checks.extend(

@@ -46,9 +46,9 @@ const EXTRA_REQUESTS_IF_ONE_MAC: usize = 3;
 const EXTRA_TIMEOUT_MS: u64 = 150;
 /// About how long ovn-controller takes to turn a reply into flows on a small node, in ms.
 const LEARNING_MS: u64 = 100;
-/// How many requests to send when testing whether multicast frames are really replies, and how long
-/// to wait after each, in ms.
+/// How many requests to send when testing whether multicast frames are really replies.
 const CONFIRMATIONS: u64 = 3;
+/// How long to wait after each of those requests, in ms.
 const CONFIRMATION_MS: u64 = 250;
 /// Maximum number of distinct ARP or NDP frames to keep per probe. The rest are discarded.
 const MAX_FRAMES: usize = 16;
@@ -243,9 +243,11 @@ struct Session<'a> {
     prober: &'a Prober<'a>,
     listener: NeighborSocket,
     sender: PacketSocket,
-    /// Interface indices for the local port, the uplink, and every port that we accept replies on.
+    /// The interface index of the bridge's local port.
     local_port: Option<usize>,
+    /// The indices of the uplink's interfaces.
     uplink: Vec<usize>,
+    /// The indices of all interfaces that we accept replies on.
     ports: Vec<usize>,
     /// The MAC that most routers have.
     majority_mac: Option<Mac>,
@@ -334,11 +336,12 @@ impl<'a> Session<'a> {
             if !self.ports.contains(&port) {
                 continue;
             }
-            let received = ReceivedFrame::parse(&frame);
-            let Some(mut received) = received.filter(|received| received.address == neighbour)
-            else {
+            let Some(mut received) = ReceivedFrame::parse(&frame) else {
                 continue;
             };
+            if received.address != neighbour {
+                continue;
+            }
 
             // Translate the VLAN to the one that the routers see.
             if is_local_port && let Some(vlan) = self.prober.access_vlan {
@@ -388,17 +391,18 @@ impl<'a> Session<'a> {
         let displaced = self.majority_mac.filter(|majority_mac| {
             *majority_mac != replier && self.tally.repliers().contains(majority_mac)
         });
-        match displaced {
-            Some(majority_mac) if self.corrections_left > 0 && self.tally.surplus() > 0 => {
-                self.corrections_left -= 1;
-                self.send_unicast(majority_mac)?;
-                // Send a second request. OVN ignores the first reply if its flows still contain the
-                // majority MAC, and then installs the second host's MAC.
-                self.listen(LEARNING_MS)?;
-                self.send_unicast(majority_mac)
-            }
-            _ => Ok(()),
+        if let Some(majority_mac) = displaced
+            && self.corrections_left > 0
+            && self.tally.surplus() > 0
+        {
+            self.corrections_left -= 1;
+            self.send_unicast(majority_mac)?;
+            // Send a second request. OVN ignores the first reply if its flows still contain the
+            // majority MAC, and then installs the second host's MAC.
+            self.listen(LEARNING_MS)?;
+            self.send_unicast(majority_mac)?;
         }
+        Ok(())
     }
 
     /// Whether the frames seen so far are unrelated to our requests. A multicast frame or a request

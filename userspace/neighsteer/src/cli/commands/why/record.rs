@@ -102,6 +102,7 @@ pub(crate) async fn trace_frames(
         // Trace requests last. On an unsteered bridge they are flooded to all routers, which makes
         // their traces long.
         let mut requests = Vec::new();
+        // `insert` returns `false` for an address that has been traced already.
         for address in addresses
             .into_iter()
             .filter(|address| traced_addresses.insert(*address))
@@ -183,7 +184,10 @@ impl<'a> RecordedBridge<'a> {
         let static_macs = bundle
             .static_rows(&ports)?
             .into_iter()
-            .filter_map(|row| Some(((row.port, row.ip?), row.mac?)))
+            .filter_map(|row| {
+                let port_and_ip = (row.port, row.ip?);
+                Some((port_and_ip, row.mac?))
+            })
             .collect();
         let learnt = bundle.binding_rows(parts::BINDINGS, &ports)?;
         Ok(Self {
@@ -206,6 +210,7 @@ impl<'a> RecordedBridge<'a> {
         let northbound = &node.northbound;
         let mut replies_and_packets = Vec::new();
         let mut requests = Vec::new();
+        // Caches `last_claimed_mac` by neighbour and bound MAC.
         let mut last_seen_macs = BTreeMap::new();
         for router in group
             .routers()

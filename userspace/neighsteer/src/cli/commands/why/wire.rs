@@ -43,6 +43,8 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How many consecutive clean reads (in which no row has moved to another replier) are required
 /// when we can't check whether ovn-controller is busy.
 const READS_WITHOUT_CONTROLLER: usize = 8;
+const READS_WITH_SLOW_OR_STOPPED_CONTROLLER: usize = 2;
+const READS_WITH_PROMPT_CONTROLLER: usize = 1;
 /// Maximum number of reads while waiting for the rows to stabilise.
 const MAX_READS: usize = 6;
 
@@ -136,7 +138,8 @@ impl Examiner<'_> {
         let has_other_ports = !group.secondary.is_empty() || !group.other_ports.is_empty();
         let is_uplink_down = probe::is_uplink_down(group, &self.source.without_carrier()?);
         let is_passive = self.query.passive || self.source.bundle().is_some();
-        if is_uplink_down && (is_passive || !has_other_ports) {
+        let can_probe_other_ports = has_other_ports && !is_passive;
+        if is_uplink_down && !can_probe_other_ports {
             return Ok(ProbeResult::without_probe(neighbour, OnWire::LinkDown));
         }
         let Source::Live { connection, .. } = self.source else {
@@ -295,13 +298,14 @@ impl Examiner<'_> {
                 continue;
             }
             // The less we know about ovn-controller, the more clean reads we require.
-            let replied_promptly = start.elapsed() < RESTORE_PAUSE * 3 / 2;
+            let max_query_time = RESTORE_PAUSE / 2;
+            let replied_promptly = start.elapsed() < RESTORE_PAUSE + max_query_time;
             let was_working =
                 state_before == DaemonState::Works && state_after == DaemonState::Works;
             let required_reads = if was_working && replied_promptly {
-                1
+                READS_WITH_PROMPT_CONTROLLER
             } else if was_working || state_after == DaemonState::Gone {
-                2
+                READS_WITH_SLOW_OR_STOPPED_CONTROLLER
             } else if state_after == DaemonState::Unknown {
                 READS_WITHOUT_CONTROLLER
             } else {

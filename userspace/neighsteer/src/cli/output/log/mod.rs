@@ -147,11 +147,13 @@ mod tests {
     #[test]
     fn full_pipe_truncates_line_instead_of_blocking() {
         let (mut reader, log) = io::pipe().unwrap();
-        let long = vec![b'a'; 4 << 20];
+        let more_than_pipe_capacity = 4 * 1024 * 1024;
+        let long = vec![b'a'; more_than_pipe_capacity];
         LossyLine::new(&log).write_all(&long).unwrap();
         assert_eq!(DROPPED_LINES.load(Ordering::Relaxed), 1);
         // Drain the pipe, which only holds the start of the line.
-        assert!(reader.read(&mut long.clone()).unwrap() < long.len());
+        let mut buffer = vec![0; long.len()];
+        assert!(reader.read(&mut buffer).unwrap() < long.len());
         LossyLine::new(&log).write_all(b"next\n").unwrap();
         drop(log);
         assert_eq!(io::read_to_string(reader).unwrap(), "\nnext\n");

@@ -49,7 +49,7 @@ fn skip_extension_headers(
         protocol,
         HOP_BY_HOP | ROUTING | FRAGMENT | AUTHENTICATION | DESTINATION_OPTIONS
     ) {
-        let [next, length, high, low, ..] = *payload.first_chunk::<8>()?;
+        let [next, length, frag_hi, frag_lo, ..] = *payload.first_chunk::<8>()?;
         let length = usize::from(length);
         let length = match protocol {
             FRAGMENT => 8,
@@ -58,7 +58,7 @@ fn skip_extension_headers(
             _ => (length + 1) * 8,
         };
         payload = payload.get(length..)?;
-        let offset_and_flags = u16::from_be_bytes([high, low]);
+        let offset_and_flags = u16::from_be_bytes([frag_hi, frag_lo]);
         if protocol == FRAGMENT && offset_and_flags != 0 {
             if offset_and_flags & IPV6_OFFSET_MASK != 0 {
                 return Some((protocol, LATER_FRAGMENT, payload));
@@ -122,7 +122,7 @@ impl Fields {
         let (header, body) = packet.split_first_chunk::<8>()?;
         let (src, body) = body.split_first_chunk::<16>()?;
         let (dst, body) = body.split_first_chunk::<16>()?;
-        let [v0, v1, v2, v3, len_hi, len_lo, next, ttl] = *header;
+        let [byte0, byte1, byte2, byte3, len_hi, len_lo, next, ttl] = *header;
         let length = usize::from(u16::from_be_bytes([len_hi, len_lo]));
         let payload = body.get(..length)?;
         self.add("ipv6_src", Ipv6Addr::from(*src));
@@ -133,9 +133,10 @@ impl Fields {
         }
 
         // The first word holds the version (4 bits), traffic class (8) and flow label (20).
-        let word = u32::from_be_bytes([v0, v1, v2, v3]);
+        let word = u32::from_be_bytes([byte0, byte1, byte2, byte3]);
         self.add("ipv6_label", word & 0x000f_ffff);
-        let [class, ..] = (word << 4).to_be_bytes();
+        let without_version = word << 4;
+        let [class, ..] = without_version.to_be_bytes();
         self.add_ip_header_fields(protocol, class, ttl, fragment);
         let unparsed = match (fragment, protocol) {
             (LATER_FRAGMENT, _) => None,

@@ -9,8 +9,8 @@ use crate::diagnosis::audit::{
 
 /// The match each release uses to send IPv6 traffic to conntrack.
 /// The constants are named after the OVN-Kubernetes version.
-const V1_1: &str = "in_port=1";
-const V1_3: &str = "dl_dst=02:42:ac:12:00:03";
+const CONNTRACK_MATCH_V1_1: &str = "in_port=1";
+const CONNTRACK_MATCH_V1_3: &str = "dl_dst=02:42:ac:12:00:03";
 
 fn legacy_bridge(conntrack_match: &str) -> Bridge {
     let mut bridge = legacy_bridge_with_no_flood(conntrack_match);
@@ -54,8 +54,11 @@ fn missed_traffic(bridge: &Bridge) -> Option<(Vec<OfPort>, Vec<TrafficKind>)> {
 fn flooding_is_reported_as_fan_out_without_requiring_no_flood() {
     // The (table, priority) of each flow that fans out.
     let all = [(0, 110), (0, 10), (0, 0), (1, 14), (1, 0)];
-    for (release, expected) in [(V1_1, &all[..]), (V1_3, &all[..4])] {
-        let bridge = legacy_bridge(release);
+    for (conntrack_match, expected) in [
+        (CONNTRACK_MATCH_V1_1, &all[..]),
+        (CONNTRACK_MATCH_V1_3, &all[..4]),
+    ] {
+        let bridge = legacy_bridge(conntrack_match);
         assert_eq!(bridge.fan_outs(), expected);
         let messages = bridge.messages();
         // `NotSteered` comes first, so `messages[4]` is about the `FLOOD` flow in table 1.
@@ -70,8 +73,8 @@ fn flooding_is_reported_as_fan_out_without_requiring_no_flood() {
 
 #[test]
 fn no_flood_is_reported_until_all_traffic_is_delivered() {
-    for release in [V1_1, V1_3] {
-        let mut bridge = legacy_bridge_with_no_flood(release);
+    for conntrack_match in [CONNTRACK_MATCH_V1_1, CONNTRACK_MATCH_V1_3] {
+        let mut bridge = legacy_bridge_with_no_flood(conntrack_match);
         let all = vec![UnicastNa, BroadcastArp, MulticastNa];
         assert_eq!(
             missed_traffic(&bridge),
@@ -93,7 +96,7 @@ fn no_flood_is_reported_until_all_traffic_is_delivered() {
 fn no_flood_check_skips_steered_bridges_drops_and_unknown_actions() {
     assert_eq!(missed_traffic(&Bridge::steered()), None);
     for actions in ["drop", "FLOOD,group:1", "resubmit(,0)"] {
-        let mut bridge = legacy_bridge_with_no_flood(V1_3);
+        let mut bridge = legacy_bridge_with_no_flood(CONNTRACK_MATCH_V1_3);
         bridge.install(&format!("priority=300, actions={actions}"));
         assert_eq!(missed_traffic(&bridge), None, "{actions}");
     }

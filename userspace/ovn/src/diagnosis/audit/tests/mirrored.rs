@@ -78,13 +78,13 @@ fn rows_of_another_mirror_are_held_against_the_sources_router_by_router() {
     ]);
 
     let found = audit_rows(&bridge, &rows, &[]);
-    let ip = |text: &str| [text.parse::<IpAddr>().unwrap()].into();
+    let set_of = |text: &str| [text.parse::<IpAddr>().unwrap()].into();
     let expected = RouterRows {
         router: Arc::clone(&green.name),
-        late: ip("172.18.0.11"),
-        missing: ip("172.18.0.12"),
-        stale: ip("172.18.0.14"),
-        wrong: ip("172.18.0.13"),
+        late: set_of("172.18.0.11"),
+        missing: set_of("172.18.0.12"),
+        stale: set_of("172.18.0.14"),
+        wrong: set_of("172.18.0.13"),
     };
     assert_eq!(found, [expected]);
     insta::assert_snapshot!(found[0]);

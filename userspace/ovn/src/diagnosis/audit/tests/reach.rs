@@ -90,9 +90,12 @@ fn with_overlay(
     bridge
 }
 
+/// A `change` that leaves the network as it is.
+fn keep_network(_: &mut Network) {}
+
 /// Like [`with_overlay`], without a gateway VLAN or secondary ports.
 fn untagged_overlay(order: Order) -> Bridge {
-    with_overlay(|_| {}, &[], "", order)
+    with_overlay(keep_network, &[], "", order)
 }
 
 /// Applies `change` to the match of each of our flows, except the steering flows.
@@ -215,7 +218,7 @@ fn flows_for_another_vlan_do_not_shadow() {
 
 #[test]
 fn secondary_ingress_port_needs_dedicated_flows() {
-    let mut bridge = with_overlay(|_| {}, &[SECONDARY_PORT], "", Order::FloodFirst);
+    let mut bridge = with_overlay(keep_network, &[SECONDARY_PORT], "", Order::FloodFirst);
     assert_eq!(bridge.messages(), Vec::<String>::new());
     let secondary = Some(ofport(SECONDARY_PORT).into());
     bridge
@@ -235,8 +238,10 @@ fn secondary_ingress_port_needs_dedicated_flows() {
 fn steering_below_conntrack_priority_leaves_ndp_fan_out() {
     let mut bridge = unsteered();
     bridge.install(&ovnkube_flows("", Order::FloodFirst));
-    let steering = bridge.plan.flows.iter();
-    let low_priority_flows: Vec<String> = steering
+    let low_priority_flows: Vec<String> = bridge
+        .plan
+        .flows
+        .iter()
         .filter(|flow| crate::steering::plan::is_steering(flow))
         .map(|flow| {
             let mut flow = flow.clone();

@@ -234,7 +234,7 @@ fn classifier_and_flow_mismatches_are_reported() {
             Disagreement::NotSeenBySource
         ]
     ));
-    // The design does not cover frames arriving on a router port.
+    // Frames arriving on a router port are not checked.
     assert_eq!(compare(Decision::SteerArp, FOLLOWER_PORT, &translation), []);
     translation.visits[0].steps[0].priority = Some(STEERING_PRIORITY);
     assert!(matches!(

@@ -36,6 +36,7 @@ proptest! {
         let mut expected = Vec::new();
         for (table, priority, cookie, transition) in &flows {
             if *transition == Transition::Enter || open.is_empty() {
+                // Each nested bridge is indented by 8 more columns, and its heading by 4 fewer.
                 let indent = " ".repeat((8 * open.len()).saturating_sub(4));
                 let index = expected.len();
                 text += &format!("\n{indent}bridge(\"b{index}\")\n{indent}------------\n");

@@ -8,7 +8,7 @@ const UP: bool = true;
 const DOWN: bool = false;
 /// What `Uplink::read` returns if the simulated symptoms, which have no text, are not suppressed.
 const SYMPTOMS: [&str; 2] = ["no-answer: ", "silent-host: "];
-const NONE: [&str; 0] = [];
+const NO_FINDINGS: [&str; 0] = [];
 
 /// The kernel's carrier loss counter when a test starts. These earlier losses must be ignored.
 const INITIAL_LOSSES: u32 = 7;
@@ -99,7 +99,7 @@ impl Uplink {
 #[test]
 fn no_carrier_replaces_symptoms_until_traffic_resumes() {
     let mut uplink = Uplink::new(&["eth0"]);
-    assert_eq!(uplink.read(&[down_after_losses(1)]), NONE);
+    assert_eq!(uplink.read(&[down_after_losses(1)]), NO_FINDINGS);
     for _ in 0..30 {
         let found = uplink.read(&[down_after_losses(1)]);
         assert_eq!(
@@ -119,7 +119,7 @@ fn symptoms_are_suppressed_until_ovn_buffer_expires() {
     uplink.sees_requests = false;
     // The readings at 0, 2, ..., 10 s fall within OVN's 10 s buffer timeout.
     for _ in 0..6 {
-        assert_eq!(uplink.read(&[up_after_losses(1)]), NONE);
+        assert_eq!(uplink.read(&[up_after_losses(1)]), NO_FINDINGS);
     }
     assert_eq!(uplink.read(&[up_after_losses(1)]), SYMPTOMS);
 }
@@ -145,7 +145,7 @@ fn flapping_is_reported_but_single_loss_is_not() {
     let mut uplink = Uplink::new(&["eth0"]);
     uplink.is_receiving = true;
     uplink.has_symptoms = false;
-    assert_eq!(uplink.read(&[up_after_losses(1)]), NONE);
+    assert_eq!(uplink.read(&[up_after_losses(1)]), NO_FINDINGS);
     uplink.has_symptoms = true;
     assert_eq!(
         uplink.read(&[up_after_losses(7)]),

@@ -298,10 +298,8 @@ fn forwarded_frame_is_counted_once() {
     let mut read = |counts: Vec<SenderCounts>, at| {
         table.update(counts, 0, Millis(at));
         let claim = &table.get(key).unwrap().claims[0];
-        (
-            claim.port.as_deref().map(ToOwned::to_owned),
-            claim.frames[1],
-        )
+        let [_, replies, _] = claim.frames;
+        (claim.port.as_deref().map(ToOwned::to_owned), replies)
     };
     let received_and_forwarded = vec![counts(Some("veth1"), 5, 100), counts(None, 5, 100)];
     assert_eq!(

@@ -256,7 +256,8 @@ impl Segment {
                 .iter()
                 .flat_map(|counts| counts.frames)
                 .sum::<u64>();
-            let new_frames = total - std::mem::replace(&mut self.frames_read, total);
+            let new_frames = total - self.frames_read;
+            self.frames_read = total;
             let requested: Vec<_> = self.requested.values().copied().collect();
             self.neighbours.update_requests(Some(&requested));
             self.neighbours

@@ -141,7 +141,8 @@ fn incidents_without_answers(on_each_period: impl Fn(&mut Segment)) -> Vec<Incid
     }
     let mut changes = segment.run_readings(1);
     for _ in 0..8 {
-        for host in (10..25).chain([1]) {
+        let gateway_host = 1;
+        for host in (10..25).chain([gateway_host]) {
             segment.request_times([172, 18, 0, host].into(), 2);
         }
         on_each_period(&mut segment);
@@ -152,7 +153,10 @@ fn incidents_without_answers(on_each_period: impl Fn(&mut Segment)) -> Vec<Incid
 
 #[test]
 fn wrong_gateway_vlan_raises_single_incident() {
-    let [incident] = incidents_without_answers(|_| {}).try_into().unwrap();
+    let receive_nothing = |_: &mut Segment| {};
+    let [incident] = incidents_without_answers(receive_nothing)
+        .try_into()
+        .unwrap();
     assert_eq!(
         (incident.cause(), &*incident.issue.subject),
         (Cause::NoAnswer, GATEWAY)

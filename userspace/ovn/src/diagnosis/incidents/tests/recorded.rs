@@ -15,10 +15,9 @@ fn parse_pcap(capture: &[u8]) -> Vec<(u64, &[u8])> {
     while let Some((header, body)) = rest.split_at_checked(16) {
         let word = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().unwrap());
         let (frame, next) = body.split_at(word(8) as usize);
-        frames.push((
-            u64::from(word(0)) * 1_000 + u64::from(word(4)) / 1_000,
-            frame,
-        ));
+        let seconds = u64::from(word(0));
+        let micros = u64::from(word(4));
+        frames.push((seconds * 1_000 + micros / 1_000, frame));
         rest = next;
     }
     frames

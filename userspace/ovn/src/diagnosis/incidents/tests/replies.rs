@@ -38,7 +38,7 @@ impl Segment {
         self.send(ip(address), mac, Some("eth1"), frames);
     }
 
-    fn record(&self, address: &str) -> &Record {
+    fn record_of(&self, address: &str) -> &Record {
         let (_, record) = self
             .records
             .iter()
@@ -103,7 +103,7 @@ fn load_sharing_routers_are_not_reported() {
                 assert_eq!(segment.run_readings(1), []);
             }
             assert_eq!(segment.run_readings(10), []);
-            let record = segment.record(address);
+            let record = segment.record_of(address);
             assert_eq!(record.shared_by.iter().copied().collect::<Vec<_>>(), macs);
             assert_eq!(record.sent_to, [macs[0]].into());
             assert_eq!(record.announced_ms, None);
@@ -176,7 +176,7 @@ fn switch_pair_with_separate_request_macs_is_not_reported() {
         }
         assert_eq!(segment.run_readings(5), []);
         assert_eq!(
-            segment.record(address).shared_by,
+            segment.record_of(address).shared_by,
             [anycast, MAC_A, MAC_B].into()
         );
     });
@@ -256,7 +256,7 @@ fn double_reply_is_reported_at_next_reading() {
             assert!(incident.what.ends_with(&both), "{incident:?}");
             let has_sysctl = incident.advice.contains("arp_ignore");
             assert_eq!(has_sysctl, ip(address).is_ipv4());
-            assert_eq!(segment.record(address).duplicates, [MAC_A, MAC_B].into());
+            assert_eq!(segment.record_of(address).duplicates, [MAC_A, MAC_B].into());
             // Wait 320 s for the dispute to expire.
             segment.run_readings(160);
             assert_eq!(segment.open_incidents(), []);

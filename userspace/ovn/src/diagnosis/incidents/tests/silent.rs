@@ -133,7 +133,7 @@ impl Segment {
     }
 }
 
-const NONE: [&str; 0] = [];
+const NO_REPORTS: [&str; 0] = [];
 
 #[test]
 fn newly_silent_host_is_reported_with_router_count() {
@@ -164,7 +164,7 @@ fn filtered_port_is_not_reported() {
             for build_segment in [Segment::with_resolved, Segment::with_row] {
                 assert_eq!(
                     build_segment(neighbour).silent_after_attempts(address, filtered_port),
-                    NONE,
+                    NO_REPORTS,
                     "{address}"
                 );
             }
@@ -177,12 +177,12 @@ fn never_answered_pings_are_reported_only_if_resolution_fails() {
     for Family { host, .. } in FAMILIES {
         assert_eq!(
             Segment::with_resolved(host).silent_after_attempts(host, first_pings),
-            NONE
+            NO_REPORTS
         );
         // A load balancer's address ignores pings, and its row may be older than the agent.
         assert_eq!(
             Segment::with_row(host).silent_after_attempts(host, first_pings),
-            NONE
+            NO_REPORTS
         );
         let mut segment = Segment::with_row(host);
         segment.request(ip(host));
@@ -266,7 +266,7 @@ fn brief_packet_loss_is_ignored() {
     };
     assert_eq!(
         Segment::with_resolved(host).silent_after_attempts(host, too_few_attempts),
-        NONE
+        NO_REPORTS
     );
 
     let burst = |destination: &mut Destination| {
@@ -275,7 +275,7 @@ fn brief_packet_loss_is_ignored() {
     };
     assert_eq!(
         Segment::with_resolved(host).silent_after_attempts(host, burst),
-        NONE
+        NO_REPORTS
     );
 }
 
@@ -290,14 +290,18 @@ fn next_hop_is_reported_only_when_it_stops_forwarding() {
                 Segment::with_resolved(gateway)
                     .silent_after_attempts(address, |reading| change(&mut reading.all))
             };
-            assert_eq!(reported_with(|_| {}), [gateway]);
-            assert_eq!(reported_with(|all| all.silent_since = Some(all.last)), NONE);
-            assert_eq!(reported_with(|all| all.silent_since = None), NONE);
+            let stays_silent = |_: &mut Attempts| {};
+            assert_eq!(reported_with(stays_silent), [gateway]);
+            assert_eq!(
+                reported_with(|all| all.silent_since = Some(all.last)),
+                NO_REPORTS
+            );
+            assert_eq!(reported_with(|all| all.silent_since = None), NO_REPORTS);
         }
         let other_mac = |reading: &mut Destination| reading.all.mac = MAC_B;
         assert_eq!(
             Segment::with_resolved(gateway).silent_after_attempts(remote, other_mac),
-            NONE
+            NO_REPORTS
         );
     }
 }
@@ -339,14 +343,14 @@ fn remote_attempts_are_aggregated_by_next_hop() {
         let sent =
             format!("4 TCP SYNs or echo requests to {remote}0 and 3 other remote addresses in 3 s");
         assert!(what.ends_with(&sent), "{what}");
-        assert_eq!(reported_with(filtered_port), NONE);
+        assert_eq!(reported_with(filtered_port), NO_REPORTS);
         assert_eq!(
             reported_with(|reading| reading.all.silent_since = None),
-            NONE
+            NO_REPORTS
         );
         assert_eq!(
             reported_with(|reading| reading.all.silent_since = Some(reading.all.last.after(2_000))),
-            NONE
+            NO_REPORTS
         );
     }
 }
@@ -438,7 +442,10 @@ fn switch_pair_is_not_blamed_for_dead_server() {
             reading.all.mac = MAC_B;
             reading.all.silent_since = None;
         };
-        assert_eq!(segment.silent_after_attempts(remote, to_requester), NONE);
+        assert_eq!(
+            segment.silent_after_attempts(remote, to_requester),
+            NO_REPORTS
+        );
     }
 }
 
@@ -487,7 +494,7 @@ fn forwarding_gateway_is_not_reported_for_dropping_pings() {
         gateway, remote, ..
     } in FAMILIES
     {
-        for (mac, expected) in [(MAC_A, &NONE[..]), (MAC_B, &[gateway])] {
+        for (mac, expected) in [(MAC_A, &NO_REPORTS[..]), (MAC_B, &[gateway])] {
             let mut segment = Segment::with_resolved(gateway);
             let first = segment.now.at;
             let last = segment.now.at.after(2 * PERIOD_MS);
@@ -543,7 +550,12 @@ fn attempts_during_uplink_outage_are_ignored() {
     destinations.update(vec![unanswered(host, first, segment.now.at)]);
     destinations.ignore_until(segment.now.at);
     // The five attempts from the outage never count, so it takes three new ones.
-    for (new_attempts, expected) in [(0, &NONE[..]), (0, &NONE), (1, &NONE), (3, &[host])] {
+    for (new_attempts, expected) in [
+        (0, &NO_REPORTS[..]),
+        (0, &NO_REPORTS),
+        (1, &NO_REPORTS),
+        (3, &[host]),
+    ] {
         let mut reading = unanswered(host, first, segment.now.at);
         let (count, ..) = &mut reading.expected;
         *count += new_attempts;
@@ -574,6 +586,9 @@ fn attempts_during_agent_stall_are_ignored() {
     let host = IPV4.host;
     let mut segment = Segment::with_row(host);
     segment.stalled = segment.now.at.after(2 * PERIOD_MS);
-    assert_eq!(segment.silent_after_attempts(host, answered_before), NONE);
+    assert_eq!(
+        segment.silent_after_attempts(host, answered_before),
+        NO_REPORTS
+    );
     assert_eq!(segment.silent_after_attempts(host, answered_before), [host]);
 }

@@ -47,12 +47,14 @@ pub(super) fn decide(
     source_binding: &SourceBinding,
     row: Option<&StoredRow>,
     datapath: Uuid,
-    ages: AgeThresholds,
+    thresholds: AgeThresholds,
     now: Now,
 ) -> Need {
     let source_timestamp = plausible_timestamp(source_binding.timestamp, now);
-    let source_expiry = match ages.source {
-        Some(age) if source_timestamp > 0 => Some(source_timestamp.saturating_add_unsigned(age)),
+    let source_expiry = match thresholds.source {
+        Some(threshold) if source_timestamp > 0 => {
+            Some(source_timestamp.saturating_add_unsigned(threshold))
+        }
         // Without a valid timestamp, use the earliest expiry so that it never triggers a refresh.
         Some(_) => Some(0),
         None => None,
@@ -60,7 +62,7 @@ pub(super) fn decide(
 
     // An expired source row is not copied: OVN is about to remove it, and may already have removed
     // the follower's.
-    let is_source_expired = is_expired(source_binding, ages.source, now);
+    let is_source_expired = is_expired(source_binding, thresholds.source, now);
     let Some(row) = row else {
         return if is_source_expired {
             Need::Nothing(Skip::SourceExpiring, None)
@@ -80,14 +82,16 @@ pub(super) fn decide(
     }
 
     // The MAC is correct, so at most the timestamp needs a refresh.
-    let Some(age) = ages.follower else {
+    let Some(threshold) = thresholds.follower else {
         return Need::Nothing(Skip::Fresh, None);
     };
-    let expiry = row.timestamp.saturating_add_unsigned(age);
+    let expiry = row.timestamp.saturating_add_unsigned(threshold);
     if source_expiry.is_some_and(|source_expiry| expiry >= source_expiry) {
         return Need::Nothing(Skip::Fresh, None);
     }
-    let due = row.timestamp.saturating_add_unsigned(ages.cooldown.max(1));
+    let due = row
+        .timestamp
+        .saturating_add_unsigned(thresholds.cooldown.max(1));
     // The source's timestamp may be ahead of this node's clock.
     if now.wall_ms.max(source_timestamp) < due {
         return Need::Nothing(Skip::Cooldown, Some(due));
@@ -95,10 +99,12 @@ pub(super) fn decide(
     Need::Refresh(row.uuid)
 }
 
-/// Whether the source's row has reached its age threshold `age`, in ms.
-pub(super) fn is_expired(source_binding: &SourceBinding, age: Option<u64>, now: Now) -> bool {
+/// Whether the source's row has reached its age threshold, given in ms.
+pub(super) fn is_expired(source_binding: &SourceBinding, threshold: Option<u64>, now: Now) -> bool {
     let updated_at = plausible_timestamp(source_binding.timestamp, now);
-    updated_at > 0 && age.is_some_and(|age| updated_at.saturating_add_unsigned(age) <= now.wall_ms)
+    updated_at > 0
+        && threshold
+            .is_some_and(|threshold| updated_at.saturating_add_unsigned(threshold) <= now.wall_ms)
 }
 
 /// Returns the timestamp to write to a follower's row. Copying a row does not prove that the
@@ -113,13 +119,16 @@ pub(super) fn timestamp_for_copy(
 ) -> i64 {
     let source_timestamp = plausible_timestamp(source_binding.timestamp, now);
     let latest = now.wall_ms.max(source_timestamp);
-    let source_age = members.source.as_ref().and_then(|source| source.age_ms(ip));
+    let source_threshold = members
+        .source
+        .as_ref()
+        .and_then(|source| source.age_threshold_ms(ip));
     // `Askers` is the mode in which followers get rows for the neighbours that they request.
     let expires_with_source = source_timestamp > 0 && members.recipients == Recipients::Askers;
-    match (source_age, follower.age_ms(ip)) {
-        (Some(source_age), Some(age)) if expires_with_source => {
+    match (source_threshold, follower.age_threshold_ms(ip)) {
+        (Some(source_threshold), Some(threshold)) if expires_with_source => {
             // Compensate for a follower whose age threshold is shorter than the source's.
-            let shortfall_ms = source_age.saturating_sub(age);
+            let shortfall_ms = source_threshold.saturating_sub(threshold);
             latest.min(source_timestamp.saturating_add_unsigned(shortfall_ms))
         }
         _ => latest,

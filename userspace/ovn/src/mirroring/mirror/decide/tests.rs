@@ -15,7 +15,7 @@ const DATAPATH: Uuid = Uuid(uuid::Uuid::from_u128(8));
 fn decide_with_ages(
     source_age_ms: i64,
     row: Option<(Option<Mac>, i64)>,
-    ages: AgeThresholds,
+    thresholds: AgeThresholds,
 ) -> Need {
     let source_binding = SourceBinding {
         row: ROW,
@@ -29,7 +29,7 @@ fn decide_with_ages(
         mac,
         datapath: DATAPATH,
     });
-    decide(&source_binding, row.as_ref(), DATAPATH, ages, now())
+    decide(&source_binding, row.as_ref(), DATAPATH, thresholds, now())
 }
 
 fn now() -> Now {
@@ -67,7 +67,7 @@ fn decision_depends_on_both_rows_and_their_ages() {
     let skipped = |skip| Need::Nothing(skip, None);
     let cooldown_ms = 150_000;
     let in_cooldown = |age| Need::Nothing(Skip::Cooldown, Some(NOW - age + cooldown_ms));
-    for (source_age_ms, row, ages, expected) in [
+    for (source_age_ms, row, thresholds, expected) in [
         // A missing row is inserted unless the source's row has expired.
         (0, None, BOTH_EXPIRE, Need::Insert),
         (299_999, None, BOTH_EXPIRE, Need::Insert),
@@ -139,9 +139,9 @@ fn decision_depends_on_both_rows_and_their_ages() {
         (0, correct_row(-5_000), BOTH_EXPIRE, skipped(Skip::Fresh)),
     ] {
         assert_eq!(
-            decide_with_ages(source_age_ms, row, ages),
+            decide_with_ages(source_age_ms, row, thresholds),
             expected,
-            "source {source_age_ms}, row {row:?}, {ages:?}"
+            "source {source_age_ms}, row {row:?}, {thresholds:?}"
         );
     }
 }

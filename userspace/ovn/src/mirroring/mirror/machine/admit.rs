@@ -100,11 +100,11 @@ impl Mirror {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
         let flap_backoff = self.settings.moving;
         let starts_backoff = self.macs.flaps.record_move(ip, macs, flap_backoff, now.at);
-        if !starts_backoff
-            && is_next_hop
-            && self.macs.flaps.backoff_until(ip, now.at).is_none()
-            && self.next_hop_moves.len() < MAX_NEXT_HOP_MOVES
-        {
+        if starts_backoff || !is_next_hop {
+            return;
+        }
+        let is_flapping = self.macs.flaps.backoff_until(ip, now.at).is_some();
+        if !is_flapping && self.next_hop_moves.len() < MAX_NEXT_HOP_MOVES {
             self.next_hop_moves.push(NextHopMoved { ip, macs });
         }
     }
@@ -126,7 +126,7 @@ impl Mirror {
             .members
             .source
             .as_ref()
-            .and_then(|source| source.age_ms(ip))
+            .and_then(|source| source.age_threshold_ms(ip))
             .unwrap_or(LIFETIME_WITHOUT_AGING_MS)
     }
 }

@@ -109,7 +109,7 @@ impl Mirror {
         let waiting = match self.group.members.recipients {
             // Followers request their own rows in this mode, so the limit excludes nobody.
             Recipients::Askers => 0,
-            _ => self.admission.waiting_count(),
+            Recipients::All | Recipients::AskersFirst => self.admission.waiting_count(),
         };
         (waiting, self.admission.max)
     }

@@ -107,15 +107,16 @@ impl Mirror {
     }
 
     /// Records how long a neighbour's new binding took to reach the followers, if any row was
-    /// written. Does nothing while the neighbour is queued as urgent or its rows are being written.
+    /// written. Does nothing while its rows are queued as urgent, delayed or being written.
     pub(super) fn record_latency(&mut self, ip: IpAddr, now: Now) {
         let is_queued_as_urgent = self
             .queue
             .get(ip)
             .is_some_and(|waiting| waiting.cause.is_urgent());
-        if !is_queued_as_urgent
-            && !self.has_delayed_copies(ip, now)
-            && !self.writer.is_writing(keys_for(ip))
+        let is_still_copying = is_queued_as_urgent
+            || self.has_delayed_copies(ip, now)
+            || self.writer.is_writing(keys_for(ip));
+        if !is_still_copying
             && let Some(pending) = self.pending_copies.remove(&ip)
             && pending.is_any_written
         {

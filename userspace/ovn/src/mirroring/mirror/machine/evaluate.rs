@@ -25,7 +25,7 @@ pub(super) struct NeighbourView {
     /// corrected, but not inserted.
     pub(super) has_source_row: bool,
     /// The source's age threshold in ms, or `None` if its rows never expire.
-    pub(super) source_age: Option<u64>,
+    pub(super) source_threshold: Option<u64>,
     /// Inserts are delayed until this time because OVN is creating rows for the neighbour.
     inserts_delayed_until: Option<Millis>,
     pub(super) now: Now,
@@ -70,7 +70,7 @@ impl Mirror {
         Ok(NeighbourView {
             source_binding,
             has_source_row,
-            source_age: source.age_ms(ip),
+            source_threshold: source.age_threshold_ms(ip),
             inserts_delayed_until: self.requests.copies_delayed_until(ip, now.at),
             now,
         })
@@ -89,7 +89,7 @@ impl Mirror {
 
     /// Decides whether to write one row now, given the writes in flight and all backoffs.
     pub(super) fn decide_row(&self, key: Key, view: &NeighbourView) -> Decision {
-        let Some(follower) = self.writable_router(key) else {
+        let Some(router) = self.writable_router(key) else {
             return Decision::Skip(Skip::FollowerGone, None);
         };
         let at = view.now.at;
@@ -97,15 +97,15 @@ impl Mirror {
             return Decision::Skip(Skip::InFlight, None);
         }
 
-        let follower_threshold = follower.age_ms(key.ip);
-        let ages = AgeThresholds {
-            source: view.source_age,
+        let follower_threshold = router.age_threshold_ms(key.ip);
+        let thresholds = AgeThresholds {
+            source: view.source_threshold,
             follower: follower_threshold,
             cooldown: self.settings.cooldown(follower_threshold),
         };
         let binding = self.binding_for(key, view);
         let row = self.table.follower_row(key, binding.mac);
-        let need = decide(&binding, row, follower.datapath, ages, view.now);
+        let need = decide(&binding, row, router.datapath, thresholds, view.now);
 
         // Wrong MACs are always corrected. Other writes are only for followers that receive copies.
         let is_in_scope = if matches!(need, Need::Correct(_)) {
@@ -133,11 +133,17 @@ impl Mirror {
         let neighbour_delayed_until = match need {
             Need::Correct(_) => self.macs.delayed_until(key.ip, binding.mac, at),
             Need::Insert => view.inserts_delayed_until,
-            _ => None,
+            Need::Refresh(_) | Need::Nothing(..) => None,
         };
         let held_until = match (self.requests.learning_deadline(key, at), need) {
             // A packet is waiting for this row, so skip the delay that normally follows a deletion.
-            (Some(until), Need::Insert) => Some(until).filter(|until| at < *until),
+            (Some(until), Need::Insert) => {
+                if at < until {
+                    Some(until)
+                } else {
+                    None
+                }
+            }
             _ => self
                 .repair_holds
                 .held_until(key, need, self.settings.correction_ms, at),
@@ -157,7 +163,7 @@ impl Mirror {
             None => return,
             Some(Need::Correct(_)) if is_propagating => Cause::MacChange,
             Some(Need::Insert | Need::Correct(_)) => Cause::Repair,
-            Some(_) => Cause::Recheck,
+            Some(Need::Refresh(_) | Need::Nothing(..)) => Cause::Recheck,
         };
         self.queue.push(key.ip, cause, key.slot);
     }

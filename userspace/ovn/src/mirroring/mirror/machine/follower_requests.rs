@@ -99,8 +99,7 @@ impl Mirror {
                 let newest = self
                     .table
                     .rows_for(ip)
-                    .map(|(slot, _)| slot)
-                    .filter_map(|slot| self.table.timestamp(Key { ip, slot }))
+                    .filter_map(|(slot, _)| self.table.timestamp(Key { ip, slot }))
                     .max()?;
                 Some((ip, newest))
             })

@@ -44,7 +44,7 @@ impl Mirror {
                     .find(|mac| Some(*mac) != sender_mac)
             });
         if let MacEvent::Stray(mac, _) | MacEvent::Reply(mac) = event
-            && (old_mac.is_some_and(is_excluded) || self.table.rows_for(ip).next().is_none())
+            && (old_mac.is_some_and(is_excluded) || !self.table.has_rows(ip))
         {
             // None of the routers has an old MAC worth probing.
             event = MacEvent::Claim(mac);

@@ -84,13 +84,13 @@ impl MirrorSet {
 
     /// Forwards a new or changed row to the mirror responsible for its port.
     pub fn upsert(&mut self, row: &BindingRow, now: Now) {
-        let owner = self.bridge_by_port.get(&row.port);
-        match owner {
+        let owning_bridge = self.bridge_by_port.get(&row.port);
+        match owning_bridge {
             Some(_) => self.unassigned_rows.remove(row.uuid),
             None => self.unassigned_rows.upsert(row),
         }
         for (bridge, mirror) in &mut self.mirrors {
-            if owner == Some(bridge) {
+            if owning_bridge == Some(bridge) {
                 mirror.upsert(row, now);
             } else {
                 // An update may have changed the row's port.

@@ -165,7 +165,12 @@ impl Mirror {
     /// ignored.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.synced && self.writer.in_flight().next().is_none() && !self.has_queued_work()
+        self.synced && !self.has_batch_in_flight() && !self.has_queued_work()
+    }
+
+    fn has_batch_in_flight(&self) -> bool {
+        let first_batch = self.writer.in_flight().next();
+        first_batch.is_some()
     }
 
     fn has_queued_work(&self) -> bool {

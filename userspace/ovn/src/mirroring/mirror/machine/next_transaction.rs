@@ -105,7 +105,7 @@ impl Mirror {
             return;
         }
         self.purge(now);
-        let has_rows = |ip: IpAddr| self.table.rows_for(ip).next().is_some();
+        let has_rows = |ip: IpAddr| self.table.has_rows(ip);
         self.recheck_timers.retain(has_rows);
         self.queue.retain(has_rows);
         self.pending_copies.retain(|ip, _| has_rows(*ip));
@@ -168,7 +168,7 @@ impl Mirror {
     /// Fills `draft` with the writes for the neighbours in a lane, oldest first. If the urgent lane
     /// is long, its newest neighbours get half of the transaction.
     fn draft_lane(&mut self, lane: Lane, now: Now, draft: &mut Draft) {
-        let max = self.settings.rows.max(1);
+        let max_rows = self.settings.rows.max(1);
         let queued_rows = self
             .queue
             .len(lane)
@@ -176,22 +176,22 @@ impl Mirror {
         // Split the transaction between the newest and oldest neighbours, so that a new binding is
         // not stuck behind an entire flood.
         if lane == Lane::Urgent && queued_rows >= FLOOD_THRESHOLD {
-            while draft.has_room(max / 2)
+            while draft.has_room(max_rows / 2)
                 && let Some(ip) = self.queue.last(lane)
             {
-                self.draft_neighbour(ip, max / 2, now, draft);
+                self.draft_neighbour(ip, max_rows / 2, now, draft);
             }
         }
-        while draft.has_room(max)
+        while draft.has_room(max_rows)
             && let Some(ip) = self.queue.first(lane)
         {
-            self.draft_neighbour(ip, max, now, draft);
+            self.draft_neighbour(ip, max_rows, now, draft);
         }
     }
 
-    /// Adds a neighbour's rows until `draft` holds `max` rows. The neighbour stays queued if some
+    /// Adds a neighbour's rows until `draft` holds `max_rows`. The neighbour stays queued if some
     /// do not fit.
-    fn draft_neighbour(&mut self, ip: IpAddr, max: usize, now: Now, draft: &mut Draft) {
+    fn draft_neighbour(&mut self, ip: IpAddr, max_rows: usize, now: Now, draft: &mut Draft) {
         let Some(entry) = self.queue.get(ip) else {
             return;
         };
@@ -199,7 +199,7 @@ impl Mirror {
         match self.view(ip, now) {
             Ok(view) => {
                 while let Some(slot) = self.next_router(ip, from) {
-                    if !draft.has_room(max) {
+                    if !draft.has_room(max_rows) {
                         self.queue.resume_from(ip, slot);
                         return;
                     }
@@ -290,9 +290,9 @@ impl Mirror {
 }
 
 impl Draft {
-    /// Whether the transaction has fewer than `max` rows, and fewer than `MAX_EVALUATED_ROWS` were
+    /// Whether the transaction has fewer than `max_rows`, and fewer than `MAX_EVALUATED_ROWS` were
     /// evaluated for it.
-    const fn has_room(&self, max: usize) -> bool {
-        self.rows.len() < max && self.evaluated_rows < MAX_EVALUATED_ROWS
+    const fn has_room(&self, max_rows: usize) -> bool {
+        self.rows.len() < max_rows && self.evaluated_rows < MAX_EVALUATED_ROWS
     }
 }

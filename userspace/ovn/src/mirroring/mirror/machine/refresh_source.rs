@@ -14,7 +14,7 @@ use crate::{
 
 /// The source's row is refreshed once a follower's row is newer by more than a tenth of the age
 /// threshold.
-const AGE_DIVISOR: u64 = 10;
+const THRESHOLD_DIVISOR: u64 = 10;
 
 impl Mirror {
     /// Schedules a refresh of the source's row after OVN creates or refreshes a follower's `row`.
@@ -31,8 +31,8 @@ impl Mirror {
             plausible_timestamp(row.timestamp, now).saturating_sub(source_binding.timestamp);
         let newer_by_ms = u64::try_from(newer_by_ms).unwrap_or(0);
         let is_due = view
-            .source_age
-            .is_some_and(|age| newer_by_ms > age / AGE_DIVISOR);
+            .source_threshold
+            .is_some_and(|threshold| newer_by_ms > threshold / THRESHOLD_DIVISOR);
         if is_due
             && !self.macs.is_disputed(row.ip)
             && source_binding.timestamp > 0

@@ -95,7 +95,7 @@ impl Mirror {
     }
 
     fn concerns_followers(&self, ip: IpAddr) -> bool {
-        self.is_copied_to_all(ip) || self.table.non_source_macs(ip).next().is_some()
+        self.is_copied_to_all(ip) || self.table.has_non_source_rows(ip)
     }
 
     /// Stores a new or changed `MAC_Binding` row. If its port belongs to the group, also queues any
@@ -300,8 +300,8 @@ impl Mirror {
         if !self.ever_synced || !has_source_row || !self.is_copied_to_all(key.ip) {
             return;
         }
-        let age = follower.age_ms(key.ip);
-        let cooldown = self.settings.cooldown(age);
+        let threshold = follower.age_threshold_ms(key.ip);
+        let cooldown = self.settings.cooldown(threshold);
         let until = self.repair_holds.record_deletion(key, cooldown, now.at);
         self.recheck_timers.schedule(key.ip, until);
     }

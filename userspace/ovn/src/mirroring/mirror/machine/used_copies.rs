@@ -40,8 +40,8 @@ impl Mirror {
         if !self.full_followers.is_empty() {
             let counts = row_counts.insert(self.row_counts_excluding_next_hops());
             self.full_followers.retain(|port| {
-                let rows = self.table.slot_of(port).and_then(|slot| counts.get(&slot));
-                rows.is_some_and(|rows| *rows >= row_limit)
+                let row_count = self.table.slot_of(port).and_then(|slot| counts.get(&slot));
+                row_count.is_some_and(|count| *count >= row_limit)
             });
         }
 
@@ -50,12 +50,12 @@ impl Mirror {
             let Some(key) = key.filter(|key| self.lacks_copy(*key, now)) else {
                 continue;
             };
-            let rows = row_counts
+            let row_count = row_counts
                 .get_or_insert_with(|| self.row_counts_excluding_next_hops())
                 .entry(key.slot)
                 .or_default();
-            if *rows < row_limit {
-                *rows += 1;
+            if *row_count < row_limit {
+                *row_count += 1;
                 admitted.insert(key);
                 self.queue.push(key.ip, Cause::Backfill, key.slot);
             } else {
@@ -78,7 +78,7 @@ impl Mirror {
     /// mirrored to all followers.
     fn lacks_copy(&self, key: Key, now: Now) -> bool {
         let has_live_source_row = |view: NeighbourView| {
-            view.has_source_row && !is_expired(&view.source_binding, view.source_age, now)
+            view.has_source_row && !is_expired(&view.source_binding, view.source_threshold, now)
         };
         !self.table.contains(key)
             && !self.is_copied_to_all(key.ip)

@@ -61,7 +61,7 @@ impl NeighbourMacs {
         row_mac: Option<Mac>,
         now: Millis,
     ) -> bool {
-        let (state, since) = self
+        let (state, entered_at) = self
             .states
             .get(&ip)
             .copied()
@@ -81,7 +81,7 @@ impl NeighbourMacs {
         };
 
         let current_mac = state.follower_mac().or(row_mac);
-        let Some(next) = current_mac.and_then(|mac| state.next(event, mac, now.since(since)))
+        let Some(next) = current_mac.and_then(|mac| state.next(event, mac, now.since(entered_at)))
         else {
             return false;
         };
@@ -100,7 +100,9 @@ impl NeighbourMacs {
             State::Probing { old, .. } | State::Kept { old, .. } | State::Split { old, .. } => {
                 self.pinned_macs.insert(ip, old)
             }
-            _ => self.pinned_macs.remove(&ip),
+            State::Following | State::Claimed { .. } | State::Moved { .. } => {
+                self.pinned_macs.remove(&ip)
+            }
         };
         match next {
             State::Following => self.states.remove(&ip),
@@ -139,9 +141,10 @@ impl NeighbourMacs {
 
     /// Returns when the followers' MAC was set by a frame.
     pub(super) fn decided_at(&self, ip: IpAddr) -> Option<Millis> {
-        let (state, since) = self.states.get(&ip)?;
+        let (state, entered_at) = self.states.get(&ip)?;
         // `source_mac` is `None` while a probe is pending, in which case nothing is decided yet.
-        state.source_mac().map(|_| *since)
+        let is_decided = state.source_mac().is_some();
+        if is_decided { Some(*entered_at) } else { None }
     }
 
     /// Returns the MAC currently being probed.
@@ -172,20 +175,22 @@ impl NeighbourMacs {
 
     /// Returns the neighbours in any state other than `Following`, and when they entered it.
     pub(super) fn claimed(&self) -> impl Iterator<Item = (IpAddr, Millis)> {
-        self.states.iter().map(|(ip, (_, since))| (*ip, *since))
+        self.states
+            .iter()
+            .map(|(ip, (_, entered_at))| (*ip, *entered_at))
     }
 
     /// Returns neighbours to `Following` once all their rows are up to date and no late write is
     /// expected.
     pub(super) fn purge(&mut self, all_rows_have: impl Fn(IpAddr, Mac) -> bool, now: Millis) {
-        self.states.retain(|ip, (state, since)| {
+        self.states.retain(|ip, (state, entered_at)| {
             let (mac, lifetime_ms) = match *state {
                 State::Following | State::Probing { .. } => return true,
                 State::Claimed { mac, .. } => (mac, LATE_WRITE_MS),
                 State::Moved { new, .. } => (new, REPLY_WINDOW_MS),
                 State::Kept { old, .. } | State::Split { old, .. } => (old, KEPT_LIFETIME_MS),
             };
-            now.since(*since) < lifetime_ms || !all_rows_have(*ip, mac)
+            now.since(*entered_at) < lifetime_ms || !all_rows_have(*ip, mac)
         });
         self.pinned_macs
             .retain(|ip, _| self.states.contains_key(ip));

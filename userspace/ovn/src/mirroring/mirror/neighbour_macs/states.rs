@@ -128,14 +128,16 @@ impl State {
             Self::Probing { .. } => None,
             // The reply to our probe reaches the source, and OVN writes the old MAC back.
             Self::Split { new, .. } => Some(new),
-            _ => self.follower_mac(),
+            Self::Following | Self::Claimed { .. } | Self::Moved { .. } | Self::Kept { .. } => {
+                self.follower_mac()
+            }
         }
     }
 
     /// Returns the next state, or `None` if the event is ignored. `current` is the followers' MAC,
-    /// and `age` is the time spent in this state, in ms.
+    /// and `elapsed` is the time spent in this state, in ms.
     #[rustfmt::skip]
-    pub(super) fn next(self, event: MacEvent, current: Mac, age: u64) -> Option<Self> {
+    pub(super) fn next(self, event: MacEvent, current: Mac, elapsed: u64) -> Option<Self> {
         use MacEvent::{Claim, Reply, Solicitation, SourceRow, SourceRowDeleted, Timeout, Unreachable};
         use MacEvent::Stray as StrayFrame;
         use State::{Claimed, Following, Kept, Moved, Probing, Split};
@@ -166,17 +168,19 @@ impl State {
 
             // The old MAC answers after its probe has failed.
             (Moved { old, new }, StrayFrame(mac, Stray::Reply))
-                if mac == old && age < REPLY_WINDOW_MS => Kept { old, new, frame: Stray::Reply },
+                if mac == old && elapsed < REPLY_WINDOW_MS => {
+                Kept { old, new, frame: Stray::Reply }
+            }
 
             // One request may get several replies, and eBPF and a packet-in report the same frame.
             (Kept { new, frame: Stray::Reply, .. }, Reply(mac))
             | (Kept { new, .. }, StrayFrame(mac, Stray::Reply))
-                if mac == new && age < REPLY_WINDOW_MS => return None,
+                if mac == new && elapsed < REPLY_WINDOW_MS => return None,
             (Kept { new, frame, .. }, StrayFrame(mac, next_frame))
-                if mac == new && next_frame <= frame && age < SAME_FRAME_MS => return None,
+                if mac == new && next_frame <= frame && elapsed < SAME_FRAME_MS => return None,
             (Kept { old, new, frame }, SourceRow(Some(mac))) if mac == new => match frame {
                 NsForOtherHost => Split { old, new },
-                _ if age < LATE_WRITE_MS => return None,
+                _ if elapsed < LATE_WRITE_MS => return None,
                 // ovn-controller was busy, or the frame was repeated. The old MAC may be dead by
                 // now.
                 Stray::Reply => probing(new, Stray::EarlierReply),
@@ -184,7 +188,7 @@ impl State {
             },
 
             // A split ends when a frame would give all routers the same MAC again.
-            (Split { old, .. }, Reply(mac)) if mac == old && age < DUPLICATE_MS => return None,
+            (Split { old, .. }, Reply(mac)) if mac == old && elapsed < DUPLICATE_MS => return None,
             (Split { .. }, Claim(mac) | Reply(mac)) => claimed(mac),
             (Split { old, .. }, StrayFrame(mac, ForSource)) if mac == old => claimed(old),
             (Split { old, .. }, StrayFrame(mac, Stray::Reply | Stray::UnicastNs))
@@ -201,7 +205,8 @@ impl State {
                 Claimed { mac: current, solicitor: Some(mac) }
             }
             (Claimed { solicitor, .. }, SourceRow(mac @ Some(_))) if mac == solicitor => Following,
-            (_, SourceRow(mac)) if mac != self.source_mac() && age >= LATE_WRITE_MS => Following,
+            (_, SourceRow(mac))
+                if mac != self.source_mac() && elapsed >= LATE_WRITE_MS => Following,
             _ => return None,
         })
     }

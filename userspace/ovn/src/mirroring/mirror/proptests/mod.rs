@@ -11,6 +11,8 @@ use super::{MirrorTo, RowOperation};
 
 const ROUTER_COUNT: usize = 4;
 const ADDRESS_COUNT: usize = 5;
+/// How many deadlines a test waits for before the mirror must have converged.
+const MAX_SETTLE_ROUNDS: usize = 40;
 
 /// Generates one event. The number before each arrow is its relative weight.
 fn step() -> impl Strategy<Value = Step> {
@@ -85,7 +87,7 @@ proptest! {
         reports_faulty_rows: bool,
     ) {
         let mut world = run(&steps, reports_faulty_rows);
-        for _ in 0..40 {
+        for _ in 0..MAX_SETTLE_ROUNDS {
             world.run_until_quiet();
             if world.recomputed_writes().is_empty() && world.mirror.is_idle() {
                 break;
@@ -116,7 +118,7 @@ proptest! {
         let reports_faulty_rows = true;
         let world = World::with_max_neighbours(Some(limit), reports_faulty_rows);
         let mut world = run_in(world, &steps);
-        for _ in 0..40 {
+        for _ in 0..MAX_SETTLE_ROUNDS {
             world.run_until_quiet();
             if world.admitted_writes().is_empty() && world.mirror.is_idle() {
                 break;

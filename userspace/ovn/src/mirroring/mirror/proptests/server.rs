@@ -108,7 +108,7 @@ impl Server {
                 "{operation:?} is in the batch twice"
             );
         }
-        let outcome = match self.find_failure(batch) {
+        let outcome = match self.take_or_find_failure(batch) {
             Some(failure) => Err(failure),
             None => Ok(self.apply(batch)),
         };
@@ -116,7 +116,7 @@ impl Server {
             .push_back(Notification::Outcome(batch.id, outcome));
     }
 
-    fn find_failure(&mut self, batch: &Batch) -> Option<Failure> {
+    fn take_or_find_failure(&mut self, batch: &Batch) -> Option<Failure> {
         if let Some(kind) = self.next_failure.take() {
             return Some(Failure {
                 kind,

@@ -6,7 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use super::server::{Notification, Server};
+use super::{
+    ROUTER_COUNT,
+    server::{Notification, Server},
+};
 use crate::{
     base::time::{Millis, Now},
     ids::Mac,
@@ -22,14 +25,14 @@ use crate::{
 };
 
 /// Every router's age threshold.
-pub(super) const AGE_MS: i64 = 300_000;
+pub(super) const AGE_THRESHOLD_MS: i64 = 300_000;
 const START_WALL_MS: i64 = 1_700_000_000_000;
 /// The addresses that steps index into. The first is the next hop, and `fd00::1` appears in two
 /// formats.
 const ADDRESSES: [&str; 5] = ["192.0.2.1", "192.0.2.2", "fd00::1", "FD00:0::1", "fe80::1"];
 
 /// One event of a generated history. `address` indexes `ADDRESSES`, and `router` is a number below
-/// 4.
+/// `ROUTER_COUNT`.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
     /// The source learns a neighbour, or a neighbour's new MAC. A `mac` of 0 is invalid.
@@ -81,7 +84,7 @@ pub(super) struct World {
     pub(super) server: Server,
     pub(super) settings: Settings,
     pub(super) now: Now,
-    router_exists: [bool; 4],
+    router_exists: [bool; ROUTER_COUNT],
     source: usize,
     /// Indices into `ADDRESSES`.
     node_ips: BTreeSet<usize>,
@@ -167,7 +170,8 @@ impl World {
             datapath: datapath(router),
             age: AgeThreshold::from_option(Some(&"300".into())),
         };
-        let routers = (0..4).filter(|router| self.router_exists[*router] && *router != self.source);
+        let routers = (0..ROUTER_COUNT)
+            .filter(|router| self.router_exists[*router] && *router != self.source);
         let node_ips = self.node_ips.iter();
         GroupMembers {
             source: self.router_exists[self.source].then(|| member(self.source)),
@@ -440,25 +444,28 @@ impl World {
 
     /// Whether the router is below its row limit. The next hop does not count towards it.
     fn has_room(&self, port: &str) -> bool {
-        let rows = self
+        let row_count = self
             .server
             .rows
             .values()
             .filter(|row| &*row.port == port && &*row.ip_text != ADDRESSES[0])
             .count();
-        self.settings.neighbours.is_none_or(|cap| rows < cap)
+        self.settings
+            .neighbours
+            .is_none_or(|limit| row_count < limit)
     }
 
     /// Returns the recomputed writes for admitted neighbours.
     pub(super) fn admitted_writes(&self) -> Vec<RowOperation> {
         let mut operations = self.recomputed_writes();
-        operations.retain(|operation| !self.mirror.is_not_admitted(operation.ip));
+        let is_left_out = |operation: &RowOperation| self.mirror.is_not_admitted(operation.ip);
+        operations.retain(|operation| !is_left_out(operation));
         operations
     }
 
     /// Deletes expired rows, as OVN would.
     pub(super) fn delete_expired_rows(&mut self) {
-        let is_expired = |row: &&BindingRow| row.timestamp + AGE_MS <= self.now.wall_ms;
+        let is_expired = |row: &&BindingRow| row.timestamp + AGE_THRESHOLD_MS <= self.now.wall_ms;
         let rows: Vec<Uuid> = self
             .server
             .rows

@@ -27,7 +27,7 @@ struct Draft {
     now: Millis,
     operations: Vec<(Key, RowOperation)>,
     /// The number of rows. A replaced row counts once, but takes two operations.
-    rows: usize,
+    row_count: usize,
     /// The rows that the draft already covers.
     keys: BTreeSet<Key>,
     /// For each port that gets a new row, the precondition that the port still exists.
@@ -44,7 +44,7 @@ impl Draft {
     }
 
     fn is_full(&self) -> bool {
-        self.rows >= self.max_rows
+        self.row_count >= self.max_rows
     }
 }
 
@@ -57,12 +57,11 @@ impl StaticBindings {
         if !self.synced || !self.targets_known {
             return None;
         }
-        let urgent = self.take_urgent_batch(now);
-        if urgent.is_some()
-            || now < self.writer.pause_until
-            || self.writer.has_pending(Urgency::Normal)
-        {
-            return urgent;
+        if let Some(batch) = self.take_urgent_batch(now) {
+            return Some(batch);
+        }
+        if now < self.writer.pause_until || self.writer.has_pending(Urgency::Normal) {
+            return None;
         }
 
         // A rejected transaction is retried in halves to isolate the offending row.
@@ -239,11 +238,16 @@ impl StaticBindings {
         draft: &mut Draft,
     ) {
         let writes = writes_for_rule(rule, rows);
-        if writes.is_empty()
-            || self.writer.is_busy(key, draft.now)
-            || self.backoff_until(key, draft.now).is_some()
-            || !draft.keys.insert(key)
-        {
+        if writes.is_empty() {
+            return;
+        }
+        let must_wait =
+            self.writer.is_busy(key, draft.now) || self.backoff_until(key, draft.now).is_some();
+        if must_wait {
+            return;
+        }
+        let is_new_in_draft = draft.keys.insert(key);
+        if !is_new_in_draft {
             return;
         }
 
@@ -265,7 +269,7 @@ impl StaticBindings {
             }
             let operation = RowOperation::new(&port.name, key.ip, write, reason);
             if !write.is_delete_for_replacement(reason) {
-                draft.rows += 1;
+                draft.row_count += 1;
             }
             draft.operations.push((key, operation));
         }

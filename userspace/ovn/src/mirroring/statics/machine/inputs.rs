@@ -143,8 +143,8 @@ impl StaticBindings {
         if let Some((port, owner)) = previous_port_and_owner {
             self.decrement_counts(port, owner);
         }
-        if let Some(previous) = self.unparseable_rows.remove(&row.uuid) {
-            self.decrement_counts(previous, None);
+        if let Some(previous_port) = self.unparseable_rows.remove(&row.uuid) {
+            self.decrement_counts(previous_port, None);
         }
 
         self.writer.refused.release(&key);
@@ -160,7 +160,8 @@ impl StaticBindings {
         let Some((port, ip, row)) = self.table.find(uuid) else {
             return;
         };
-        if row.owner != Owner::Foreign || row.mac != mac || !self.may_bind(ip) {
+        let can_adopt = row.owner == Owner::Foreign && row.mac == mac && self.may_bind(ip);
+        if !can_adopt {
             return;
         }
         let owner = Owner::Earlier;
@@ -238,9 +239,13 @@ impl StaticBindings {
             .on_row_update(key, |write| is_applied(&self.table, key, write));
         match origin {
             Origin::WriteInFlight => return,
-            Origin::OurWrite => return self.on_write_observed(key, now),
+            Origin::OurWrite => {
+                self.on_write_observed(key, now);
+                return;
+            }
             Origin::OtherClient if !self.needs_write(key) => {
-                return self.finish_port_cleanup(key.port);
+                self.finish_port_cleanup(key.port);
+                return;
             }
             Origin::OtherClient => {}
         }

@@ -230,10 +230,9 @@ impl StaticBindings {
             .iter()
             .filter(|(id, port)| {
                 port.treatment().is_some_and(|treatment| {
-                    !self.synced
-                        || treatment == Treatment::Follower
-                        || port.our_rows > 0
-                        || self.is_port_busy(**id)
+                    let may_have_our_rows =
+                        !self.synced || treatment == Treatment::Follower || port.our_rows > 0;
+                    may_have_our_rows || self.is_port_busy(**id)
                 })
             })
             .map(|(_, port)| Arc::clone(&port.name))

@@ -32,17 +32,17 @@ impl StaticBindings {
             }
         }
 
-        let report_deadline = |rows: usize| {
-            let extra_ms = u64::try_from(rows)
+        let report_deadline = |row_count: usize| {
+            let extra_ms = u64::try_from(row_count)
                 .unwrap_or(u64::MAX)
                 .saturating_mul(REPORT_WAIT_MS_PER_ROW);
             let base_wait_ms = self.settings.unseen_ms;
             now.after(base_wait_ms.saturating_add(extra_ms))
         };
-        let is_applied = |key, write: &RowWrite| is_applied(&self.table, key, write);
+        let is_reported = |key, write: &RowWrite| is_applied(&self.table, key, write);
         let Some(committed) = self
             .writer
-            .on_commit(id, missed, now, report_deadline, is_applied)
+            .on_commit(id, missed, now, report_deadline, is_reported)
         else {
             return;
         };

@@ -128,7 +128,7 @@ fn only_node_addresses_on_local_subnets_are_bound() {
     assert_eq!(warnings, BTreeSet::new());
 
     // Addresses without a static row can only reach followers through the mirror.
-    let with_rows = [
+    let unmirrored = [
         "172.18.0.3",
         "172.18.0.4",
         "172.18.0.5",
@@ -137,7 +137,7 @@ fn only_node_addresses_on_local_subnets_are_bound() {
     ];
     assert_eq!(
         bindings.unmirrored_addresses(Strategy::Static),
-        ips(&with_rows)
+        ips(&unmirrored)
     );
 
     // Without static bindings, only the local node's addresses are excluded.
@@ -449,25 +449,31 @@ fn uplink_addresses_come_from_matching_uplink_states() {
     assert_eq!(wanted.warnings, BTreeSet::from([next_hop_claim]));
 
     // The routers' masquerade addresses are not included.
-    let with_rows = ips(&["10.9.0.3", "10.9.0.4"]);
+    let unmirrored = ips(&["10.9.0.3", "10.9.0.4"]);
     assert_eq!(
         wanted.bridges["brup"].unmirrored_addresses(Strategy::Static),
-        with_rows
+        unmirrored
     );
 }
 
 #[test]
 fn unknown_or_ambiguous_uplink_is_skipped() {
-    let states = [
-        vec![],
-        vec![("a", uplink("red", "node-2", "brup", "10.9.0.4/24", MAC_B))],
-        vec![
-            ("a", uplink("red", "node-1", "brup", "10.9.0.3/24", MAC_A)),
-            ("b", uplink("blue", "node-1", "brup", "10.9.0.3/24", MAC_A)),
-        ],
+    let cases = [
+        (0, vec![]),
+        (
+            0,
+            vec![("a", uplink("red", "node-2", "brup", "10.9.0.4/24", MAC_B))],
+        ),
+        (
+            2,
+            vec![
+                ("a", uplink("red", "node-1", "brup", "10.9.0.3/24", MAC_A)),
+                ("b", uplink("blue", "node-1", "brup", "10.9.0.3/24", MAC_A)),
+            ],
+        ),
     ];
     // `count` is how many of the local node's UplinkStates name the bridge. It has to be one.
-    for (count, states) in [0, 0, 2].into_iter().zip(states) {
+    for (count, states) in cases {
         let mut inventory = inventory([]);
         inventory.uplinks.extend(
             states
@@ -527,11 +533,11 @@ fn old_binding_is_kept_until_new_one_is_valid() {
         (Ok(MAC_B), Some(unusable()), MAC_A),
         (Ok(MAC_B), None, MAC_B),
     ] {
-        let others = [("node-2", Some(mac)), ("node-3", rival_mac)];
-        let others = others
-            .into_iter()
-            .filter_map(|(name, mac)| Some((name, mac?)));
-        let inventory = inventory(others.map(|(name, mac)| (name, node(&["172.18.0.4"], mac))));
+        let mut others = vec![("node-2", node(&["172.18.0.4"], mac))];
+        if let Some(mac) = rival_mac {
+            others.push(("node-3", node(&["172.18.0.4"], mac)));
+        }
+        let inventory = inventory(others);
         harness.set_wanted(Some(plan_for_node(&fixture, &inventory)));
         harness.advance_ms(5_000);
         assert_eq!(harness.mac(blue, "172.18.0.4"), Some(expected_mac));

@@ -72,7 +72,8 @@ fn deleted_port_is_skipped_until_it_reappears() {
         assert_eq!(ports_in_backoff, 1);
         // Recreate the port with the same name and a new UUID.
         let mut targets = harness.targets.clone();
-        targets[0].port_row = Some(uuid(77));
+        let new_uuid = uuid(77);
+        targets[0].port_row = Some(new_uuid);
         harness.set_targets(targets);
         harness.advance_ms(1_000);
         assert_eq!(harness.mac(BLUE, NODE_IP), Some(MAC_A));

@@ -127,10 +127,7 @@ impl Server {
 
     pub(crate) fn transact(&mut self, batch: &Batch) {
         self.transactions += 1;
-        let outcome = match self.check_for_failure(batch) {
-            Some(failure) => Err(failure),
-            None => Ok(self.apply(batch)),
-        };
+        let outcome = self.validate(batch).map(|()| self.apply(batch));
         self.outbox
             .push_back(Notification::Outcome(batch.id, outcome));
     }
@@ -141,11 +138,11 @@ impl Server {
             .is_some_and(|(row, _)| row.owner != Owner::Foreign)
     }
 
-    /// Returns why the server would reject `batch`, or `None` if it would commit.
-    fn check_for_failure(&mut self, batch: &Batch) -> Option<Failure> {
-        let failure = |kind, at_fault| Some(Failure { kind, at_fault });
+    /// Fails if the server would reject `batch`.
+    fn validate(&mut self, batch: &Batch) -> Result<(), Failure> {
+        let reject = |kind, at_fault| Err(Failure { kind, at_fault });
         if let Some(kind) = self.next_failure.take() {
-            return failure(kind, Vec::new());
+            return reject(kind, Vec::new());
         }
 
         let failed_guard = batch
@@ -160,7 +157,7 @@ impl Server {
             }
         };
         if let Some(position) = failed_guard {
-            return failure(FailureKind::GuardFailed, faulty_positions(position));
+            return reject(FailureKind::GuardFailed, faulty_positions(position));
         }
 
         let is_deleted_by_batch = |uuid| {
@@ -172,8 +169,10 @@ impl Server {
             let found = self.find(&operation.port, &operation.ip.to_string());
             inserts && found.is_some_and(|uuid| !is_deleted_by_batch(uuid))
         });
-        duplicate
-            .and_then(|position| failure(FailureKind::DuplicateIndex, faulty_positions(position)))
+        if let Some(position) = duplicate {
+            return reject(FailureKind::DuplicateIndex, faulty_positions(position));
+        }
+        Ok(())
     }
 
     /// Applies `batch`, and returns the indices of the operations that matched no row.

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    fixtures::{self as rows, Network, Node},
+    fixtures::{self, Network, Node},
     mirroring::statics::{Treatment, targets},
     model::{
         rows::{DatapathBinding, Rows, Table},
@@ -183,7 +183,7 @@ fn recreated_router_waits_for_new_datapath() {
 
     // Recreate the router under the same name. The southbound port still belongs to the old one.
     let row = rows.routers.remove(&blue).unwrap();
-    let recreated = crate::fixtures::uuid(0xb1e);
+    let recreated = fixtures::uuid(0xb1e);
     rows.routers.insert(recreated, row);
     assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Recreated");
     assert!(!has_datapath(&rows));
@@ -270,8 +270,8 @@ fn remote_router_is_ignored_or_gone_if_remembered() {
 #[test]
 fn port_is_held_if_rows_are_unreadable_or_chassis_is_unknown() {
     let mut unreadable = Node::new(&[]).rows();
-    let numeric_name = rows::row(Table::LogicalRouter, &[("name", rows::number(7))]);
-    unreadable.apply(Table::LogicalRouter, rows::uuid(9), Some(&numeric_name));
+    let numeric_name = fixtures::row(Table::LogicalRouter, &[("name", fixtures::number(7))]);
+    unreadable.apply(Table::LogicalRouter, fixtures::uuid(9), Some(&numeric_name));
     assert_eq!(treatments(&unreadable, &["rtoe-GR_red"]), ["red - Held"]);
     let mut no_chassis = Node::new(&two_networks()).rows();
     no_chassis.open_vswitch.clear();

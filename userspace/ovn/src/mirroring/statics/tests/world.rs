@@ -23,6 +23,7 @@ pub(crate) fn uuid(number: u128) -> Uuid {
 
 /// Derives the UUID of a router port's row from its name.
 pub(crate) fn port_row(port: &str) -> Uuid {
+    // A 90-bit hash of the name. Bit 100 keeps it apart from the UUIDs of other rows.
     let mix = |sum: u128, byte: u8| (sum * 257 + u128::from(byte)) % (1 << 90);
     uuid((1 << 100) + port.bytes().fold(0, mix))
 }

@@ -87,6 +87,7 @@ impl Northbound {
             };
             let forwarding = match self.forward(router, &packet, unused) {
                 Ok(forwarding) => forwarding,
+                // The packet's path ends at this router.
                 Err(path) => return path,
             };
             let hops = forwarding.next_hops;

@@ -115,7 +115,10 @@ fn split_operands(text: &str, operator: &str) -> Vec<String> {
     for part in text.split(operator) {
         match operands.last_mut() {
             // This operator was inside parentheses, so undo the split.
-            Some(last) if open_parens > 0 => last.extend([operator, part]),
+            Some(last) if open_parens > 0 => {
+                last.push_str(operator);
+                last.push_str(part);
+            }
             _ => operands.push(part.to_owned()),
         }
         open_parens =

@@ -10,10 +10,10 @@ use crate::model::{
     static_route::Route,
 };
 
-// Tie-breakers for routes with the same prefix length. The highest rank wins.
-const CONNECTED_RANK: u8 = 2;
-const DESTINATION_ROUTE_RANK: u8 = 1;
-const SOURCE_ROUTE_RANK: u8 = 0;
+// Tie-breakers for routes with the same prefix length. The highest wins.
+const CONNECTED_TIE_BREAKER: u8 = 2;
+const DESTINATION_ROUTE_TIE_BREAKER: u8 = 1;
+const SOURCE_ROUTE_TIE_BREAKER: u8 = 0;
 
 /// A connected network or static route that matches a packet.
 struct Candidate<'a> {
@@ -178,7 +178,7 @@ impl Northbound {
             for network in &port.networks {
                 if network.contains(packet.destination) {
                     candidates.push(Candidate {
-                        rank: (network.length, CONNECTED_RANK),
+                        rank: (network.length, CONNECTED_TIE_BREAKER),
                         subnet: Some(network.network()),
                         route: None,
                         port: Some(port),
@@ -194,15 +194,20 @@ impl Northbound {
             .filter(|route| route.table.is_empty())
         {
             let (address, tie_breaker, subnet) = if route.is_by_source {
-                (packet.source, SOURCE_ROUTE_RANK, None)
+                (packet.source, SOURCE_ROUTE_TIE_BREAKER, None)
             } else {
-                (packet.destination, DESTINATION_ROUTE_RANK, route.prefix)
+                (
+                    packet.destination,
+                    DESTINATION_ROUTE_TIE_BREAKER,
+                    route.prefix,
+                )
             };
             let Some(prefix) = route.prefix.filter(|prefix| prefix.contains(address)) else {
                 continue;
             };
             let rank = (prefix.length, tie_breaker);
             let port = match self.routes.route_exit(router, route) {
+                // A discard route needs no port.
                 _ if route.discards => None,
                 Exit::Used(port) => Some(port),
                 exit => {

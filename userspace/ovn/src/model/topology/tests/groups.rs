@@ -74,6 +74,7 @@ fn default_router_is_source_and_udns_are_followers() {
 /// Builds a node with every kind of network and port, including broken ones.
 fn varied_node() -> Node {
     let mut node = Node::new(&[Network::default_network()]);
+    // The first and last of these networks share an OpenFlow port number.
     for index in 0..6 {
         node.add_network(&Network::user_defined(
             &format!("net{index}"),
@@ -270,6 +271,7 @@ fn uplink_is_inferred_unless_configured() {
 #[test]
 fn bridge_is_skipped_if_default_router_is_unusable() {
     let mut default = Network::default_network();
+    // The patch port has no OpenFlow number.
     default.ofport = -1;
     let mut node = Node::new(&[]);
     node.add_network(&default);

@@ -113,6 +113,7 @@ fn bond_members_are_ingress_ports_with_active_first() {
     node.add_bare_bridge("breth0", &[]);
     node.add_bond("breth0", &MEMBERS);
     node.add_network(&Network::default_network());
+    // eth0 has the OpenFlow number 20, and eth1 has 21.
     let ingress = |node: &Node| {
         group(node)
             .ingress_ports()
@@ -169,11 +170,11 @@ fn dpf_uplink_is_inferred_but_not_monitored() {
         ["br-hbn", "br-sfc"],
         ["br-hbn", "br-phy"],
     ];
-    for ([one, other], id) in patches.into_iter().zip(30..) {
+    for ([one, other], ofport) in patches.into_iter().zip(30..) {
         for (bridge, peer_bridge) in [(one, other), (other, one)] {
-            let port = format!("p{id}{bridge}");
-            let peer = format!("p{id}{peer_bridge}");
-            node.add_port(bridge, &port, "patch", number(id), &[]);
+            let port = format!("p{ofport}{bridge}");
+            let peer = format!("p{ofport}{peer_bridge}");
+            node.add_port(bridge, &port, "patch", number(ofport), &[]);
             node.set(
                 Table::Interface,
                 &port,

@@ -88,6 +88,7 @@ fn host_is_behind_representor_and_ipv4_only() {
         .ingress_ports()
         .map(|port| port.ofport.get())
         .collect();
+    // The uplink and the localnet port.
     assert_eq!(ingress, [1, 7], "representor must not be an ingress port");
     assert!(group.ipv4);
     assert!(!group.ipv6);
@@ -153,6 +154,7 @@ fn bridge_without_representor_is_skipped_with_reason() {
     assert!(reason.contains("--host-representor"), "{reason}");
 
     let mut unnumbered = bare_node;
+    // Open vSwitch reports -1 for a port that it could not add.
     unnumbered.add_port("breth0", "pf0hpf", "", number(-1), &[]);
     let result = topology(&unnumbered, &default_dpu());
     let reasons: Vec<String> = result.skipped.iter().map(ToString::to_string).collect();

@@ -1,8 +1,8 @@
 //! Tests for the fallback flows that take over when the agent is not running. The source is on port
 //! 2 and the followers are on ports 3 and 4.
 //!
-//! While the agent runs, higher-priority overrides mask the fallbacks. They are deleted with the
-//! lease, a flow that expires when the agent stops renewing it.
+//! While the agent runs, higher-priority overrides mask the fallbacks. The overrides are deleted
+//! with the lease, a flow that expires when the agent stops renewing it.
 
 use super::*;
 use crate::openflow::{ExtraAction, parse_dump};
@@ -26,7 +26,11 @@ const V1_4_FLOW: &str = "priority=12, arp, arp_op=1, arp_tpa=172.18.0.3, actions
 fn managers() -> [ManagerSigns; 3] {
     let flows =
         [V1_1_FLOW, V1_3_FLOW, V1_4_FLOW].map(|flow| format!("cookie={MANAGER_COOKIE}, {flow}\n"));
-    [1, 2, 3].map(|count| ManagerSigns::from_flows(&parse_dump(&flows[..count].concat()).unwrap()))
+    let detect = |flows: &[String]| ManagerSigns::from_flows(&parse_dump(&flows.concat()).unwrap());
+    let v1_1 = detect(&flows[..1]);
+    let v1_3 = detect(&flows[..2]);
+    let v1_4 = detect(&flows);
+    [v1_1, v1_3, v1_4]
 }
 
 fn steering_plan(localnets: &[i64]) -> BridgePlan {

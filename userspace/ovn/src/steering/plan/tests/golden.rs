@@ -87,16 +87,16 @@ fn render_cases(gates: Gates, install: Install, vlan: i64) -> (String, String) {
 
 #[test]
 fn planned_flows_match_snapshots() {
-    let sets = [
+    let cases = [
         ("overlay_on", steering_on(), Install::Overlay),
         ("complete_on", steering_on(), Install::Complete),
         ("complete_off", Gates::default(), Install::Complete),
     ];
-    for (set, gates, install) in sets {
+    for (name, gates, install) in cases {
         for (suffix, vlan) in VLANS {
             let (default, uplink) = render_cases(gates, install, vlan);
-            insta::assert_snapshot!(format!("default_{set}{suffix}"), default);
-            insta::assert_snapshot!(format!("uplink_{set}{suffix}"), uplink);
+            insta::assert_snapshot!(format!("default_{name}{suffix}"), default);
+            insta::assert_snapshot!(format!("uplink_{name}{suffix}"), uplink);
         }
     }
 }

@@ -13,7 +13,7 @@ use clap::ValueEnum as _;
 use super::*;
 use crate::{
     fixtures::{Network, Node},
-    openflow::{Cookie, Port, PortDescription, unixctl::FdbEntry},
+    openflow::{Port, PortDescription, unixctl::FdbEntry},
 };
 
 const LOCALNET_PORT: i64 = 7;
@@ -233,7 +233,7 @@ fn foreign_steering_is_detected_from_conflicting_flows() {
     );
 
     // Hand one of the steering flows over to ovnkube-node.
-    on_bridge[2].flow.cookie = Cookie(0xdef_f105);
+    on_bridge[2].flow.cookie = MANAGER_COOKIE;
     assert_eq!(
         conflicting_flows(&planned, &on_bridge),
         [

@@ -162,10 +162,13 @@ fn gate_on_flows_match_okep_plus_resolver_flows() {
 
     // An overlay has the same steering flows.
     let overlay = lines(&plan(&group, steering_on(), Install::Overlay));
-    let steering = |line: &&String| line.contains("priority=52,");
-    let expected: BTreeSet<&String> = expected.iter().filter(steering).collect();
+    let has_steering_priority = |line: &&String| line.contains("priority=52,");
+    let expected: BTreeSet<&String> = expected.iter().filter(has_steering_priority).collect();
     assert_eq!(
-        overlay.iter().filter(steering).collect::<BTreeSet<_>>(),
+        overlay
+            .iter()
+            .filter(has_steering_priority)
+            .collect::<BTreeSet<_>>(),
         expected
     );
 }

@@ -102,7 +102,8 @@ pub(super) async fn check_with_bridges(config: &Config) -> anyhow::Result<()> {
 /// databases.
 async fn checked_model(config: &Config) -> anyhow::Result<Option<Model>> {
     if config.connection.host.mode == NodeMode::DpuHost {
-        return agent::observed_interfaces(&config.connection.host).map(|_| None);
+        agent::observed_interfaces(&config.connection.host)?;
+        return Ok(None);
     }
     config.nodes.check()?;
     let model = live::model(&config.connection).await?;
@@ -196,7 +197,7 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         if let Some(bridge) = report
             .bridges
             .iter_mut()
-            .find(|bridge| bridge.bridge == group.bridge)
+            .find(|changes| changes.bridge == group.bridge)
         {
             bridge.neighbours_left_out = status.left_out;
             bridge.mirror = status.mode.as_ref().map(mirror_mode);
@@ -334,11 +335,15 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
         ] {
             output.lines(&format!("{name}: {verb}"), changes)?;
         }
-        let lease = format!("cookie={}", crate::plan::LEASE_COOKIE);
-        if bridge.add_flows.iter().any(|flow| flow.starts_with(&lease)) {
+        let lease_cookie = format!("cookie={}", crate::plan::LEASE_COOKIE);
+        if bridge
+            .add_flows
+            .iter()
+            .any(|flow| flow.starts_with(&lease_cookie))
+        {
             writeln!(
                 output,
-                "{name}: the flows with {lease} are the lease; they get an idle timeout, and \
+                "{name}: the flows with {lease_cookie} are the lease; they get an idle timeout, and \
                  the flows that they own expire with them"
             )?;
         }

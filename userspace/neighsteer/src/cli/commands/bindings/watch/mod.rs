@@ -33,7 +33,7 @@ struct Neighbour {
     /// The timestamp of the source's row, in ms since the Unix epoch.
     timestamp: i64,
     /// Whether this is a node address. These are not mirrored from the source.
-    node: bool,
+    is_node_ip: bool,
     followers: RowCounts,
 }
 
@@ -158,7 +158,8 @@ impl Watch {
                 // When the routers change, the bridge's own record already covers the follower
                 // counts and, for a new bridge, its initial neighbours.
                 let is_count_change = matches!(event, Event::Refreshed | Event::Followers);
-                if routers_changed_at.is_some() && (is_count_change || is_new_bridge) {
+                let fits_bridge_record = is_count_change || is_new_bridge;
+                if routers_changed_at.is_some() && fits_bridge_record {
                     continue;
                 }
                 let changed_at =
@@ -228,7 +229,7 @@ impl Watch {
         Some(Neighbour {
             mac,
             timestamp: row.timestamp,
-            node: members.node_ips.contains(&ip),
+            is_node_ip: members.node_ips.contains(&ip),
             followers,
         })
     }
@@ -251,7 +252,7 @@ impl Watch {
             former_mac: before
                 .map(|before| before.mac)
                 .filter(|mac| *mac != neighbour.mac),
-            node: neighbour.node,
+            node: neighbour.is_node_ip,
             followers: Followers {
                 total: members.followers.len(),
                 rows: after.map(|after| after.followers).unwrap_or_default(),

@@ -134,7 +134,7 @@ impl fmt::Display for Record {
                     Event::Moved => "moved",
                     Event::Refreshed => "refreshed",
                     Event::Gone => "gone",
-                    _ => "followers changed",
+                    Event::Followers | Event::Group | Event::GroupGone => "followers changed",
                 };
                 write!(f, "{ip} {mac} {event}")?;
                 if let Some(former) = former_mac {

@@ -179,8 +179,9 @@ fn startup_prints_one_summary_per_bridge() {
 #[test]
 fn batched_changes_print_one_line_with_earliest_time() {
     let mut harness = Harness::start(&[]);
-    for (at, row) in (7..).zip(synced_rows("172.18.0.1")) {
-        harness.upsert_at(row, at);
+    let first_change_ms = 7;
+    for (at_ms, row) in (first_change_ms..).zip(synced_rows("172.18.0.1")) {
+        harness.upsert_at(row, at_ms);
     }
     let lines = harness.lines_at(100).join("\n");
     insta::assert_snapshot!(lines, @"2023-11-14T22:13:20.007Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; of 2 followers 2 right");

@@ -77,7 +77,7 @@ fn deleted_row_is_reinserted_once_per_cooldown() {
         [],
         "reinsertion must wait for further deletions"
     );
-    harness.advance_ms(200);
+    harness.advance_ms(REINSERT_WAIT_MS);
     assert_eq!(harness.commit_all(), [(Reason::PutBack, 1)]);
     harness.delete("a", "192.0.2.1");
     harness.advance_ms(COOLDOWN_MS - 1_000);
@@ -135,7 +135,7 @@ fn ageing_follower_is_refreshed_while_source_row_exists() {
     let mut group = members("src", &["a", "b"]);
     // Only the rows of `a` expire: the source and `b` have no age threshold.
     group.source = Some(member("src", None));
-    group.followers[1].age = age(None);
+    group.followers[1].age = age_threshold(None);
     let mut harness = Harness::synced(group);
     harness.learn("src", "192.0.2.1", MAC_A);
     harness.commit_all();
@@ -184,6 +184,7 @@ fn slow_clock_does_not_write_expired_rows() {
         START_WALL_MS
     );
     harness.advance_ms(PAST_COOLDOWN_MS);
+    // The server's clock has also advanced by `PAST_COOLDOWN_MS`.
     harness.put_row("src", "192.0.2.1", Some(MAC_A), START_WALL_MS + 160_000);
     harness.advance_ms(COALESCE_MS);
     assert_eq!(harness.commit_all(), [(Reason::Refresh, 1)]);

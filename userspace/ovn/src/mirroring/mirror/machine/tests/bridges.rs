@@ -11,7 +11,12 @@ const NOW: Now = Now {
 
 /// Builds groups from slices of the form `[bridge, source, followers...]`.
 fn groups(bridges: &[&[&str]]) -> BTreeMap<Arc<str>, GroupMembers> {
-    let group = |names: &&[&str]| (names[0].into(), members(names[1], &names[2..]));
+    let group = |names: &&[&str]| {
+        let bridge = names[0];
+        let source = names[1];
+        let followers = &names[2..];
+        (bridge.into(), members(source, followers))
+    };
     bridges.iter().map(group).collect()
 }
 

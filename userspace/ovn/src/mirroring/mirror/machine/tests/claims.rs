@@ -110,19 +110,19 @@ fn slow_mac_changes_apply_immediately_and_floods_are_throttled() {
         harness.commit_all();
         assert_eq!(harness.macs(), [Some(mac); 3]);
     }
-    let mut rows = 0;
+    let mut written_rows = 0;
     for number in 0..5_000_u16 {
         let [high, low] = number.to_be_bytes();
         harness.advance_ms(2);
         harness.claim(Mac([2, 1, 0, 0, high, low]));
-        rows += harness
+        written_rows += harness
             .commit_all()
             .iter()
             .map(|(_, rows)| rows)
             .sum::<usize>();
     }
     // At most 30 of the 5,000 changes reach the three routers.
-    assert!(rows <= 3 * 30, "{rows}");
+    assert!(written_rows <= 3 * 30, "{written_rows}");
 }
 
 #[test]

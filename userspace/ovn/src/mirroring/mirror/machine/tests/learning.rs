@@ -84,7 +84,7 @@ fn corrections_are_rate_limited() {
     assert_eq!(harness.commit_all(), [(Reason::Correction, 1)]);
     harness.put_row("a", "192.0.2.1", Some(MAC_B), harness.now.wall_ms);
     assert_eq!(harness.commit_all(), []);
-    harness.advance_ms(5_000);
+    harness.advance_ms(Settings::default().correction_ms);
     assert_eq!(harness.commit_all(), [(Reason::Correction, 1)]);
 }
 
@@ -128,7 +128,7 @@ fn all_rows_for_equivalent_addresses_are_corrected() {
     harness.put_row("a", "fd00:0::1", Some(MAC_B), harness.now.wall_ms);
     harness.learn("src", "fd00::1", MAC_A);
     while !harness.commit_all().is_empty() {}
-    harness.advance_ms(5_000);
+    harness.advance_ms(Settings::default().correction_ms);
     while !harness.commit_all().is_empty() {}
     for row in &harness.rows {
         assert_eq!(row.mac, Some(MAC_A), "{}", row.ip_text);
@@ -147,7 +147,7 @@ fn periodic_comparison_repairs_drift() {
         .table
         .remove(harness.row("a", "192.0.2.1").unwrap().uuid);
     harness.rows.pop();
-    harness.advance_ms(59_999);
+    harness.advance_ms(Settings::default().compare_ms - 1);
     assert_eq!(harness.commit_all(), []);
     harness.advance_ms(1);
     assert_eq!(harness.commit_all(), [(Reason::Drift, 1)]);

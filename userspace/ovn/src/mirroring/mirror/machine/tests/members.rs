@@ -104,7 +104,7 @@ fn row_from_previous_router_is_skipped_until_deleted() {
     assert_eq!(harness.commit_all(), []);
     harness.rows.remove(0);
     harness.mirror.remove(id, harness.now);
-    harness.advance_ms(200);
+    harness.advance_ms(REINSERT_WAIT_MS);
     assert_eq!(harness.commit_all(), [(Reason::PutBack, 1)]);
 }
 

@@ -38,6 +38,8 @@ const OVN_REFRESH_MS: u64 = 56_000;
 const PAST_COOLDOWN_MS: u64 = 160_000;
 /// How long the mirror coalesces source refreshes.
 const COALESCE_MS: u64 = 100;
+/// Long enough for the mirror to reinsert a deleted row for the first time.
+const REINSERT_WAIT_MS: u64 = 200;
 const MAC_A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
 const MAC_B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
 
@@ -49,16 +51,16 @@ fn member(port: &str, age_threshold_secs: Option<&str>) -> Member {
     Member {
         port: port.into(),
         datapath: datapath(port),
-        age: age(age_threshold_secs),
+        age: age_threshold(age_threshold_secs),
     }
 }
 
-fn age(age_threshold_secs: Option<&str>) -> AgeThreshold {
+fn age_threshold(age_threshold_secs: Option<&str>) -> AgeThreshold {
     let option = age_threshold_secs.map(Arc::from);
     AgeThreshold::from_option(option.as_ref())
 }
 
-/// Derives a datapath UUID from the port name.
+/// Derives a datapath UUID from the port name. The shift keeps it apart from small row numbers.
 fn datapath(port: &str) -> Uuid {
     uuid(port.bytes().map(u128::from).sum::<u128>() << 64)
 }
@@ -135,8 +137,10 @@ impl Harness {
             .rows
             .iter()
             .position(|row| &*row.port == port && &*row.ip_text == ip);
+        // The shift keeps row UUIDs apart from datapath UUIDs.
+        let new_uuid = uuid(self.next_uuid << 96);
         let row = BindingRow {
-            uuid: existing.map_or(uuid(self.next_uuid << 96), |index| self.rows[index].uuid),
+            uuid: existing.map_or(new_uuid, |index| self.rows[index].uuid),
             port: port.into(),
             datapath: datapath(port),
             ip: ip.parse().unwrap(),

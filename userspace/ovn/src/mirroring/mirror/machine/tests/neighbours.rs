@@ -83,11 +83,11 @@ fn rows_are_corrected_even_beyond_neighbour_limit() {
 #[test]
 fn final_mac_is_written_soon_after_flapping_stops() {
     // An even and an odd count, so that the flapping ends on either MAC.
-    for times in [30, 31] {
+    for flap_count in [30, 31] {
         let mut harness = Harness::synced(members("src", &["a"]));
         harness.learn("src", "192.0.2.1", MAC_A);
         harness.commit_all();
-        flap_mac(&mut harness, "192.0.2.1", times);
+        flap_mac(&mut harness, "192.0.2.1", flap_count);
         harness.advance_ms(500);
         harness.commit_all();
         assert_eq!(
@@ -277,5 +277,6 @@ fn next_hop_moves_are_reported_until_backoff_starts() {
     assert_eq!(harness.mirror.take_next_hop_moves(), [moved]);
     flap_mac(&mut harness, NEXT_HOP, 400);
     let moves = harness.mirror.take_next_hop_moves();
+    // Three moves a minute are tolerated, and the first was taken above.
     assert_eq!(moves.len(), 2, "{moves:?}");
 }

@@ -36,6 +36,7 @@ fn copies_wait_until_requester_has_its_row() {
         .next_deadline()
         .unwrap()
         .since(harness.now.at);
+    // Copies wait for 50 ms after a requested row appears.
     assert_eq!(wait, 50);
     harness.advance_ms(wait);
     assert_eq!(harness.commit_all(), [(Reason::NewBinding, 2)]);
@@ -91,6 +92,7 @@ fn requester_receives_copy_if_ovn_creates_no_row() {
     let mut harness = with_recipients(Recipients::AskersFirst, &["a"]);
     harness.request("a", IP);
     harness.learn("src", IP, MAC_A);
+    // OVN has two seconds to create the row.
     harness.advance_ms(1_999);
     assert_eq!(harness.commit_all(), []);
 
@@ -188,6 +190,7 @@ fn long_pending_request_does_not_cause_duplicate_insert() {
     }
     harness.learn("src", IP, MAC_A);
     assert_eq!(harness.commit_all(), []);
+    // OVN has two seconds to create the row.
     harness.advance_ms(1_999);
     assert_eq!(harness.commit_all(), []);
     harness.advance_ms(1);

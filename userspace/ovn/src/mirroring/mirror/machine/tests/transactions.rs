@@ -123,7 +123,7 @@ fn update_of_missing_row_becomes_insert() {
     harness
         .mirror
         .on_commit(batch.id, &missed_operations, harness.now);
-    harness.advance_ms(200);
+    harness.advance_ms(REINSERT_WAIT_MS);
     assert_eq!(harness.commit_all(), [(Reason::PutBack, 1)]);
     assert_eq!(harness.mirror.counters.errors.rows_missed, 1);
 }
