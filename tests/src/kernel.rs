@@ -308,7 +308,8 @@ impl Veth {
         ))?;
         // Construct `Self` now so that `Drop` deletes the pair if a later step fails.
         let pair = Self { sender, receiver };
-        for interface in [&pair.sender, &pair.receiver] {
+        // The sender comes up last, because the end that comes up first drops frames for a moment.
+        for interface in [&pair.receiver, &pair.sender] {
             // Keep the kernel from sending Router Solicitations and MLD reports.
             let path = format!("/proc/sys/net/ipv6/conf/{interface}/disable_ipv6");
             if let Err(error) = std::fs::write(&path, "1")

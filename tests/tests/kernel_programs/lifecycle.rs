@@ -168,7 +168,7 @@ fn attach_after_rename_replaces_existing_program() {
     let rename = |from: &str, to: &str| {
         ip(&["link", "set", from, "down"]);
         ip(&["link", "set", from, "name", to]);
-        ip(&["link", "set", to, "up"]);
+        bring_up(to);
     };
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {

@@ -265,7 +265,7 @@ fn bond_members_share_reports_until_removed() {
         SECOND_UPLINK,
     ]);
     for name in [SECOND_OUTSIDE, SECOND_UPLINK] {
-        ip(&["link", "set", name, "up"]);
+        bring_up(name);
     }
     let bond = [UPLINK, SECOND_UPLINK].map(str::to_owned);
 

@@ -126,7 +126,7 @@ fn upgrade_handles_renamed_interface() {
         move_pins_to_version(&pair, "v2");
         ip(&["link", "set", UPLINK, "down"]);
         ip(&["link", "set", UPLINK, "name", RENAMED]);
-        ip(&["link", "set", RENAMED, "up"]);
+        bring_up(RENAMED);
         let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
         assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), [RENAMED]);
         assert!(pins::other_version(&bpffs, RENAMED).unwrap().is_some());
@@ -150,7 +150,7 @@ fn upgrade_handles_renamed_interface() {
         assert!(pair.is_clean());
         ip(&["link", "set", RENAMED, "down"]);
         ip(&["link", "set", RENAMED, "name", UPLINK]);
-        ip(&["link", "set", UPLINK, "up"]);
+        bring_up(UPLINK);
         assert_nothing_attached();
     }
 }

@@ -36,7 +36,7 @@ fn create_pairs(names: &[&str]) {
             "link", "add", &outside, "type", "veth", "peer", "name", name,
         ]);
         for end in [name, outside.as_str()] {
-            ip(&["link", "set", end, "up"]);
+            bring_up(end);
         }
     }
 }
@@ -50,7 +50,7 @@ fn delete_pairs(names: &[&str]) {
 fn rename(from: &str, to: &str) {
     ip(&["link", "set", from, "down"]);
     ip(&["link", "set", from, "name", to]);
-    ip(&["link", "set", to, "up"]);
+    bring_up(to);
 }
 
 /// Renames each interface to the next name in the list, wrapping around at the end.

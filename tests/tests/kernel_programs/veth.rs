@@ -105,7 +105,7 @@ impl VethPair {
             "9000",
         ]);
         for name in [UPLINK, OUTSIDE] {
-            ip(&["link", "set", name, "up"]);
+            bring_up(name);
         }
     }
 
@@ -193,6 +193,22 @@ impl Drop for VethPair {
             while umount2(&mount, MntFlags::MNT_DETACH).is_ok() {}
         }
     }
+}
+
+/// Brings an interface up, and waits until every interface with a carrier can send. The kernel
+/// activates the other end of a veth pair up to a second later, and drops its frames until then.
+pub fn bring_up(interface: &str) {
+    ip(&["link", "set", interface, "up"]);
+    wait_until(TIMEOUT, "all links with a carrier to be up", || {
+        let links = run("ip", &["-oneline", "link", "show"]);
+        let is_pending = |link: &str| link.contains("LOWER_UP") && link.contains("DOWN mode");
+        if links.lines().any(is_pending) {
+            Err(links)
+        } else {
+            Ok(())
+        }
+    })
+    .unwrap();
 }
 
 /// Environment variable that passes the bpffs path to the restricted child process.

@@ -467,7 +467,8 @@ fn make_namespaces() {
         "link", "add", OUTSIDE, "mtu", "9000", "type", "veth", "peer", "name", UPLINK, "mtu",
         "9000",
     ]);
-    for interface in [OUTSIDE, UPLINK] {
+    // The sender comes up last, because the end that comes up first drops frames for a moment.
+    for interface in [UPLINK, OUTSIDE] {
         ip(&["link", "set", interface, "up"]);
     }
     let mut first_cpu = CpuSet::new();
