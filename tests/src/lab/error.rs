@@ -246,6 +246,7 @@ fn poll<T, E: Display>(
         // not starve the daemons of CPU.
         let max_cooldown = vm::scaled(Duration::from_millis(200));
         let cooldown = (probe_start.elapsed() * 3).min(max_cooldown);
+        // Back off before checking the condition again.
         thread::sleep(backoff.max(cooldown));
         backoff = (backoff * 2).min(Duration::from_millis(50));
     }

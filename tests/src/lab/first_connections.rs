@@ -101,6 +101,7 @@ impl Lab {
                 {
                     connections.wait_and_record(oldest)?;
                 }
+                // Start the connections at random intervals.
                 thread::sleep(Duration::from_millis(fastrand::u64(PAUSE_MS)));
                 let handle = scope.spawn(move || self.ping(pod, host, TIMEOUT));
                 in_flight.push_back(PendingPing { pod, host, handle });

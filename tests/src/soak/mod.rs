@@ -160,6 +160,7 @@ pub fn run(
                 report.alarms.push(text);
             }
             report.rounds += 1;
+            // Pace the rounds.
             thread::sleep(ROUND_INTERVAL);
         }
 
@@ -237,6 +238,7 @@ fn keep_busy(
             // ovnkube-node rewrites the flows whenever a network is added or removed.
             lab.set_flows_with_service(&SERVICE)?;
         }
+        // Pace the events.
         thread::sleep(EVENT_INTERVAL);
     }
     Ok(pings)

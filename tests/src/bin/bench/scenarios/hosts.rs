@@ -71,6 +71,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
             figures,
         };
         round.warm_up(&pods)?;
+        // Let the new routers' periodic announcements end before measuring.
         thread::sleep(announcements_end.saturating_duration_since(Instant::now()));
         if kind == MirrorKind::Reference {
             // Learn only the ping targets. Learning every host would make this mirror write 250,000

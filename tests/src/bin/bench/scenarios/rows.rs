@@ -89,6 +89,7 @@ fn measure_window(
     thread::sleep(Duration::from_secs(u64::from(AGE_THRESHOLD_SECS) / 2) / plan.ageing_speedup);
     let cpu_before: Vec<_> = processes.iter().map(|(_, pid)| cpu_time(*pid)).collect();
     let written_before = mirror.rows_written()?;
+    // This sleep is the measurement window.
     thread::sleep(plan.rows_window);
     let written = f64::from(u32::try_from(mirror.rows_written()? - written_before)?);
 

@@ -65,6 +65,7 @@ fn cpu_ms_per_pod(lab: &Lab, agent_pid: u32, batch_id: u16) -> anyhow::Result<f6
         let add_to_switch = json!({"op": "mutate", "table": "Logical_Switch", "where": [["name", "==", network.pod_switch()]],
             "mutations": [["ports", "insert", ["named-uuid", "pod"]]]});
         transact(lab, vec![insert_port, add_to_switch])?;
+        // Pace the new pods.
         thread::sleep(POD_INTERVAL);
     }
     let cpu_delta = cpu_when_idle(agent_pid)?.saturating_sub(before);
