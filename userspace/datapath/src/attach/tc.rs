@@ -67,7 +67,8 @@ impl PendingAttachment<'_> {
         mut earlier: EarlierAttachment,
         attach_type: TcAttachType,
     ) -> Result<(Mode, Option<OpenLink>), DatapathError> {
-        // Swap the program in an existing TCX link, unless clsact is forced. Otherwise attach anew.
+        // Swap the program in an existing TCX link, unless clsact is forced. Otherwise create a
+        // new attachment.
         let (mode, old_link) = match earlier.link.take() {
             Some(existing) if !self.options.clsact && existing.link_type == Some(LinkType::Tcx) => {
                 let link = SchedClassifierLink::try_from(existing.link)

@@ -31,8 +31,8 @@ impl PendingAttachment<'_> {
         let program_id = program.info().map_err(load::program_error)?.id();
         self.pin_maps_and_program(|pin| program.pin(pin))?;
 
-        // Swap the program in an existing XDP link. Otherwise attach anew, and keep any old link so
-        // that we can wait for it to detach.
+        // Swap the program in an existing XDP link. Otherwise create a new link, and keep any old
+        // link so that we can wait for it to detach.
         let old_link = match earlier_ingress.link.take() {
             Some(existing) if existing.link_type == Some(LinkType::Xdp) => {
                 let link =
