@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use neighsteer::ovsdb::{Operation, Options, SessionError, TransactError};
 use neighsteer_tests::database::DatabaseServer;
 use tokio::time::timeout;
@@ -188,6 +189,21 @@ async fn aborting_driver_closes_monitor_and_fails_transactions() {
         .await
         .unwrap_err();
     assert!(matches!(error, TransactError::ShutDown), "{error:?}");
+}
+
+#[tokio::test]
+async fn aborting_driver_leaves_outcome_of_pending_transaction_unknown() {
+    let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
+    let peer = Peer::connect_and_sync(southbound_options(&server)).await;
+    server.pause().unwrap();
+    let operations = [Operation::comment("?")];
+    let mut transaction = Box::pin(peer.client.transact(&operations));
+    // The first poll hands the transaction to the driver.
+    assert!(transaction.as_mut().now_or_never().is_none());
+
+    peer.driver.abort();
+    let error = timeout(DEADLINE, transaction).await.unwrap().unwrap_err();
+    assert!(!error.changed_nothing(), "{error:?}");
 }
 
 #[tokio::test]

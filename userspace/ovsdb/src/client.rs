@@ -1,13 +1,13 @@
 //! The public handles to a database. `Client` sends requests and `Monitor` receives row changes,
 //! while the `Driver` does the I/O for both.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
     driver::Driver,
-    error::{NotMonitored, TransactError},
+    error::{NotMonitored, SessionError, TransactError},
     lock::{Lock, LockNameError},
     options::Options,
     pending::{Event, SharedState},
@@ -104,7 +104,7 @@ impl Client {
                 .send(transaction)
                 .await
                 .map_err(|_| TransactError::ShutDown)?;
-            reply_receiver.await.map_err(|_| TransactError::ShutDown)?
+            reply_receiver.await.map_err(|_| shut_down_before_reply())?
         };
         let time_limit = self.options.transact_timeout;
         tokio::time::timeout(time_limit, round_trip)
@@ -204,6 +204,15 @@ impl Monitor {
 impl Drop for Monitor {
     fn drop(&mut self) {
         self.shared.detach_monitor();
+    }
+}
+
+/// The error for a queued transaction whose `Driver` was dropped. This is not `ShutDown`, because
+/// the driver may already have sent the transaction.
+fn shut_down_before_reply() -> TransactError {
+    let error = io::Error::new(io::ErrorKind::ConnectionAborted, "the client was shut down");
+    TransactError::ConnectionLost {
+        cause: Arc::new(SessionError::Io(error)),
     }
 }
 
