@@ -68,8 +68,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let with_lab = false;
     let host_agent = package::build(workspace, &args.profile, with_lab)?;
     check_version_output(workspace, &host_agent)?;
-    // `--plugin-target` may have replaced this machine's plugin.
-    if args.plugin_target.is_empty() {
+    if !plugin::replaces_host_build(&args.plugin_target)? {
         check_version_output(workspace, &host_agent.with_file_name("kubectl-neighsteer"))?;
     }
 

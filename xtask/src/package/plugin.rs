@@ -23,7 +23,31 @@ struct Platform {
     arch: &'static str,
 }
 
+/// Whether one of the `--plugin-target` values replaces the plugin built for this machine.
+pub(crate) fn replaces_host_build(targets: &[String]) -> anyhow::Result<bool> {
+    for value in targets {
+        let (target, _prebuilt) = split_target(value);
+        if Platform::from_target(target)? == Platform::host()? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Splits a `TARGET[=FOLDER]` value.
+fn split_target(value: &str) -> (&str, Option<PathBuf>) {
+    match value.split_once('=') {
+        Some((target, dir)) => (target, Some(PathBuf::from(dir))),
+        None => (value, None),
+    }
+}
+
 impl Platform {
+    fn host() -> anyhow::Result<Self> {
+        let host = format!("{}-{}", std::env::consts::ARCH, std::env::consts::OS);
+        Self::from_target(&host.replace("macos", "darwin"))
+    }
+
     fn from_target(target: &str) -> anyhow::Result<Self> {
         let target_has = |word: &str| target.split('-').any(|part| part == word);
         let os = ["linux", "darwin", "windows"]
@@ -85,17 +109,13 @@ pub(crate) fn write(
     profile: &str,
     targets: &[String],
 ) -> anyhow::Result<Vec<PathBuf>> {
-    let host = format!("{}-{}", std::env::consts::ARCH, std::env::consts::OS);
     let mut builds = vec![PluginBuild {
-        platform: Platform::from_target(&host.replace("macos", "darwin"))?,
+        platform: Platform::host()?,
         target: None,
         prebuilt: None,
     }];
     for target in targets {
-        let (target, prebuilt) = match target.split_once('=') {
-            Some((target, dir)) => (target, Some(PathBuf::from(dir))),
-            None => (target.as_str(), None),
-        };
+        let (target, prebuilt) = split_target(target);
         // krew allows one archive per platform, so an explicit target (e.g. a static build)
         // replaces the host build.
         let platform = Platform::from_target(target)?;
@@ -203,6 +223,15 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn only_a_target_for_this_platform_replaces_the_host_build() {
+        let arch = std::env::consts::ARCH;
+        let windows = format!("{arch}-pc-windows-gnu");
+        let prebuilt_linux = format!("{arch}-unknown-linux-musl=dist");
+        assert!(!replaces_host_build(&[windows]).unwrap());
+        assert!(replaces_host_build(&[prebuilt_linux]).unwrap());
+    }
 
     #[test]
     fn manifest_has_entry_per_platform() {
