@@ -48,12 +48,29 @@ fn send_and_wait(rig: &Rig, times: usize) {
     });
 }
 
+/// Waits for a transaction on `MAC_Binding`, and returns the comments of all such transactions.
+/// OVN's daemons put their name in the comment, and the agent leaves it empty.
+fn mac_binding_transaction_comments(rig: &Rig) -> Vec<String> {
+    eventually("a transaction on MAC_Binding", || {
+        let log = std::fs::read_to_string(rig.lab.directory().join("sb.db")).unwrap();
+        let comments: Vec<String> = log
+            .lines()
+            .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok())
+            .filter(|record| record["MAC_Binding"].is_object())
+            .map(|record| record["_comment"].as_str().unwrap_or_default().to_owned())
+            .collect();
+        if comments.is_empty() {
+            return Err("none yet".to_owned());
+        }
+        Ok(comments)
+    })
+}
+
 #[test]
 fn observer_counts_frames_and_changes_nothing() {
     let rig = Rig::new(Lab::builder().manager(false).udns(2));
     let flow_count_before = rig.lab.flows("br-ex").unwrap().len();
     let no_flood_before = rig.lab.no_flood_ports().unwrap();
-    let binding_count_before = rig.lab.all_mac_bindings().unwrap().len();
     let _agent = rig.agent(&[]);
     rig.wait_until_status("an attached datapath", |status| {
         status["datapath"][0]["mode"].is_string()
@@ -61,8 +78,10 @@ fn observer_counts_frames_and_changes_nothing() {
     send_and_wait(&rig, 10);
     assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flow_count_before);
     assert_eq!(rig.lab.no_flood_ports().unwrap(), no_flood_before);
-    // OVN may learn new bindings from the frames, so the count may grow.
-    assert!(rig.lab.all_mac_bindings().unwrap().len() >= binding_count_before);
+    // OVN learns from the frames, so the rows do change. Check who changed them.
+    for comment in mac_binding_transaction_comments(&rig) {
+        assert!(comment.starts_with("ovn-"), "not by OVN: {comment:?}");
+    }
 }
 
 #[test]

@@ -57,16 +57,16 @@ fn context_must_exist_in_kubeconfig() {
     };
     let unknown_context = SourceConfig::Kubernetes {
         kubeconfig,
-        context: Some("b".to_owned()),
+        context: Some("staging".to_owned()),
     };
     let error = with_causes(&start(unknown_context).unwrap_err());
-    assert!(error.contains('b'), "{error}");
+    assert!(error.contains("staging"), "{error}");
     let without_kubeconfig = SourceConfig::Kubernetes {
         kubeconfig: None,
-        context: Some("b".to_owned()),
+        context: Some("staging".to_owned()),
     };
     let error = start(without_kubeconfig).unwrap_err().to_string();
-    assert_eq!(error, "context \"b\" was given without a kubeconfig");
+    assert_eq!(error, "context \"staging\" was given without a kubeconfig");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests that incidents close at the right time, and that their messages are supported by the
 //! evidence.
 
-use super::{replies::for_each_family_and_mode, *};
+use super::{bindings::row, replies::for_each_family_and_mode, *};
 
 const GATEWAY: &str = "172.18.0.1";
 
@@ -158,6 +158,28 @@ fn meter_advice_only_refers_to_existing_incidents() {
     segment.simulate_drops("arp-resolve-rate-limiter");
     let advice = &segment.incidents.open().last().unwrap().issue.advice;
     assert!(advice.contains("the `scan` incident"), "{advice}");
+}
+
+#[test]
+fn row_written_after_counter_reading_is_not_blamed_on_the_meter() {
+    let mut segment = Segment::new();
+    segment
+        .meters
+        .record_drops(&[], &BTreeMap::new(), segment.now.at);
+    segment.send(ip("172.18.0.9"), MAC_A, Some("eth1"), ANNOUNCEMENT);
+    segment.run_readings(1);
+    segment.simulate_drops("arp-rate-limiter");
+
+    // The source learns a new MAC between the next reading and its diagnosis.
+    segment.diagnosis_delay_ms = 100;
+    let next_reading_ms = segment.now.wall_ms + i64::try_from(PERIOD_MS).unwrap();
+    let late_row = BindingRow {
+        timestamp: next_reading_ms + 50,
+        ..row(1, &segment.group.source, "172.18.0.9", MAC_B)
+    };
+    segment.mirror.upsert(&late_row, segment.now);
+    segment.run_readings(1);
+    assert_eq!(segment.open_incidents(), []);
 }
 
 #[test]
