@@ -75,7 +75,7 @@ impl Browser {
         let mut result = self.call("Runtime.evaluate", &parameters)?;
         ensure!(
             result["exceptionDetails"].is_null(),
-            "{expression}: {result}"
+            "`{expression}` threw an exception: {result}"
         );
         Ok(result["result"]["value"].take())
     }
@@ -91,7 +91,7 @@ impl Browser {
         )?;
         Ok(picture["data"]
             .as_str()
-            .context("missing image")?
+            .context("Chromium returned no screenshot data")?
             .to_owned())
     }
 
@@ -111,7 +111,7 @@ impl Browser {
             ensure!(message.pop() == Some(0), "Chromium exited during {method}");
             let mut message: Value = serde_json::from_slice(&message)?;
             if message["id"] == self.last_command_id {
-                ensure!(message["error"].is_null(), "{method}: {message}");
+                ensure!(message["error"].is_null(), "{method} failed: {message}");
                 return Ok(message["result"].take());
             }
         }

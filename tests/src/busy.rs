@@ -79,7 +79,7 @@ impl<'a> BusyNode<'a> {
     pub fn new(lab: &'a Lab, flows: u32, initial_rows: InitialRows) -> Result<Self> {
         ensure!(
             flows >= MAX_PHASE_SECONDS,
-            "too few flows for the first contacts"
+            "at least {MAX_PHASE_SECONDS} flows are needed, one for each host that the UDNs contact"
         );
         let external = lab.external_netns();
         external.ip("link set lo up\nroute replace local 172.18.64.0/18 dev lo\n")?;

@@ -67,7 +67,7 @@ impl Authority {
         let directory = tempfile::Builder::new()
             .prefix("neighsteer-ca-")
             .tempdir()
-            .map_err(io_error("make a directory"))?;
+            .map_err(io_error("create a directory"))?;
         let authority = Self { directory };
         authority.write("configuration", CONFIGURATION)?;
         authority.write("index.txt", "")?;

@@ -71,19 +71,19 @@ impl Pod {
     /// Returns the `hostPath` volumes as `(host path, mount path)` pairs.
     #[must_use]
     pub fn host_folders(&self) -> Vec<(&str, &str)> {
-        expect_array(&self.0["spec"]["volumes"])
-            .filter(|volume| volume["hostPath"].is_object())
-            .flat_map(|volume| {
-                expect_array(&self.container()["volumeMounts"])
-                    .filter(|mount| mount["name"] == volume["name"])
-                    .map(|mount| {
-                        (
-                            expect_str(&volume["hostPath"]["path"]),
-                            expect_str(&mount["mountPath"]),
-                        )
-                    })
-            })
-            .collect()
+        let mut folders = Vec::new();
+        for volume in expect_array(&self.0["spec"]["volumes"]) {
+            if !volume["hostPath"].is_object() {
+                continue;
+            }
+            for mount in expect_array(&self.container()["volumeMounts"]) {
+                if mount["name"] == volume["name"] {
+                    let host_path = expect_str(&volume["hostPath"]["path"]);
+                    folders.push((host_path, expect_str(&mount["mountPath"])));
+                }
+            }
+        }
+        folders
     }
 
     fn container(&self) -> &Value {

@@ -56,7 +56,7 @@ impl Cluster {
         member: usize,
         predicate: impl Fn(&str) -> bool,
     ) -> Result<(), DatabaseError> {
-        let what = format_args!("member {member} of the cluster");
+        let what = format_args!("member {member} of the cluster to reach the expected status");
         wait_until(TIMEOUT, what, || match self.status(member) {
             Ok(status) if predicate(&status) => Ok(()),
             Ok(status) => Err(status),
@@ -80,7 +80,7 @@ impl Cluster {
                     self.status(*member)
                         .is_ok_and(|status| status.contains("Role: leader"))
                 })
-                .ok_or("none")
+                .ok_or("no member is the leader")
         })
         .map_err(tool_failed)
     }

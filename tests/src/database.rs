@@ -115,7 +115,7 @@ impl ServerBuilder {
         let directory = tempfile::Builder::new()
             .prefix("neighsteer-db-")
             .tempdir()
-            .map_err(io_error("make a directory"))?;
+            .map_err(io_error("create a directory"))?;
         let database_file = self
             .data_directory
             .unwrap_or_else(|| directory.path().to_owned())
@@ -175,7 +175,7 @@ impl ServerBuilder {
 #[derive(Debug, thiserror::Error)]
 pub enum DatabaseError {
     /// A file or process operation failed.
-    #[error("{what} for a database server")]
+    #[error("cannot {what} for a database server")]
     Io {
         /// The operation that failed.
         what: &'static str,
@@ -254,7 +254,7 @@ impl DatabaseServer {
     /// If the server does not start listening before the timeout.
     pub fn start_again(&mut self) -> Result<(), DatabaseError> {
         let directory = self.directory.path();
-        let log = fs::File::create(directory.join("log")).map_err(io_error("make a log"))?;
+        let log = fs::File::create(directory.join("log")).map_err(io_error("create a log file"))?;
         let mut command = match &self.namespace {
             None => Command::new("ovsdb-server"),
             Some(namespace) => {

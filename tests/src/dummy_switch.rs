@@ -51,13 +51,13 @@ pub enum DummySwitchError {
         message: String,
     },
     /// A daemon did not become ready in time.
-    #[error("nothing listens at {socket} after {TIMEOUT:?}")]
+    #[error("nothing is listening on {socket} after {TIMEOUT:?}")]
     NotReady {
         /// The socket.
         socket: PathBuf,
     },
     /// The temporary directory could not be created.
-    #[error("cannot make a temporary directory")]
+    #[error("cannot create a temporary directory")]
     Directory(#[from] io::Error),
 }
 
@@ -187,19 +187,11 @@ impl DummySwitch {
     pub fn add_ports(&self, bridge: &str, ports: &[(&str, u16)]) -> Result<(), DummySwitchError> {
         let mut arguments: Vec<String> = Vec::new();
         for (name, ofport) in ports {
-            let ofport_setting = format!("ofport_request={ofport}");
-            let words = [
-                "--",
-                "add-port",
-                bridge,
-                name,
-                "--",
-                "set",
-                "interface",
-                name,
-            ];
-            arguments.extend(words.map(str::to_owned));
-            arguments.extend(["type=dummy".to_owned(), ofport_setting]);
+            let add_port = ["--", "add-port", bridge, name];
+            let set_interface = ["--", "set", "interface", name, "type=dummy"];
+            arguments.extend(add_port.map(str::to_owned));
+            arguments.extend(set_interface.map(str::to_owned));
+            arguments.push(format!("ofport_request={ofport}"));
         }
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         self.vsctl(&arguments)?;

@@ -27,7 +27,7 @@ const BATCH_SIZE: usize = 1_000;
 pub struct FloodReport {
     /// Final row count across all routers.
     pub rows: usize,
-    /// Neighbours that were not mirrored.
+    /// Number of neighbours that were not mirrored.
     pub left_out: usize,
     /// Resident memory growth in bytes, as `[with all writes queued, at the end]`.
     pub growth: [u64; 2],
@@ -118,8 +118,9 @@ pub async fn flood(
     let group = group(&datapaths, AGE_THRESHOLD)?;
     let remotes = vec![server.remote()];
     let clock = Clock::start();
+    let keep_default_options = |options| options;
     let mut event_loop =
-        Mirroring::start(None, remotes, &group, clock, settings, |options| options).await?;
+        Mirroring::start(None, remotes, &group, clock, settings, keep_default_options).await?;
     // Disable packet-ins in `all` mode, so that packets have to wait for a copy of the row.
     let has_packet_ins = mode != MirrorTo::All;
     event_loop.set_mode(mode, has_packet_ins);
@@ -127,7 +128,9 @@ pub async fn flood(
     event_loop.is_used = |ip| matches!(ip, std::net::IpAddr::V4(ip) if ip.is_documentation());
     let mut mirror = FloodedMirror {
         event_loop,
-        datapath: *datapaths.first().context("no source")?,
+        datapath: *datapaths
+            .first()
+            .context("the source router has no datapath")?,
         followers,
     };
 
@@ -164,10 +167,7 @@ pub async fn flood(
         status.in_flight == 0 && status.rows == status.bindings + mirrored * followers
     };
     // Check `is_idle` first, because computing the status scans every neighbour.
-    loop {
-        if mirror.event_loop.is_idle() && is_done(&mirror.status()?) {
-            break;
-        }
+    while !mirror.event_loop.is_idle() || !is_done(&mirror.status()?) {
         mirror.event_loop.handle_next_event().await?;
     }
     let status = mirror.status()?;

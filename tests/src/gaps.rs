@@ -15,13 +15,13 @@ use crate::lab::Lab;
 #[derive(Debug, thiserror::Error)]
 pub enum GapMonitorError {
     /// The Tokio runtime could not be created.
-    #[error("cannot start the watch's runtime")]
+    #[error("cannot start the runtime for the flow monitor")]
     Runtime(#[from] io::Error),
     /// The monitor could not be started, or failed while running.
     #[error("cannot watch the bridge")]
     Switch(#[from] SwitchError),
     /// The monitor thread panicked.
-    #[error("the watch ended without a report")]
+    #[error("the flow monitor exited without a report")]
     Ended,
 }
 
@@ -102,7 +102,7 @@ async fn count_gaps(
                 continue;
             }
             // Earlier events may still be queued in the socket. The runtime polls sockets before
-            // timers.
+            // timers, so they are read before this timer ends the loop.
             () = tokio::time::sleep(Duration::from_millis(20)), if is_stopped => break,
         };
         match event {

@@ -33,7 +33,7 @@ pub const OTHER_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 0x99]);
 /// Starts an agent, and waits until healing is active. `flags` must include `--steer` or `--heal`.
 pub fn healing_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(flags);
-    rig.wait_until_status("healing", |status| {
+    rig.wait_until_status("healing to become active", |status| {
         status["healing"][BRIDGE]["state"] == "active" && status["settled"] == true
     });
     // An agent that mirrors must also have set up the shared lookup, through which UDNs use the
@@ -46,7 +46,9 @@ pub fn healing_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
 
 /// Returns the agent's healing status for the bridge.
 pub fn status(rig: &Rig) -> Value {
-    rig.wait_for_status("a status", |status| status["healing"].get(BRIDGE).cloned())
+    rig.wait_for_status("the healing status", |status| {
+        status["healing"].get(BRIDGE).cloned()
+    })
 }
 
 /// Asserts that all streams recover in time.
@@ -58,7 +60,11 @@ pub fn assert_recovered(rig: &Rig, streams: &[Stream], fault_time: Instant) {
         .map(|stream| stream.outage(fault_time, MAX_OUTAGE))
         .collect();
     println!("outages: {outages:?}");
-    assert!(!outages.contains(&None), "{outages:?}, {}", status(rig));
+    assert!(
+        !outages.contains(&None),
+        "a stream did not recover in time; outages: {outages:?}, healing status: {}",
+        status(rig)
+    );
 }
 
 /// Silently changes a host's MAC while it exchanges every kind of two-way traffic with the pod on
@@ -69,7 +75,11 @@ pub fn move_host(rig: &Rig, network: Network) {
     let mut host = MovingHost::start(&rig.lab, host_number, &pod, &Kind::TWO_WAY).unwrap();
     let outages = host.change_mac(MAX_OUTAGE).unwrap();
     println!("outages: {outages:?}");
-    assert!(!outages.contains(&None), "{outages:?}, {}", status(rig));
+    assert!(
+        !outages.contains(&None),
+        "a stream did not recover in time; outages: {outages:?}, healing status: {}",
+        status(rig)
+    );
 }
 
 /// Starts continuous IPv4 and IPv6 queries through the gateway from the pod on `network`.

@@ -177,7 +177,7 @@ impl Programs {
                 ctx_out: Some(&mut context_out),
                 ..TestRunOptions::default()
             })
-            .with_context(|| format!("{name} cannot run on {} bytes", frame.len()))?;
+            .with_context(|| format!("cannot run {name} on a {}-byte frame", frame.len()))?;
         ensure!(
             frame_out == frame,
             "{name} changed the frame to {}",
@@ -203,7 +203,7 @@ impl Programs {
                 data_out: Some(&mut frame_out),
                 ..TestRunOptions::default()
             })
-            .with_context(|| format!("{name} cannot run on {} bytes", frame.len()))?;
+            .with_context(|| format!("cannot run {name} on a {}-byte frame", frame.len()))?;
         ensure!(
             frame_out == frame,
             "{name} changed the frame to {}",
@@ -256,7 +256,7 @@ impl Programs {
 
     /// Reads the verdict that a [`BENCH`] program recorded for the latest frame.
     fn last_observation(&self) -> anyhow::Result<ObservedVerdict> {
-        let map = self.0.map("OBSERVED").context("no map OBSERVED")?;
+        let map = self.0.map("OBSERVED").context("missing OBSERVED map")?;
         Ok(Array::<_, ObservedVerdict>::try_from(map)?.get(&0, /* flags */ 0)?)
     }
 }
@@ -365,7 +365,7 @@ impl ObservedVeth {
     pub fn verdict(&self, frame: &[u8]) -> anyhow::Result<(Verdict, u32)> {
         let frames_before = self.programs.last_observation()?.frames;
         self.socket.send(frame)?;
-        let observation = wait_until(Duration::from_secs(5), "the frame", || {
+        let observation = wait_until(Duration::from_secs(5), "the frame to arrive", || {
             let observation = self
                 .programs
                 .last_observation()
@@ -373,7 +373,7 @@ impl ObservedVeth {
             if observation.frames > frames_before {
                 Ok(observation)
             } else {
-                Err(format!("{} frames seen", observation.frames))
+                Err(format!("the frame count is still {}", observation.frames))
             }
         })?;
         ensure!(
@@ -393,7 +393,7 @@ fn ip(arguments: &str) -> anyhow::Result<()> {
         .context("cannot run ip")?;
     ensure!(
         output.status.success(),
-        "ip {arguments}: {}",
+        "`ip {arguments}` failed: {}",
         String::from_utf8_lossy(&output.stderr).trim_end()
     );
     Ok(())

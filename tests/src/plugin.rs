@@ -111,16 +111,16 @@ impl PluginOutput {
             .filter(|word| !word.is_empty())
             .collect::<Vec<_>>()
             .join(" ");
-        match fragments
+        let missing = fragments
             .iter()
-            .find(|fragment| !normalised_output.contains(**fragment))
-        {
-            None if self.code == Some(code) => Ok(()),
-            missing => Err(format!(
-                "exit code {:?}, missing {missing:?}:\n{raw_output}",
-                self.code
-            )),
+            .find(|fragment| !normalised_output.contains(**fragment));
+        if missing.is_none() && self.code == Some(code) {
+            return Ok(());
         }
+        Err(format!(
+            "exit code {:?} (expected {code}), missing text {missing:?}:\n{raw_output}",
+            self.code
+        ))
     }
 
     /// Panics if [`PluginOutput::check`] fails.

@@ -88,7 +88,7 @@ impl<'a> Failovers<'a> {
         let output = holder
             .stdout
             .as_mut()
-            .context("ovsdb-client has no output")?;
+            .context("the stdout of ovsdb-client is not piped")?;
         // The first byte of output shows that the server has replied.
         let lock_result = output.read_exact(&mut [0]);
         // Store the process before returning an error, so that it is still killed on drop.
@@ -182,7 +182,7 @@ impl<'a> Failovers<'a> {
                 for (ip, mac) in expected {
                     self.announce(announcements)?;
                     let frame = self.frame(&pod, *ip)?;
-                    let actual_mac = Mac(*frame.first_chunk().context("the frame is empty")?);
+                    let actual_mac = Mac(*frame.first_chunk().context("the frame is too short")?);
                     ensure!(
                         actual_mac == *mac,
                         "the datagram for {ip} went to {actual_mac}: {:#?}",

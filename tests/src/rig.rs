@@ -34,6 +34,8 @@ use crate::{
 const ETHERTYPE_VLAN: [u8; 2] = [0x81, 0x00];
 const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
 const ETHERTYPE_IPV6: [u8; 2] = [0x86, 0xdd];
+const ARP_REQUEST: u8 = 1;
+const NEIGHBOR_SOLICITATION: u8 = 135;
 
 /// The default timeout, generous enough for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
@@ -149,7 +151,7 @@ impl Rig {
     /// Starts an agent with `flags` and waits for steering and mirroring to converge.
     pub fn steering_agent_with(&self, flags: &[&str]) -> AgentProcess {
         let agent = self.agent(flags);
-        self.wait_for_status("steering and mirroring", |status| {
+        self.wait_for_status("steering and mirroring to converge", |status| {
             let followers = status["groups"][0]["followers"].as_array()?.len();
             let bridge = bridge(status, BRIDGE)?;
             let mirror = &status["mirror"]["br-ex"];
@@ -424,9 +426,11 @@ impl Rig {
                 });
             }
         });
-        eventually("several replacements", || match churn.replacements() {
-            3.. => Ok(()),
-            so_far => Err(so_far),
+        eventually("at least three flow replacements", || {
+            match churn.replacements() {
+                3.. => Ok(()),
+                so_far => Err(so_far),
+            }
         });
         println!("{} replacements", churn.stop().unwrap());
         self.wait_until_status("lasting flows to survive the churn", |status| {
@@ -532,16 +536,18 @@ pub fn is_request_from_any_mac(frame: &[u8], ip: IpAddr) -> bool {
     let (ethertype, body) = frame[ethertype_offset..].split_at(2);
     match ip {
         IpAddr::V4(ip) => {
-            // Check the EtherType, the opcode (1 = request) and the target address.
+            let opcode_low_byte = body.get(7);
+            let target = body.get(24..28);
             ethertype == ETHERTYPE_ARP
-                && body.get(7) == Some(&1)
-                && body.get(24..28) == Some(&ip.octets())
+                && opcode_low_byte == Some(&ARP_REQUEST)
+                && target == Some(&ip.octets())
         }
         IpAddr::V6(ip) => {
-            // Check the EtherType, the ICMPv6 type (135 = NS) and the target address.
+            let icmp_type = body.get(40);
+            let target = body.get(48..64);
             ethertype == ETHERTYPE_IPV6
-                && body.get(40) == Some(&135)
-                && body.get(48..64) == Some(&ip.octets())
+                && icmp_type == Some(&NEIGHBOR_SOLICITATION)
+                && target == Some(&ip.octets())
         }
     }
 }

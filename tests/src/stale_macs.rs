@@ -121,7 +121,7 @@ impl Stream {
     /// On timeout.
     pub fn wait_for_exchanges(&self, count: usize) -> Result<()> {
         let wanted = self.exchanges().len() + count;
-        wait_until(TIMEOUT, "a stream's exchanges", || {
+        wait_until(TIMEOUT, "more exchanges to succeed", || {
             match self.exchanges().len() {
                 done if done >= wanted => Ok(()),
                 done => Err(format!("{done} of {wanted}")),
@@ -141,7 +141,7 @@ impl Stream {
                     .into_iter()
                     .find(|exchange| exchange.start > fault_time)
                     .map(|exchange| exchange.end)
-                    .ok_or("no exchange")
+                    .ok_or("no exchange has succeeded since the fault")
             },
         );
         let outage = end.ok()? - fault_time;

@@ -39,7 +39,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let binary = workspace.target.join(PROFILE).join(BINARY);
     let wants_help = args.has_flag("--help") || args.has_flag("-h");
     if wants_help && !binary.exists() {
-        eprintln!("the suite prints its own help, so it is built first");
+        eprintln!("building the benchmark suite first, because it provides the help text");
     }
     if !wants_help || !binary.exists() {
         build(workspace)?;

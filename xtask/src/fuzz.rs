@@ -13,7 +13,7 @@ const TOOLCHAIN: &str = "nightly";
 /// Arguments of `fuzz`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Run only this target (a file of fuzz/fuzz_targets) [default: each in turn]
+    /// Run only this target (a file in fuzz/fuzz_targets) [default: each in turn]
     target: Option<String>,
     /// How long to run each target
     #[arg(long, default_value_t = 10, value_name = "MINUTES", value_parser = clap::value_parser!(u32).range(1..))]
@@ -33,11 +33,15 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         .collect();
     ensure!(
         !wanted.is_empty(),
-        "no such fuzz target; there are: {}",
+        "unknown fuzz target; the available targets are: {}",
         targets.join(", ")
     );
     let missing = missing_tools();
-    ensure!(missing.is_empty(), "missing: {}", missing.join("; "));
+    ensure!(
+        missing.is_empty(),
+        "install these tools first: {}",
+        missing.join("; ")
+    );
 
     let mut failed = Vec::new();
     for name in wanted {
@@ -51,7 +55,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         return Ok(ExitCode::SUCCESS);
     }
     eprintln!(
-        "✗ failed: {}; inputs that were found are in {}, and should be added to fuzz/corpus once fixed",
+        "✗ failed: {}; any failing inputs are in {}. Add them to fuzz/corpus once the bug is fixed",
         failed.join(", "),
         workspace.target.join("fuzz/artifacts").display()
     );

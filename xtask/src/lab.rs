@@ -26,7 +26,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Resu
         .any(|argument| argument == "--help" || argument == "-h");
     if !(wants_help && binary.exists()) {
         if wants_help {
-            eprintln!("the lab's own program prints this help; it is built first, once");
+            eprintln!("building the lab binary first, because it provides the help text");
         }
         build(workspace)?;
     }

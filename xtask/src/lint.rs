@@ -30,27 +30,27 @@ pub(crate) struct Args {
 /// The available checks in execution order, fastest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Check {
-    /// rustfmt, including the eBPF crate and the fuzz targets
+    /// Run rustfmt, including on the eBPF crate and the fuzz targets
     Fmt,
-    /// Machine-specific paths, including inside the eBPF objects
+    /// Search for machine-specific paths, including inside the eBPF objects
     Paths,
-    /// The committed eBPF objects, against their sources
+    /// Check that the committed eBPF objects are up to date
     Objects,
-    /// Markdown links and anchors, and references to docs/ pages from other files
+    /// Check Markdown links and anchors, and references to docs/ pages from other files
     Links,
-    /// The Helm chart, and the manifests that it renders
+    /// Check the Helm chart and the manifests that it renders
     Chart,
-    /// actionlint: GitHub's workflows
+    /// Run actionlint on the GitHub workflows
     Workflows,
-    /// cargo-deny, by deny.toml: licences, sources and advisories of all dependencies
+    /// Check the licences, sources and advisories of all dependencies against deny.toml
     Deny,
-    /// clippy on the eBPF crate, warnings denied
+    /// Run clippy on the eBPF crate, treating warnings as errors
     Ebpf,
-    /// clippy on everything else, warnings denied
+    /// Run clippy on everything else, treating warnings as errors
     Clippy,
-    /// rustdoc, warnings denied
+    /// Run rustdoc, treating warnings as errors
     Docs,
-    /// cargo-semver-checks: the library crates, against the last release
+    /// Compare the library crates with the last release, using cargo-semver-checks
     Api,
 }
 
@@ -149,7 +149,7 @@ fn run_clippy_on_ebpf(workspace: &Workspace) -> anyhow::Result<()> {
     let toolchain = match build_ebpf::stamped_toolchain(workspace) {
         Ok(toolchain) => toolchain,
         Err(error) => {
-            eprintln!("clippy does not check the eBPF crate: {error:#}");
+            eprintln!("skipping clippy on the eBPF crate: {error:#}");
             return Ok(());
         }
     };
@@ -173,7 +173,7 @@ fn check_objects(workspace: &Workspace) -> anyhow::Result<()> {
     let changed = build_ebpf::stale_reasons(workspace)?;
     ensure!(
         changed.is_empty(),
-        "{}\nrun `cargo xtask build-ebpf`, and commit what it writes",
+        "{}\nrun `cargo xtask build-ebpf` and commit the result",
         changed.join("\n")
     );
     Ok(())
@@ -248,5 +248,5 @@ fn require_component(program: &str, component: &str) -> anyhow::Result<()> {
     let found = exec::capture(Command::new(program).arg("--version"));
     found
         .map(drop)
-        .with_context(|| format!("missing: {component}; rustup component add {component}"))
+        .with_context(|| format!("{component} is missing; run `rustup component add {component}`"))
 }

@@ -31,7 +31,7 @@ pub(crate) struct Args {
     /// programs from FOLDER. Repeatable
     #[arg(long, value_name = "TARGET[=FOLDER]")]
     plugin_target: Vec<String>,
-    /// The repository to which the image will be pushed, as the packaged chart's default
+    /// The repository that the image will be pushed to. The packaged chart uses it by default
     #[arg(long, value_name = "NAME")]
     image_repository: Option<String>,
 }
@@ -49,8 +49,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     }
     ensure!(
         args.profile != "release" || git(workspace, &["status", "--porcelain"])?.is_empty(),
-        "the clone has uncommitted changes, so the programs would print a commit that is not \
-         their source: commit the changes, or try with --profile dev"
+        "the checkout has uncommitted changes, so the binaries would not match the commit that \
+         they report; commit the changes, or use --profile dev for a trial run"
     );
     let changelog = files::read(&workspace.root.join("CHANGELOG.md"))?;
     ensure!(
@@ -59,8 +59,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     );
     ensure!(
         build_ebpf::stale_reasons(workspace)?.is_empty(),
-        "the eBPF objects are out of date: run `cargo xtask build-ebpf`, and \
-         commit what it writes"
+        "the eBPF objects are out of date: run `cargo xtask build-ebpf` and commit the result"
     );
     chart::check(workspace)?;
 
@@ -117,7 +116,11 @@ fn copy_chart(workspace: &Workspace, to: &Path, repository: Option<&str>) -> any
     let old = r#""repository" "neighsteer""#;
     let new = format!("\"repository\" {repository:?}");
     let text = files::read(&file)?;
-    ensure!(text.contains(old), "{} has no {old}", file.display());
+    ensure!(
+        text.contains(old),
+        "{} does not contain {old}",
+        file.display()
+    );
     files::write(&file, text.replace(old, &new))
 }
 
@@ -136,7 +139,7 @@ fn check_version_output(workspace: &Workspace, program: &Path) -> anyhow::Result
     let version_output = exec::capture(Command::new(program).arg("--version"))?;
     ensure!(
         version_output.contains(&wanted),
-        "{} prints {version_output:?}, not {wanted}",
+        "expected {} to report {wanted}, but got {version_output:?}",
         program.display()
     );
     Ok(())

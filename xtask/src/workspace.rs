@@ -75,7 +75,9 @@ impl Workspace {
     pub(crate) fn discover() -> anyhow::Result<Self> {
         let xtask = env::var_os("CARGO_MANIFEST_DIR")
             .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
-        let root = xtask.parent().context("xtask is at the root directory")?;
+        let root = xtask
+            .parent()
+            .context("the xtask directory has no parent")?;
         let metadata = metadata(&root.join("Cargo.toml"), &["--no-deps"])?;
         let packages = metadata.packages.into_iter();
         Ok(Self {

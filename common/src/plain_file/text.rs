@@ -26,7 +26,7 @@ pub enum TextError {
     #[error("it is encoded in UTF-32: save it as UTF-8")]
     Utf32,
     /// UTF-16 with an incomplete code unit or surrogate pair.
-    #[error("it starts as UTF-16, but is not valid UTF-16: save it as UTF-8")]
+    #[error("it looks like UTF-16 but cannot be decoded: save it as UTF-8")]
     InvalidUtf16,
     /// The bytes contain a NUL character.
     #[error("it is binary data, not text")]

@@ -7,12 +7,15 @@ const NODE_IPV4: [u8; 4] = [172, 18, 0, 3];
 const NODE_IPV6: [u8; 16] = [0xfd, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3];
 const SECOND_NODE_IPV6: [u8; 16] = [0xfd; 16];
 const FOREIGN_IPV6: [u8; 16] = [0xfc; 16];
+const NO_OPTIONS: &[u8] = &[];
+/// A Destination Options header that holds only padding and is followed by ICMPv6.
+const PADDING_HEADER: &[u8] = &[ICMPV6, 0, 1, 4, 0, 0, 0, 0];
 
 fn classify_ipv6(packet: &[u8]) -> Verdict {
     verdict_of(&join(&[&BRIDGE, &SENDER, IPV6_TYPE, packet]))
 }
 
-/// Neighbor Advertisement or Solicitation with a target and options.
+/// Builds an ICMPv6 message of type `kind`, laid out like an NS or NA.
 fn ndp_message(kind: u8, target: [u8; 16], options: &[u8]) -> Vec<u8> {
     // Type, code, checksum, and the Solicited and Override flags.
     join(&[&[kind, 0, 0, 0, 0x60, 0, 0, 0], &target, options])
@@ -66,20 +69,23 @@ fn multicast_target_is_invalid_in_ns_and_na() {
     for kind in [NS, NA] {
         let verdict = classify_ipv6(&ipv6_packet(
             ICMPV6,
-            &ndp_message(kind, multicast_target, &[]),
+            &ndp_message(kind, multicast_target, NO_OPTIONS),
         ));
         assert_eq!(verdict.notes, Notes::MULTICAST_TARGET, "{kind}");
         assert!(verdict.is_invalid());
-        let verdict = classify_ipv6(&ipv6_packet(ICMPV6, &ndp_message(kind, NODE_IPV6, &[])));
+        let verdict = classify_ipv6(&ipv6_packet(
+            ICMPV6,
+            &ndp_message(kind, NODE_IPV6, NO_OPTIONS),
+        ));
         assert!(verdict.notes.is_empty(), "{kind}");
         // The target of a message that is too short is not checked.
         let verdict = classify_ipv6(&ipv6_packet(
             ICMPV6,
-            &ndp_message(kind, multicast_target, &[])[..23],
+            &ndp_message(kind, multicast_target, NO_OPTIONS)[..23],
         ));
         assert_eq!(verdict.notes, Notes::TOO_SHORT, "{kind}");
     }
-    // At that offset, an RA has its reachable time, and a Redirect has a target with other rules.
+    // The check skips RAs, which have no target, and Redirects, whose target has different rules.
     for kind in [RA, REDIRECT] {
         let verdict = classify_ipv6(&ipv6_packet(
             ICMPV6,
@@ -104,18 +110,25 @@ fn only_first_and_atomic_ndp_fragments_are_invalid() {
         let payload = join(&[&[next, 0, high, low, 0, 0, 0, 7], rest]);
         classify_ipv6(&ipv6_packet(wire::NEXT_FRAGMENT, &payload))
     };
-    let ndp_inside = Notes::FRAGMENTED | Notes::FRAGMENTED_NDP;
+    let fragmented_ndp = Notes::FRAGMENTED | Notes::FRAGMENTED_NDP;
     for kind in RS..=REDIRECT {
         for offset_and_flags in [ATOMIC, MORE_FRAGMENTS, RESERVED_BITS] {
             let verdict = classify_fragment(ICMPV6, offset_and_flags, &icmpv6(kind, 24));
-            assert_eq!(verdict.notes, ndp_inside, "{kind} {offset_and_flags:#x}");
-            assert_eq!(verdict.kind, Kind::NotNeighbour, "not NDP for the flows");
+            assert_eq!(
+                verdict.notes, fragmented_ndp,
+                "{kind} {offset_and_flags:#x}"
+            );
+            assert_eq!(
+                verdict.kind,
+                Kind::NotNeighbour,
+                "flows should not match a fragment as NDP"
+            );
             assert!(verdict.is_invalid());
         }
         assert_eq!(
             classify_fragment(ICMPV6, ATOMIC, &[kind]).notes,
-            ndp_inside,
-            "one byte"
+            fragmented_ndp,
+            "the ICMPv6 type alone should identify NDP"
         );
         for offset_and_flags in [OFFSET_8, OFFSET_8 | MORE_FRAGMENTS, MAX_OFFSET] {
             let verdict = classify_fragment(ICMPV6, offset_and_flags, &icmpv6(kind, 24));
@@ -136,15 +149,24 @@ fn only_first_and_atomic_ndp_fragments_are_invalid() {
     }
 
     // NDP is also found after further extension headers.
-    // This Destination Options header holds only padding.
-    let options = join(&[&[ICMPV6, 0, 1, 4, 0, 0, 0, 0], &icmpv6(NA, 24)]);
+    let options = join(&[PADDING_HEADER, &icmpv6(NA, 24)]);
     let verdict = classify_fragment(wire::NEXT_DESTINATION, MORE_FRAGMENTS, &options);
-    assert_eq!(verdict.notes, ndp_inside, "behind options");
+    assert_eq!(
+        verdict.notes, fragmented_ndp,
+        "NDP should be found after an options header"
+    );
     let nested_fragment = join(&[&[ICMPV6, 0, 0, 1, 0, 0, 0, 8], &icmpv6(NA, 24)]);
     let verdict = classify_fragment(wire::NEXT_FRAGMENT, ATOMIC, &nested_fragment);
-    assert_eq!(verdict.notes, ndp_inside, "two fragment headers");
+    assert_eq!(
+        verdict.notes, fragmented_ndp,
+        "NDP should be found after two fragment headers"
+    );
     let verdict = classify_fragment(wire::NEXT_DESTINATION, MORE_FRAGMENTS, &options[..1]);
-    assert_eq!(verdict.notes, Notes::FRAGMENTED, "truncated header");
+    assert_eq!(
+        verdict.notes,
+        Notes::FRAGMENTED,
+        "a truncated options header should not add a note"
+    );
 }
 
 #[test]
@@ -197,14 +219,14 @@ fn foreign_arp_for_node_address_is_flagged() {
             );
             assert!(
                 !is_flagged_as_foreign_claim(&frame, &policy(None)),
-                "no address is known"
+                "nothing should be flagged if the node's addresses are unknown"
             );
         }
         let mut from_bridge_mac = arp(REPLY, NODE_IPV4, other);
         from_bridge_mac[22..28].copy_from_slice(&BRIDGE); // ARP sender MAC
         assert!(
             !is_flagged_as_foreign_claim(&from_bridge_mac, &node_policy),
-            "the bridge itself"
+            "a claim from the bridge's own MAC should not be flagged"
         );
         let empty_policy = policy(None);
         assert!(!is_flagged_as_foreign_claim(
@@ -244,20 +266,17 @@ fn foreign_na_for_node_address_is_flagged() {
         let frame = join(&[&ALL_NODES, &SENDER, IPV6_TYPE, &packet]);
         assert!(
             !is_flagged_as_foreign_claim(&frame, &node_policy),
-            "{kind} announces no address"
+            "ICMPv6 type {kind} should not count as a claim"
         );
     }
     let after_options = ipv6_packet(
         wire::NEXT_DESTINATION,
-        &join(&[
-            &[ICMPV6, 0, 1, 4, 0, 0, 0, 0],
-            &ndp_message(NA, NODE_IPV6, &[]),
-        ]),
+        &join(&[PADDING_HEADER, &ndp_message(NA, NODE_IPV6, NO_OPTIONS)]),
     );
     let frame = join(&[&ALL_NODES, &SENDER, IPV6_TYPE, &after_options]);
     assert!(
         is_flagged_as_foreign_claim(&frame, &node_policy),
-        "behind options"
+        "an NA after an options header should be flagged"
     );
 }
 

@@ -46,12 +46,27 @@ impl Host {
     }
 }
 
-/// Returns the family's ICMP protocol number, echo request type and echo reply type.
-fn echo_numbers(family: Family) -> (u8, u8, u8) {
-    if family == Ipv6 {
-        (ICMPV6, 128, 129)
-    } else {
-        (ICMP, 8, 0)
+/// The protocol number and echo message types of ICMP or ICMPv6.
+struct Icmp {
+    protocol: u8,
+    echo_request: u8,
+    echo_reply: u8,
+}
+
+impl Icmp {
+    fn for_family(family: Family) -> Self {
+        match family {
+            Ipv4 => Self {
+                protocol: ICMP,
+                echo_request: 8,
+                echo_reply: 0,
+            },
+            Ipv6 => Self {
+                protocol: ICMPV6,
+                echo_request: 128,
+                echo_reply: 129,
+            },
+        }
     }
 }
 
@@ -82,7 +97,7 @@ fn only_syn_and_echo_request_are_attempts() {
         (Ipv6, Untagged),
         (Ipv6, Vlan7),
     ] {
-        let (icmp, request, reply) = echo_numbers(family);
+        let icmp = Icmp::for_family(family);
         for (protocol, body, is_attempt) in [
             (TCP, tcp(SYN), true),
             (TCP, tcp(SYN | ECN_SETUP), true),
@@ -91,8 +106,8 @@ fn only_syn_and_echo_request_are_attempts() {
             // Truncated just before the flags.
             (TCP, vec![SYN; 13], false),
             (UDP, tcp(SYN), false),
-            (icmp, vec![request, 0], true),
-            (icmp, vec![reply, 0], false),
+            (icmp.protocol, vec![icmp.echo_request, 0], true),
+            (icmp.protocol, vec![icmp.echo_reply, 0], false),
         ] {
             let frame = packet(family, tag, protocol, &body);
             let bytes = Bytes::from(frame.as_slice());
@@ -147,7 +162,7 @@ fn tcp_header(source_port: u8, destination_port: u8, flags: u8) -> Vec<u8> {
 fn attempt_and_reply_share_unique_service_id() {
     let mut ids = std::collections::BTreeSet::new();
     for family in [Ipv4, Ipv6] {
-        let (icmp, request, reply) = echo_numbers(family);
+        let icmp = Icmp::for_family(family);
         // The local port (200 or 201) is not part of the service ID.
         for (protocol, attempt, answer) in [
             (
@@ -160,7 +175,11 @@ fn attempt_and_reply_share_unique_service_id() {
                 tcp_header(200, 81, SYN),
                 tcp_header(81, 200, RST | ACK),
             ),
-            (icmp, vec![request, 0], vec![reply, 0]),
+            (
+                icmp.protocol,
+                vec![icmp.echo_request, 0],
+                vec![icmp.echo_reply, 0],
+            ),
         ] {
             let attempt = packet(family, Untagged, protocol, &attempt);
             let answer = swap_addresses(family, packet(family, Untagged, protocol, &answer));
@@ -170,7 +189,7 @@ fn attempt_and_reply_share_unique_service_id() {
             assert_eq!(data::answering_service(&answer), Some(service));
             assert_eq!(data::answering_service(&attempt), None);
             assert_eq!(data::attempt_destination(&answer), None);
-            assert_eq!(service.is_echo, protocol == icmp);
+            assert_eq!(service.is_echo, protocol == icmp.protocol);
             assert!(ids.insert(service.id), "duplicate service ID");
         }
     }
@@ -211,7 +230,7 @@ fn same_host_id_in_different_prefixes_rarely_collides() {
         let distinct_slots = slots.collect::<std::collections::BTreeSet<_>>().len();
         assert!(
             distinct_slots >= 56,
-            "{distinct_slots} slots for segment {segment}"
+            "varying segment {segment} produced only {distinct_slots} distinct slots"
         );
     }
 }

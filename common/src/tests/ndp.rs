@@ -114,9 +114,12 @@ fn extension_headers_are_parsed_up_to_limit() {
             assert_eq!(
                 verdict.decision,
                 Decision::SteerNa,
-                "{header_type} × {count}"
+                "{count} headers of type {header_type}"
             );
-            assert!(verdict.notes.is_empty(), "{header_type} × {count}");
+            assert!(
+                verdict.notes.is_empty(),
+                "{count} headers of type {header_type}"
+            );
         }
         let verdict = classify_ipv6(
             BRIDGE,

@@ -85,7 +85,7 @@ fn table(name: &str) -> Table {
     Table::ALL
         .into_iter()
         .find(|table| table.name() == name)
-        .expect("monitored")
+        .expect("the table should be monitored")
 }
 
 /// Applies a change twice, to check that doing so is idempotent.
@@ -116,14 +116,18 @@ fn apply_binding(change: &Change, bindings: &mut BTreeMap<Uuid, BindingRow>) {
 fn build_topology(rows: &Rows) -> Topology {
     let topology = topology::build(rows, &Incumbents::new());
     let again = topology::build(rows, &topology.incumbents());
-    assert_eq!(again, topology, "a rebuild must keep the same sources");
+    assert_eq!(
+        again, topology,
+        "a rebuild must keep the same source routers"
+    );
     for skipped in &topology.skipped {
         let _ = skipped.to_string();
     }
     topology
 }
 
-/// Feeds the rows to the mirror and to the `bindings` report and watch, mainly to detect panics.
+/// Feeds the rows to the mirror, and to the `bindings` command in both report and watch mode. The
+/// main aim is to detect panics.
 fn check_mirroring(topology: &Topology, rows: &[BindingRow]) {
     let settings = Settings::default();
     let now = Now {
@@ -132,7 +136,8 @@ fn check_mirroring(topology: &Topology, rows: &[BindingRow]) {
     };
     let mut watch = Watch::new(settings);
     for row in rows {
-        watch.upsert(row.clone(), true, now);
+        let is_live = true;
+        watch.upsert(row.clone(), is_live, now);
     }
 
     let groups: BTreeMap<Arc<str>, GroupMembers> = topology
@@ -195,7 +200,9 @@ mod tests {
             let contents = parse_input(data).expect("schema should parse");
             assert!(contents.rows.unreadable.is_empty(), "{:?}", contents.rows);
             let topology = build_topology(&contents.rows);
-            let group = topology.group("br-ex").expect("the lab's group");
+            let group = topology
+                .group("br-ex")
+                .expect("br-ex should have a group of gateway routers");
             assert_eq!(group.followers.len(), 2);
             let source_rows = contents
                 .bindings

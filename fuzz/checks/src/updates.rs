@@ -33,14 +33,14 @@ const SCHEMA: &str = r#"{"tables": {
 type Shadow = HashMap<(Arc<str>, Uuid), Row>;
 
 fn tables() -> Vec<Layout> {
-    let all = [
+    let columns = [
         "name", "count", "ratio", "flag", "owner", "nick", "ports", "tags", "pair", "ids",
         "weights",
     ];
     let request = MonitorRequest::new()
-        .table(TableRequest::new("T", all))
+        .table(TableRequest::new("T", columns))
         .table(TableRequest::new("U", ["name"]));
-    layouts(SCHEMA.as_bytes(), "fuzzed", &request).expect("the schema above")
+    layouts(SCHEMA.as_bytes(), "fuzzed", &request).expect("SCHEMA should be valid")
 }
 
 pub(super) fn run(data: &[u8]) {
@@ -48,14 +48,14 @@ pub(super) fn run(data: &[u8]) {
     let mut cache = Cache::default();
     cache.set_layouts(tables());
     let mut shadow = Shadow::new();
-    let first = lines.next().unwrap_or_default();
+    let reply = lines.next().unwrap_or_default();
     let mut changes = Vec::new();
-    let reply_result = cache.monitor_reply(first, &mut changes);
+    let reply_result = cache.monitor_reply(reply, &mut changes);
     apply_and_compare(&cache, changes, &mut shadow);
     // A reply that starts with `false` is a full snapshot rather than a delta.
-    if reply_result.is_ok() && first.trim_ascii_start().starts_with(b"[false") {
+    if reply_result.is_ok() && reply.trim_ascii_start().starts_with(b"[false") {
         let mut changes = Vec::new();
-        assert!(cache.monitor_reply(first, &mut changes).is_ok());
+        assert!(cache.monitor_reply(reply, &mut changes).is_ok());
         assert_eq!(changes, [], "reapplying a snapshot should be a no-op");
     }
     for line in lines {

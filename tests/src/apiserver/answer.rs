@@ -11,7 +11,7 @@ use tokio::{
 
 use super::{
     http::{Connection, Request, send_chunk, send_head, send_json, wait_for_disconnect},
-    state::{Fault, RecordedRequest, Shared, Verb},
+    state::{Fault, RecordedRequest, Shared, State, Verb},
     store::{EVENTS, NODES, Page, UPLINK_STATES},
 };
 
@@ -53,11 +53,11 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: 
 /// Increments a counter in the server state and decrements it again on drop.
 struct CounterGuard<'a> {
     shared: &'a Shared,
-    counter: fn(&mut super::State) -> &mut usize,
+    counter: fn(&mut State) -> &mut usize,
 }
 
 impl<'a> CounterGuard<'a> {
-    fn new(shared: &'a Shared, counter: fn(&mut super::State) -> &mut usize) -> Self {
+    fn new(shared: &'a Shared, counter: fn(&mut State) -> &mut usize) -> Self {
         *counter(&mut shared.state()) += 1;
         Self { shared, counter }
     }
@@ -101,34 +101,10 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         _ => Verb::List,
     };
 
-    // Consume the first matching fault, choose the status and record the request.
     let (fault, status) = {
         let mut state = shared.state();
-        let matches_request = |(path, fault_verb, _): &(&str, Verb, Fault)| {
-            *path == request.path && *fault_verb == verb
-        };
-        let position = state.faults.iter().position(matches_request);
-        let fault = position.map(|position| {
-            let (_, _, fault) = state.faults.remove(position);
-            fault
-        });
-        let authorization = request.headers.get("authorization");
-        let status = if authorization != Some(&format!("Bearer {}", state.token)) {
-            401
-        } else if request.method != "GET" {
-            405
-        } else if ![NODES, UPLINK_STATES].contains(&request.path.as_str())
-            || !state.store.serves(&request.path)
-        {
-            404
-        } else {
-            match fault {
-                Some(Fault::Status(status)) => status,
-                Some(Fault::RetryAfter(_)) => 503,
-                Some(Fault::Close | Fault::Silence) => NO_RESPONSE,
-                _ => 200,
-            }
-        };
+        let fault = take_fault(&mut state, &request.path, verb);
+        let status = response_status(&state, request, fault.as_ref());
         state.recorded.push(RecordedRequest {
             method: request.method.clone(),
             path: request.path.clone(),
@@ -151,6 +127,37 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
             Ok(Connection::KeepAlive)
         }
         (status, _) => send_json(stream, status, &error_status(status)).await,
+    }
+}
+
+/// Removes and returns the first fault that the test injected for this path and verb.
+fn take_fault(state: &mut State, path: &str, verb: Verb) -> Option<Fault> {
+    let position = state
+        .faults
+        .iter()
+        .position(|(fault_path, fault_verb, _)| *fault_path == path && *fault_verb == verb)?;
+    let (_, _, fault) = state.faults.remove(position);
+    Some(fault)
+}
+
+/// Chooses the HTTP status for a list or watch request.
+fn response_status(state: &State, request: &Request, fault: Option<&Fault>) -> u16 {
+    let authorization = request.headers.get("authorization");
+    if authorization != Some(&format!("Bearer {}", state.token)) {
+        return 401;
+    }
+    if request.method != "GET" {
+        return 405;
+    }
+    let is_known_path = [NODES, UPLINK_STATES].contains(&request.path.as_str());
+    if !is_known_path || !state.store.serves(&request.path) {
+        return 404;
+    }
+    match fault {
+        Some(Fault::Status(status)) => *status,
+        Some(Fault::RetryAfter(_)) => 503,
+        Some(Fault::Close | Fault::Silence) => NO_RESPONSE,
+        _ => 200,
     }
 }
 

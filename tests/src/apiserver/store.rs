@@ -63,7 +63,7 @@ impl Store {
         let mut object = collection
             .objects
             .remove(name)
-            .unwrap_or_else(|| panic!("{path} has no {name}"));
+            .unwrap_or_else(|| panic!("{path} has no object named {name}"));
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
         collection.record(self.version, "DELETED", path, object);
     }
@@ -190,6 +190,6 @@ fn api_version_and_kind(path: &str) -> (&'static str, &'static str) {
 
 fn object_name(object: &Value) -> String {
     let name = object["metadata"]["name"].as_str();
-    name.unwrap_or_else(|| panic!("an object without name: {object}"))
+    name.unwrap_or_else(|| panic!("the object has no name: {object}"))
         .to_owned()
 }

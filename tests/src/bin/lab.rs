@@ -257,8 +257,8 @@ fn take_down(down: &DownArgs) -> Result<ExitCode, LabError> {
 fn select_lab(id: Option<&str>) -> Result<String, LabError> {
     let candidates: Vec<String> = labs()
         .into_iter()
-        .filter(|(_, _, has_live_owner)| !has_live_owner)
-        .map(|(state, ..)| state.id)
+        .filter(|lab| !lab.has_live_owner)
+        .map(|lab| lab.state.id)
         .collect();
     match (id, candidates.as_slice()) {
         (Some(id), _) if candidates.iter().any(|candidate| candidate == id) => Ok(id.to_owned()),
@@ -279,8 +279,10 @@ fn status() {
     if labs.is_empty() {
         eprintln!("no labs on this machine; start one with `cargo xtask lab up`");
     }
-    for (state, directory, has_live_owner) in labs {
-        let owner = match (state.owner, has_live_owner) {
+    for lab in labs {
+        let state = lab.state;
+        let directory = lab.directory;
+        let owner = match (state.owner, lab.has_live_owner) {
             (None, _) => "up".to_owned(),
             (Some((pid, _)), true) => format!("owned by process {pid}"),
             (Some(_), false) => "left behind".to_owned(),

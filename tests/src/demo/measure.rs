@@ -117,7 +117,7 @@ pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
     };
     wait_until(
         PING_TIMEOUT,
-        "an answer to a request for the node's address",
+        "a reply to the ARP request for the node's address",
         || match capture.count(is_reply) {
             0 => Err("no reply was captured"),
             _ => Ok(()),
@@ -168,7 +168,7 @@ pub fn measure_new_neighbours(lab: &Lab, addresses: &Addresses) -> Result<NewNei
     // Bindings are written after a delay, so the daemons can look idle before the work has been
     // done.
     let cpu_seconds_per_1000 = measure_reply_cpu(lab, addresses, || {
-        wait_until(SETTLE_TIMEOUT, "a new neighbour's bindings", || {
+        wait_until(SETTLE_TIMEOUT, "a MAC binding for a new neighbour", || {
             let router_counts = routers_by_neighbour().map_err(|error| error.to_string())?;
             if router_counts.is_empty() {
                 Err("no router has one".to_owned())
@@ -215,6 +215,7 @@ pub(super) fn sends_to_new_neighbour(
 pub fn measure_known_neighbours(lab: &Lab, addresses: &Addresses) -> Result<f64> {
     // Purge the datapath flows, which would have expired after 10 s.
     lab.appctl(Daemon::Vswitchd, &["revalidator/purge"])?;
+    // The neighbours are already known, so there are no new rows to wait for.
     measure_reply_cpu(lab, addresses, || Ok(()))
 }
 
@@ -251,10 +252,12 @@ pub fn wait_until_idle(lab: &Lab) -> Result<()> {
             let elapsed = window_start.elapsed();
             window_start = Instant::now();
             cpu_at_start = cpu_now;
-            return Err(format!("{cpu_in_window:?} used in {elapsed:?}"));
+            return Err(format!(
+                "they used {cpu_in_window:?} of CPU time in {elapsed:?}"
+            ));
         }
         if window_start.elapsed() < IDLE_WINDOW {
-            return Err("not idle for long enough".to_owned());
+            return Err("they have not been idle for long enough".to_owned());
         }
         Ok(())
     })

@@ -82,14 +82,16 @@ impl Report {
             check(
                 !steered_trace.over_limit && steered_trace.lookups < legacy_trace.lookups,
                 format!(
-                    "with steering, a unicast {kind} takes {} lookups (legacy {})",
+                    "with steering, a unicast {kind} takes {} lookups, \
+                     compared with {} without it",
                     steered_trace.lookups, legacy_trace.lookups
                 ),
             );
             check(
                 steered_trace.routers_that_learn == 1,
                 format!(
-                    "with steering, {} routers learn from a unicast {kind}, but only the default router should",
+                    "with steering, {} routers learn from a unicast {kind}, \
+                     but only the default router should",
                     steered_trace.routers_that_learn
                 ),
             );
@@ -116,8 +118,8 @@ impl Report {
         check(
             retried <= legacy_retried,
             format!(
-                "with steering, {retried} simultaneous connections need a retry \
-                 (legacy {legacy_retried})"
+                "with steering, {retried} simultaneous connections need a retry, \
+                 compared with {legacy_retried} without it"
             ),
         );
         for (family, ping) in [("IPv4", steered.ping_ipv4), ("IPv6", steered.ping_ipv6)] {

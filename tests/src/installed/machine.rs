@@ -22,22 +22,9 @@ pub(super) struct Machine {
 impl Machine {
     /// Boots the Debian root filesystem at `root`. Its contents may be modified.
     pub(super) fn boot(lab: &Lab, root: &Path) -> Result<Self> {
-        let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
-        let cgroup_root = mounts
-            .lines()
-            .find_map(|line| {
-                let mut fields = line.split(' ').skip(1);
-                let mount_point = fields.next()?;
-                let filesystem_type = fields.next()?;
-                if filesystem_type == "cgroup2" {
-                    Some(mount_point)
-                } else {
-                    None
-                }
-            })
-            .ok_or_else(|| LabError::Other("no cgroup2 is mounted".to_owned()))?;
-        let cgroup = Path::new(cgroup_root).join(format!("neighsteer-{}", lab.state().id));
-        fs::create_dir(&cgroup).map_err(LabError::io("make", cgroup.display()))?;
+        let cgroup_root = cgroup2_mount_point()?;
+        let cgroup = cgroup_root.join(format!("neighsteer-{}", lab.state().id));
+        fs::create_dir(&cgroup).map_err(LabError::io("create", cgroup.display()))?;
 
         let mut command = lab.node_netns().command("sh");
         command.args(["-c", BOOT_SCRIPT, "sh"]);
@@ -69,6 +56,19 @@ impl Machine {
     }
 }
 
+fn cgroup2_mount_point() -> Result<PathBuf> {
+    let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
+    for line in mounts.lines() {
+        let fields: Vec<&str> = line.split(' ').collect();
+        if let [_device, mount_point, "cgroup2", ..] = fields.as_slice() {
+            return Ok(PathBuf::from(*mount_point));
+        }
+    }
+    Err(LabError::Other(
+        "no cgroup2 filesystem is mounted".to_owned(),
+    ))
+}
+
 impl Drop for Machine {
     fn drop(&mut self) {
         // Killing PID 1 also kills every other process in its PID namespace.
@@ -80,7 +80,7 @@ impl Drop for Machine {
             run(find.args(["-exec", "rmdir", "{}", "+"]))
         };
         // The kernel takes a moment to empty the cgroup.
-        if let Err(error) = wait_until(TIMEOUT, "an empty cgroup", || {
+        if let Err(error) = wait_until(TIMEOUT, "the cgroup to become empty", || {
             remove_cgroup().map_err(|error| error.to_string())
         }) {
             eprintln!("warning: {error}");

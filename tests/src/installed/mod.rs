@@ -43,7 +43,7 @@ const STEERING_SETTINGS: &str =
 /// If a step or a check fails.
 pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     progress.begin(STEPS);
-    progress.step("booting a Debian with systemd in a lab's node");
+    progress.step("booting Debian with systemd on a lab node");
     // Disable the simulated OVN-Kubernetes flow manager, since replacing the flows would reset the
     // counters that this test reads.
     let lab = Lab::builder().manager(false).udns(2).start()?;
@@ -65,9 +65,9 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         ensure_no_leftover_files(&machine)
     };
 
-    progress.step("installing the Debian package: the service observes");
+    progress.step("installing the Debian package, which starts in observe mode");
     service.install("new.deb")?;
-    service.wait_for_status("an agent that observes", |status| {
+    service.wait_for_status("the agent to start observing", |status| {
         // The gate is the setting that enables steering.
         status["steering_gate"] == false
     })?;
@@ -80,7 +80,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     // Exposure scores range from 0 to 100. An unrestricted unit scores 96.
     machine.run("systemd-analyze security --threshold=40 neighsteer.service")?;
 
-    progress.step("changing its settings: it steers, observes and steers again");
+    progress.step("turning steering on, off and on again");
     let reload_with = |settings: &str| {
         write(&root.join("etc/neighsteer/config.toml"), settings)?;
         machine.run("systemctl reload neighsteer").map(drop)
@@ -98,14 +98,14 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     )?;
     reload_with("steer = true\n")?;
     service.wait_for_steering()?;
-    wait_until(TIMEOUT, "the manual's checks to pass", || {
+    wait_until(TIMEOUT, "the documented checks to pass", || {
         let check_result =
             run_in_shell("neighsteer status && neighsteer audit && neighsteer bindings");
         check_result.map(drop).map_err(|error| error.to_string())
     })?;
 
     reload_with("steer = false\n")?;
-    wait_until(TIMEOUT, "the bridge to be as before", || {
+    wait_until(TIMEOUT, "the bridge to return to its initial state", || {
         lab.bridge_state()
             .and_then(|current| ensure_eq("the bridge", &current, &initial_bridge))
             .map_err(|error| error.to_string())
@@ -119,15 +119,15 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     let reply = arp_reply(NEIGHBOUR_MAC, neighbour, BRIDGE_MAC, NODE_IPV4);
     let host_capture = lab.capture(lab.node_netns(), BRIDGE)?;
     let (sent, result) = during_stream(&lab, &reply, || {
-        progress.step("1,000 frames a second: rollback and upgrade");
+        progress.step("rolling back and upgrading while sending 1,000 frames per second");
         service.install("former.deb")?;
         service.wait_for_steering()?;
         service.install("new.deb")?;
         service.wait_for_steering()?;
-        progress.step("kill -9");
+        progress.step("killing the agent with SIGKILL");
         service.set_watchdog()?;
         let kill_recovery = service.measure_restart("KILL")?;
-        progress.step("the agent hangs");
+        progress.step("simulating a hung agent with SIGSTOP");
         service.ensure_watchdog_override()?;
         let hang_recovery = service.measure_restart("STOP")?;
         Ok::<_, LabError>([kill_recovery, hang_recovery])
@@ -136,24 +136,25 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     machine.run(&format!("rm -r {DROP_IN_DIR} && systemctl daemon-reload"))?;
     if hang_recovery >= kill_recovery + WATCHDOG * 2 {
         return Err(LabError::Other(format!(
-            "recovery from a hang is too slow: {hang_recovery:?}, against {kill_recovery:?} after a kill"
+            "recovery from a hang was too slow: it took {hang_recovery:?}, \
+             compared with {kill_recovery:?} after a kill"
         )));
     }
     service.wait_for_frame_count(&lab, sent)?;
 
-    progress.step("1,000 frames a second: removal");
+    progress.step("removing the package while sending 1,000 frames per second");
     let (sent_during_removal, removal_result) =
         during_stream(&lab, &reply, || machine.run("dpkg --purge neighsteer"));
     removal_result?;
     let received = host_capture.count_when_quiet(QUIET_PERIOD, |frame| frame == reply)?;
     ensure_eq(
-        "frames that the host got",
+        "the number of frames that the host received",
         &received,
         &usize::try_from(sent + sent_during_removal).unwrap_or_default(),
     )?;
     ensure_node_restored()?;
 
-    progress.step("installing the RPM: the service steers");
+    progress.step("installing the RPM with steering enabled");
     write(&root.join("etc/neighsteer/config.toml"), STEERING_SETTINGS)?;
     machine.run("rpm --install --nodeps /packages/new.rpm")?;
     // Simulate an RPM-based distribution, where Open vSwitch runs as a dedicated user.
@@ -168,7 +169,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     machine.run("rpm --erase --nodeps neighsteer && chown root:root /run/openvswitch/db.sock")?;
     ensure_node_restored()?;
 
-    progress.step("running the image as the chart does: it steers");
+    progress.step("running the image with the Helm chart's steering settings");
     let pod = Pod::start(&lab, &machine, root)?;
     let service = Service {
         machine: &machine,
@@ -180,18 +181,19 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     let (sent_to_image, ()) = during_stream(&lab, &reply, || ());
     service.wait_for_frame_count(&lab, sent_to_image)?;
 
-    progress.step("cleaning up from the image");
+    progress.step("running `cleanup` from the image");
     pod.clean_up()?;
     ensure_node_restored()?;
 
     progress.end();
     println!(
-        "the package: {} frames, none was lost; the {sent} before its removal were each counted once",
+        "package: none of the {} frames was lost, \
+         and the {sent} sent before its removal were each counted once",
         sent + sent_during_removal
     );
-    println!("the image: {sent_to_image} frames, each was counted once");
+    println!("image: each of the {sent_to_image} frames was counted once");
     println!(
-        "after kill -9 another agent steers in {kill_recovery:.1?}, after a hang in {hang_recovery:.1?}"
+        "steering resumed {kill_recovery:.1?} after SIGKILL and {hang_recovery:.1?} after a hang"
     );
     Ok(())
 }
@@ -209,7 +211,7 @@ impl Service<'_> {
             "dpkg --install --force-confold /packages/{package}"
         ))?;
         let unit_state = self.machine.run("systemctl is-active neighsteer")?;
-        ensure_eq("the unit", &unit_state.trim(), &"active")
+        ensure_eq("the unit's state", &unit_state.trim(), &"active")
     }
 
     /// Returns the JSON output of a subcommand whatever its exit code, or `null` if there is none.
@@ -233,7 +235,7 @@ impl Service<'_> {
     }
 
     fn wait_for_steering(&self) -> Result<()> {
-        self.wait_for_status("an agent that steers", |status| {
+        self.wait_for_status("the agent to start steering", |status| {
             let is_steered = status["steering"]
                 .as_array()
                 .into_iter()
@@ -276,10 +278,12 @@ impl Service<'_> {
         self.machine.run(&format!(
             "systemctl kill --kill-whom main --signal {signal} neighsteer"
         ))?;
-        wait_until(TIMEOUT, "another agent", || match main_pid() {
-            // systemd reports `MainPID=0` while no agent runs.
-            Ok(pid) if pid != old_pid && !pid.contains("=0") => Ok(()),
-            other => Err(format!("{other:?}")),
+        wait_until(TIMEOUT, "systemd to restart the agent", || {
+            match main_pid() {
+                // systemd reports `MainPID=0` while no agent runs.
+                Ok(pid) if pid != old_pid && !pid.contains("=0") => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
         })?;
         self.wait_for_steering()?;
         Ok(start.elapsed())
@@ -293,7 +297,7 @@ impl Service<'_> {
         // last restart.
         wait_until(
             TIMEOUT,
-            "every frame to be counted, and the last ones steered",
+            "every frame to be counted and the steering flow to be used",
             || {
                 let flow_counters = lab.flow_counters(&["priority=52,arp", &our_cookie]);
                 let counted_replies = self.steered_replies();
@@ -304,7 +308,8 @@ impl Service<'_> {
                     Ok(())
                 } else {
                     Err(format!(
-                        "counted {counted_replies:?} of {sent}; flows: {flow_counters:?}"
+                        "counted {counted_replies:?} of {sent} replies; \
+                         flow counters: {flow_counters:?}"
                     ))
                 }
             },
@@ -328,7 +333,7 @@ impl Service<'_> {
 fn ensure_no_leftover_files(machine: &Machine) -> Result<()> {
     let find_leftovers = "find /sys/fs/bpf /usr /run/systemd -mindepth 1 -name '*neighsteer*'";
     ensure_eq(
-        "files that are left",
+        "leftover files",
         &machine.run(find_leftovers)?,
         &String::new(),
     )
@@ -339,7 +344,7 @@ fn ensure_eq<T: PartialEq + std::fmt::Debug>(what: &str, actual: &T, expected: &
         Ok(())
     } else {
         Err(LabError::Other(format!(
-            "{what}: {actual:?}, not {expected:?}"
+            "{what}: expected {expected:?}, but got {actual:?}"
         )))
     }
 }

@@ -37,7 +37,8 @@ fn ensure_controllers(enabled: &str) -> Result<()> {
     let missing: Vec<_> = CONTROLLERS.into_iter().filter(is_missing).collect();
     ensure!(
         missing.is_empty(),
-        "a kubelet needs more cgroup controllers: echo +{} >{ROOT}/cgroup.subtree_control",
+        "a kubelet needs more cgroup controllers; enable them with: \
+         echo +{} >{ROOT}/cgroup.subtree_control",
         missing.join(" +")
     );
     Ok(())

@@ -40,7 +40,8 @@ impl Cluster {
         for number in 1..=spec.nodes {
             nodes.push(Node::start(number, spec, &mut record)?);
         }
-        let (first, last) = nodes.first().zip(nodes.last()).context("no node")?;
+        let first = nodes.first().context("the cluster has no nodes")?;
+        let last = nodes.last().context("the cluster has no nodes")?;
         last.lab.name_pod(TENANT, POD.namespace, POD.name)?;
         let switches = Switches::connect(&first.lab, &nodes)?;
         record.set_control(&switches.control)?;
@@ -92,11 +93,11 @@ impl Cluster {
     }
 
     pub(super) fn first_node(&self) -> Result<&Node> {
-        self.nodes.first().context("the cluster has no node")
+        self.nodes.first().context("the cluster has no nodes")
     }
 
     pub(super) fn last_node(&self) -> Result<&Node> {
-        self.nodes.last().context("the cluster has no node")
+        self.nodes.last().context("the cluster has no nodes")
     }
 
     /// Leaves the cluster running after this process exits.

@@ -92,7 +92,8 @@ fn leave_up(cluster: Cluster) -> Result<()> {
     }
     cluster.detach()?;
     eprintln!(
-        "the cluster is up; `cargo xtask cluster shell` has kubectl and helm, and `cargo xtask cluster down` stops it"
+        "the cluster is up; run `cargo xtask cluster shell` to use kubectl and helm, \
+         or `cargo xtask cluster down` to stop it"
     );
     Ok(())
 }

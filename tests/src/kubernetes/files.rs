@@ -17,6 +17,11 @@ use crate::certificates::{Authority, Key, Validity};
 
 const CNI: &str = include_str!("cni.sh");
 
+// File modes.
+const WORLD_READABLE: u32 = 0o644;
+const OWNER_ONLY: u32 = 0o600;
+const EXECUTABLE: u32 = 0o755;
+
 /// Clears the previous cluster's logs and home directory, then writes new credentials and
 /// configuration.
 pub(super) fn write(directory: &Path, nodes: &[Node]) -> Result<()> {
@@ -47,23 +52,23 @@ pub(super) fn write(directory: &Path, nodes: &[Node]) -> Result<()> {
     )?;
     write(
         "authority.pem",
-        0o644,
+        WORLD_READABLE,
         &fs::read_to_string(authority.certificate())?,
     )?;
     write(
         "server.pem",
-        0o644,
+        WORLD_READABLE,
         &fs::read_to_string(&server.certificate)?,
     )?;
     write(
         "server.key",
-        0o600,
+        OWNER_ONLY,
         &fs::read_to_string(&server.private_key)?,
     )?;
     let token = uuid::Uuid::new_v4();
     write(
         "tokens.csv",
-        0o600,
+        OWNER_ONLY,
         &format!("{token},admin,admin,system:masters\n"),
     )?;
     let kubeconfig = json!({
@@ -76,17 +81,21 @@ pub(super) fn write(directory: &Path, nodes: &[Node]) -> Result<()> {
         }}],
         "users": [{"name": "admin", "user": {"token": token.to_string()}}],
     });
-    write("kubeconfig", 0o600, &format!("{kubeconfig:#}\n"))?;
+    write("kubeconfig", OWNER_ONLY, &format!("{kubeconfig:#}\n"))?;
 
     let mut hosts = "127.0.0.1 localhost control\n".to_owned();
     for node in nodes {
         writeln!(hosts, "{} {}", node.management, node.name)?;
     }
-    write("hosts", 0o644, &hosts)?;
-    write("containerd.toml", 0o644, include_str!("containerd.toml"))?;
-    write("kubelet.yaml", 0o644, include_str!("kubelet.yaml"))?;
+    write("hosts", WORLD_READABLE, &hosts)?;
+    write(
+        "containerd.toml",
+        WORLD_READABLE,
+        include_str!("containerd.toml"),
+    )?;
+    write("kubelet.yaml", WORLD_READABLE, include_str!("kubelet.yaml"))?;
     let network = json!({"cniVersion": "0.3.1", "name": "lab", "type": "lab"});
-    write("cni/lab.conf", 0o644, &network.to_string())?;
-    write("cni/lab", 0o755, CNI)?;
-    write("cni/loopback", 0o755, CNI)
+    write("cni/lab.conf", WORLD_READABLE, &network.to_string())?;
+    write("cni/lab", EXECUTABLE, CNI)?;
+    write("cni/loopback", EXECUTABLE, CNI)
 }

@@ -30,7 +30,7 @@ impl ResourceRecord {
         let is_up = folder.join(FILE).exists();
         ensure!(
             !is_up,
-            "a cluster is up; `cargo xtask cluster down` stops it"
+            "a cluster is already running; stop it with `cargo xtask cluster down`"
         );
         Ok(())
     }
@@ -78,9 +78,12 @@ impl ResourceRecord {
 
     pub(super) fn control(&self) -> Result<Namespace> {
         let namespace = self.control.as_deref().map(Namespace::named);
-        namespace.filter(|namespace| namespace.path().exists()).context(
-            "the cluster is still starting, or its labs are gone; `cargo xtask cluster down` removes the rest",
-        )
+        namespace
+            .filter(|namespace| namespace.path().exists())
+            .context(
+                "the cluster is still starting, or its labs are gone; \
+             run `cargo xtask cluster down` to clean up",
+            )
     }
 
     /// Stops the recorded labs, removes their cgroups, and finally deletes the record.

@@ -100,7 +100,7 @@ impl Lab {
                 .join(format!("{}.{pid}.ctl", daemon.name()));
             if !link.exists() {
                 let socket = daemon.control_socket(self.directory(), pid);
-                symlink(socket, &link).map_err(LabError::io("make", link.display()))?;
+                symlink(socket, &link).map_err(LabError::io("create", link.display()))?;
             }
         }
         Ok(())
@@ -226,7 +226,8 @@ impl AgentProcess {
     pub fn wait(&mut self, timeout: Duration) -> Result<ExitStatus> {
         let status = self.process.wait(timeout, "the agent");
         // Only the parent of a process can get its exit status.
-        status?.ok_or_else(|| LabError::Other("the agent is another process's child".to_owned()))
+        status?
+            .ok_or_else(|| LabError::Other("the agent is not a child of this process".to_owned()))
     }
 
     /// Sends the agent a signal, such as SIGSTOP to make it hang.

@@ -51,7 +51,7 @@ impl Lab {
     /// # Errors
     /// If this takes more than five minutes or a daemon exits while waiting.
     pub fn sync(&self) -> Result<()> {
-        self.wait_for_configuration("hv_cfg", "ovn-controller to install everything")
+        self.wait_for_configuration("hv_cfg", "ovn-controller to apply the configuration")
     }
 
     /// Calls [`Lab::sync`] and then purges the datapath flow cache. Otherwise, stale flows would
@@ -70,7 +70,7 @@ impl Lab {
     /// # Errors
     /// Same as [`Lab::sync`].
     pub fn sync_northd(&self) -> Result<()> {
-        self.wait_for_configuration("sb_cfg", "ovn-northd to translate everything")
+        self.wait_for_configuration("sb_cfg", "ovn-northd to translate the configuration")
     }
 
     /// Increments `nb_cfg` and waits for `column` in `NB_Global` to catch up. See ovn-nb(5).
@@ -102,7 +102,8 @@ impl Lab {
             if current >= target {
                 return Ok(());
             }
-            Err(self.retry_unless_daemon_exited(format!("{column} {current} instead of {target}")))
+            Err(self
+                .retry_unless_daemon_exited(format!("{column} is {current}, expected {target}")))
         })
     }
 
@@ -202,6 +203,21 @@ impl Lab {
             return Ok(());
         }
 
+        let command = self.daemon_command(daemon);
+        let output_file = self.directory().join(format!("{}.out", daemon.name()));
+        let mut process = Process::spawn(command, self.directory(), &output_file)?;
+        let ready = process.wait_ready(daemon, self.directory());
+        // Record the process even if it is not ready, so that it is stopped with the lab.
+        self.daemons.insert(daemon, process);
+        ready?;
+        if daemon == Daemon::Vswitchd {
+            self.wait_for_bridges()?;
+        }
+        Ok(())
+    }
+
+    /// Builds the command that runs a daemon in its namespace and as its user.
+    fn daemon_command(&self, daemon: Daemon) -> Command {
         let is_ovs_daemon = matches!(daemon, Daemon::OvsDatabase | Daemon::Vswitchd);
         let user = if is_ovs_daemon {
             self.state.switch_user
@@ -233,17 +249,7 @@ impl Lab {
         command
             .args(daemon.arguments(self.directory()))
             .envs(self.environment());
-
-        let output_file = self.directory().join(format!("{}.out", daemon.name()));
-        let mut process = Process::spawn(command, self.directory(), &output_file)?;
-        let ready = process.wait_ready(daemon, self.directory());
-        // Record the process even if it is not ready, so that it is stopped with the lab.
-        self.daemons.insert(daemon, process);
-        ready?;
-        if daemon == Daemon::Vswitchd {
-            self.wait_for_bridges()?;
-        }
-        Ok(())
+        command
     }
 
     /// Waits for a restarted ovs-vswitchd to recreate the bridges in its database.

@@ -21,6 +21,10 @@ use super::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Clock ticks per second in /proc/PID/stat. This value is fixed by the kernel ABI.
 const TICKS_PER_SECOND: u64 = 100;
+/// The number of the field that follows the process name in /proc/PID/stat. See proc(5).
+const FIRST_FIELD_AFTER_NAME: usize = 3;
+/// The number of the `utime` field in /proc/PID/stat. The next field is `stime`.
+const UTIME_FIELD: usize = 14;
 
 /// One of the daemons that make up a lab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -101,7 +105,7 @@ impl Daemon {
                 format!("--ovnnb-db=unix:{}", path("nb.sock")),
                 format!("--ovnsb-db=unix:{}", path("sb.sock")),
             ]),
-            // Only ovn-controller remains. Its version 23.03 does not support --unixctl.
+            // This is ovn-controller, which does not support --unixctl in OVN 23.03.
             _ => arguments.push(format!("unix:{}", path("db.sock"))),
         }
         arguments
@@ -220,7 +224,7 @@ impl Process {
     /// Waits for the process to exit. Returns its status, or `None` if it is not our child.
     pub(crate) fn wait(&mut self, timeout: Duration, name: &str) -> Result<Option<ExitStatus>> {
         let pid = self.pid;
-        wait_uninterruptibly(timeout, format_args!("{name} ({pid}) to end"), || {
+        wait_uninterruptibly(timeout, format_args!("{name} ({pid}) to exit"), || {
             if let Some(child) = &mut self.child {
                 let status = child.try_wait().map_err(|error| error.to_string())?;
                 if status.is_some() {
@@ -296,7 +300,7 @@ pub(crate) fn last_lines(text: &str) -> String {
 /// cause an unrelated process to be killed.
 pub(crate) fn kill_members(directory: &Path) -> Result<()> {
     let own_pids = this_process_and_ancestors();
-    wait_uninterruptibly(TIMEOUT, "the lab's processes to end", || {
+    wait_uninterruptibly(TIMEOUT, "the lab's processes to exit", || {
         let mut members = pids_of_members(directory);
         // We are a member ourselves when run from a shell inside the lab.
         members.retain(|member| !own_pids.contains(member));
@@ -306,7 +310,7 @@ pub(crate) fn kill_members(directory: &Path) -> Result<()> {
         for member in &members {
             let _ = kill(nix_pid(*member), Signal::SIGKILL);
         }
-        Err(format!("{members:?} still there"))
+        Err(format!("processes {members:?} are still running"))
     })
 }
 
@@ -327,24 +331,21 @@ fn this_process_and_ancestors() -> Vec<u32> {
 pub fn cpu_time(pid: u32) -> Result<Duration> {
     let file = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&file).map_err(LabError::io("read", file))?;
-    // Skip the parenthesised name, which can contain any character. `utime` and `stime` are fields
-    // 14 and 15 in proc(5), and the first field after the name is field 3.
-    let fields = text.rsplit_once(')').map(|(_, rest)| rest);
-    let ticks: Option<u64> = fields.map(|fields| {
-        fields
-            .split_whitespace()
-            .skip(14 - 3)
-            .take(2)
-            .filter_map(|field| field.parse::<u64>().ok())
-            .sum()
-    });
-    match ticks {
-        Some(ticks) => Ok(Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND)),
-        None => Err(LabError::Unexpected {
+    // Skip the parenthesised name, which can contain any character.
+    let Some((_, after_name)) = text.rsplit_once(')') else {
+        return Err(LabError::Unexpected {
             what: "a process's stat file",
             text,
-        }),
-    }
+        });
+    };
+    let user_and_system_ticks = after_name
+        .split_whitespace()
+        .skip(UTIME_FIELD - FIRST_FIELD_AFTER_NAME)
+        .take(2);
+    let ticks: u64 = user_and_system_ticks
+        .filter_map(|field| field.parse::<u64>().ok())
+        .sum();
+    Ok(Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND))
 }
 
 /// Reads a memory field such as `VmRSS`, `VmHWM` or `RssAnon` from /proc/PID/status and converts it
@@ -365,7 +366,7 @@ pub fn memory_bytes(pid: u32, field: &str) -> Result<u64> {
     })
 }
 
-#[expect(clippy::cast_possible_wrap, reason = "process numbers are below 2^22")]
+#[expect(clippy::cast_possible_wrap, reason = "PIDs are below 2^22")]
 fn nix_pid(number: u32) -> Pid {
     Pid::from_raw(number as i32)
 }

@@ -97,7 +97,7 @@ impl Database {
         match results.first().map(|result| &result["rows"]) {
             Some(Value::Array(rows)) => Ok(rows.clone()),
             other => Err(LabError::Unexpected {
-                what: "the rows of a select",
+                what: "the result of a select operation",
                 text: format!("{other:?}"),
             }),
         }

@@ -61,7 +61,10 @@ impl Lab {
         fs::create_dir_all(&directory)
             .and_then(|()| fs::write(directory.join("phys_port_name"), format!("{port_name}\n")))
             .and_then(|()| fs::write(directory.join("phys_switch_id"), format!("{SWITCH_ID}\n")))
-            .map_err(LabError::io("describe", directory.display()))
+            .map_err(LabError::io(
+                "write the port attributes in",
+                directory.display(),
+            ))
     }
 
     /// Creates the veth pair between the representor and the host, and assigns the node's addresses

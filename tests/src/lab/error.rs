@@ -16,10 +16,10 @@ use crate::vm;
 #[non_exhaustive]
 pub enum LabError {
     /// Network namespaces and veth pairs need root.
-    #[error("the lab makes network namespaces and bridges: run it as root")]
+    #[error("the lab creates network namespaces and bridges; run it as root")]
     NotRoot,
     /// A program is missing or not executable.
-    #[error("cannot run {program}: {source}; `cargo xtask setup` fetches what the lab runs")]
+    #[error("cannot run {program}: {source}; run `cargo xtask setup` to fetch the lab's programs")]
     Spawn {
         /// The program's name.
         program: String,
@@ -27,7 +27,7 @@ pub enum LabError {
         source: std::io::Error,
     },
     /// A command exited with a non-zero status.
-    #[error("`{command}` ended with {status}: {stderr}")]
+    #[error("`{command}` failed with {status}: {stderr}")]
     Command {
         /// The command line.
         command: String,
@@ -57,7 +57,7 @@ pub enum LabError {
         last: String,
     },
     /// A daemon exited during startup.
-    #[error("{daemon} ended with {status} while it started; its output ends with:\n{output}")]
+    #[error("{daemon} failed to start ({status}); its output ends with:\n{output}")]
     DaemonFailedToStart {
         /// The daemon's name.
         daemon: &'static str,
@@ -67,7 +67,7 @@ pub enum LabError {
         output: String,
     },
     /// A daemon exited while the lab was waiting for it.
-    #[error("{daemon} has ended; its log ends with:\n{log}")]
+    #[error("{daemon} has exited; its log ends with:\n{log}")]
     DaemonExited {
         /// The daemon's name.
         daemon: &'static str,
@@ -95,7 +95,7 @@ pub enum LabError {
     Agent(#[from] neighsteer::agent::control::ControlError),
     /// The agent's binary is not built.
     #[error(
-        "no neighsteer binary at {}: run `cargo build -p neighsteer`, or name one in NEIGHSTEER_BIN",
+        "no neighsteer binary at {}: run `cargo build -p neighsteer`, or set NEIGHSTEER_BIN",
         path.display()
     )]
     NoAgent {
@@ -103,9 +103,9 @@ pub enum LabError {
         path: PathBuf,
     },
     /// The directory tree with the requested Open vSwitch and OVN versions is not installed.
-    #[error("no tree {name} with its Open vSwitch and OVN: run `cargo xtask setup`")]
+    #[error("Open vSwitch and OVN from Debian {name} are not installed: run `cargo xtask setup`")]
     NoTree {
-        /// The tree's name.
+        /// The Debian suite that the tree is named after.
         name: String,
     },
     /// Any other failure, such as an unknown lab, port or network.

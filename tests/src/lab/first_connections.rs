@@ -13,8 +13,8 @@ use super::Lab;
 use super::error::{Result, check_interrupted};
 use super::network::Network;
 
-/// The delay between packets, in ms. OVN's meter allows five packet-ins in this time. The delay is
-/// randomised so that packets arrive at every phase of the flow churn cycle.
+/// The delay between pings, in ms. OVN's rate limiter (its meter) allows five packet-ins in this
+/// time. The delay is random so that the pings do not line up with periodic flow replacements.
 const PAUSE_MS: Range<u64> = 170..230;
 /// The maximum number of pings in flight. If the machine stalls, the resulting burst must still fit
 /// in the meter's bucket.

@@ -75,15 +75,30 @@ impl Lab {
     }
 }
 
-/// Lists all labs on this machine as `(state, directory, owner is running)`.
+/// A lab that was found on this machine.
+#[derive(Debug)]
+pub struct ListedLab {
+    /// The lab's settings and owner.
+    pub state: State,
+    /// The directory with the lab's sockets, databases and logs.
+    pub directory: PathBuf,
+    /// Whether a running process owns the lab.
+    pub has_live_owner: bool,
+}
+
+/// Lists all labs on this machine.
 #[must_use]
-pub fn labs() -> Vec<(State, PathBuf, bool)> {
+pub fn labs() -> Vec<ListedLab> {
     Directory::all()
         .into_iter()
         .filter_map(|directory| {
             let state = directory.state().ok()?;
-            let owner_alive = state.owner.is_some_and(is_alive);
-            Some((state, directory.path, owner_alive))
+            let has_live_owner = state.owner.is_some_and(is_alive);
+            Some(ListedLab {
+                state,
+                directory: directory.path,
+                has_live_owner,
+            })
         })
         .collect()
 }

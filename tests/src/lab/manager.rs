@@ -161,7 +161,7 @@ impl Lab {
     pub fn churn(&self, per_second: u32) -> Result<Manager> {
         let interval = Duration::from_secs(1)
             .checked_div(per_second)
-            .ok_or_else(|| LabError::Other("churn needs a rate above 0".to_owned()))?;
+            .ok_or_else(|| LabError::Other("the churn rate must be positive".to_owned()))?;
         let directory = self.directory().to_owned();
         let replace = self.replacer();
         let uplink = self.bridge_ports()?.uplink;
@@ -263,7 +263,9 @@ impl Manager {
         drop(self.stop.take());
         match self.thread.take().map(JoinHandle::join) {
             Some(Ok(result)) => result.map(|()| self.replacements()),
-            Some(Err(_)) | None => Err(LabError::Other("the manager's thread is gone".to_owned())),
+            Some(Err(_)) | None => Err(LabError::Other(
+                "the manager's thread panicked or was already stopped".to_owned(),
+            )),
         }
     }
 }

@@ -14,33 +14,55 @@ use super::error::Result;
 use super::network::{BRIDGE, Network};
 
 /// An IP address and its synthetic MAC.
-type IpAndMac = (&'static str, &'static str);
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Neighbour {
+    pub(super) ip: &'static str,
+    pub(super) mac: &'static str,
+}
 
 /// The masquerade subnet for one address family.
 #[derive(Debug)]
 pub(super) struct Subnet {
     pub(super) prefix: &'static str,
     /// The next hop of the subnet's route.
-    pub(super) next_hop: IpAndMac,
+    pub(super) next_hop: Neighbour,
     /// The host's address on the bridge.
-    host: IpAndMac,
+    host: Neighbour,
     /// The address that the host uses to reach the default network's router.
-    router: IpAndMac,
+    router: Neighbour,
 }
 
 /// The IPv4 and IPv6 subnets, in that order.
 pub(super) const SUBNETS: [Subnet; 2] = [
     Subnet {
         prefix: "169.254.0.0/17",
-        next_hop: ("169.254.0.4", "0a:58:a9:fe:00:04"),
-        host: ("169.254.0.2", "0a:58:a9:fe:00:02"),
-        router: ("169.254.0.1", "0a:58:a9:fe:00:01"),
+        next_hop: Neighbour {
+            ip: "169.254.0.4",
+            mac: "0a:58:a9:fe:00:04",
+        },
+        host: Neighbour {
+            ip: "169.254.0.2",
+            mac: "0a:58:a9:fe:00:02",
+        },
+        router: Neighbour {
+            ip: "169.254.0.1",
+            mac: "0a:58:a9:fe:00:01",
+        },
     },
     Subnet {
         prefix: "fd69::/112",
-        next_hop: ("fd69::4", "0a:58:1b:ac:71:41"),
-        host: ("fd69::2", "0a:58:e0:ff:1d:9b"),
-        router: ("fd69::1", "0a:58:00:00:00:01"),
+        next_hop: Neighbour {
+            ip: "fd69::4",
+            mac: "0a:58:1b:ac:71:41",
+        },
+        host: Neighbour {
+            ip: "fd69::2",
+            mac: "0a:58:e0:ff:1d:9b",
+        },
+        router: Neighbour {
+            ip: "fd69::1",
+            mac: "0a:58:00:00:00:01",
+        },
     },
 ];
 
@@ -53,7 +75,10 @@ pub(super) fn subnets(ipv6: bool) -> impl Iterator<Item = &'static Subnet> {
 impl Subnet {
     /// Returns the static bindings for a network's router. Every router has one for the next hop,
     /// and UDN routers also have one for the host.
-    pub(super) fn rows(&self, network: Network) -> impl Iterator<Item = IpAndMac> + use<> {
+    pub(super) fn static_bindings(
+        &self,
+        network: Network,
+    ) -> impl Iterator<Item = Neighbour> + use<> {
         let mut rows = vec![self.next_hop];
         if !network.is_default() {
             rows.push(self.host);
@@ -73,12 +98,12 @@ impl Lab {
             return Ok(());
         }
         let [ipv4_subnet, ipv6_subnet] = &SUBNETS;
-        let (address, _mac) = ipv4_subnet.host;
+        let address = ipv4_subnet.host.ip;
         let mut lines = format!("addr replace {address}/17 dev {BRIDGE}\n");
         if self.state.ipv6 {
             // Mark the address as deprecated so that the host does not select it as a source
             // address.
-            let (address, _mac) = ipv6_subnet.host;
+            let address = ipv6_subnet.host.ip;
             let _ = writeln!(
                 lines,
                 "addr replace {address}/112 dev {BRIDGE} nodad preferred_lft 0"
@@ -87,7 +112,7 @@ impl Lab {
 
         let fixed_entries = subnets(self.state.ipv6)
             .flat_map(|subnet| [subnet.next_hop, subnet.router])
-            .map(|(ip, mac)| (ip.to_owned(), mac.to_owned()));
+            .map(|Neighbour { ip, mac }| (ip.to_owned(), mac.to_owned()));
         let router_entries = networks
             .flat_map(|network| self.masquerade_addresses(network))
             .map(|ip| (ip.to_string(), derived_mac(ip).to_string()));

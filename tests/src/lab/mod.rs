@@ -70,7 +70,7 @@ pub use self::error::{LabError, Result, interrupt, set_time_limit, wait_until};
 pub(crate) use self::error::{check_interrupted, wait_uninterruptibly};
 pub use self::first_connections::{Family, FirstConnections};
 pub use self::flows::FlowSet;
-pub use self::labs::{labs, remove_labs, sweep};
+pub use self::labs::{ListedLab, labs, remove_labs, sweep};
 pub use self::layouts::*;
 pub use self::manager::Manager;
 pub(crate) use self::multi_node::Addresses;

@@ -117,7 +117,7 @@ impl Lab {
     pub(crate) fn use_standard_socket_names(&self) -> Result<()> {
         for (socket, standard) in [("nb.sock", "ovnnb_db.sock"), ("sb.sock", "ovnsb_db.sock")] {
             let link = self.directory().join(standard);
-            symlink(socket, &link).map_err(LabError::io("make", link.display()))?;
+            symlink(socket, &link).map_err(LabError::io("create", link.display()))?;
         }
         // ovn-controller runs without that mount, so pass it the real path in the chassis-specific
         // key, which takes precedence.

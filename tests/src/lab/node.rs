@@ -22,8 +22,8 @@ use super::{Database, Lab};
 
 /// How long to wait for ovn-controller to create patch ports once it has caught up.
 const PORTS_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum number of ports per localnet switch. Hitting the resubmit limit takes several
-/// switches, because OVN 25.03 splits a larger switch's flood into parts via ovn-controller.
+/// The maximum number of ports per localnet switch. On a larger switch, OVN 25.03 floods in several
+/// passes through ovn-controller, so a test needs several small switches to hit the resubmit limit.
 const MAX_LOCALNET_PORTS: u16 = 100;
 
 impl Lab {
@@ -180,14 +180,12 @@ impl Lab {
 
     /// Assigns the node's addresses to the bridge's local interface. Idempotent.
     pub(super) fn configure_bridge_interface(&self) -> Result<()> {
-        for (key, value) in [
-            ("ipv4/conf/{}/arp_ignore", "0"),
-            ("ipv4/conf/{}/rp_filter", "0"),
-            ("ipv6/conf/{}/disable_ipv6", "0"),
-        ] {
-            let key = key.replace("{}", BRIDGE);
-            self.node.sysctl(&format!("net/{key}"), value)?;
-        }
+        self.node
+            .sysctl(&format!("net/ipv4/conf/{BRIDGE}/arp_ignore"), "0")?;
+        self.node
+            .sysctl(&format!("net/ipv4/conf/{BRIDGE}/rp_filter"), "0")?;
+        self.node
+            .sysctl(&format!("net/ipv6/conf/{BRIDGE}/disable_ipv6"), "0")?;
         self.node.ip(&format!(
             "link set {BRIDGE} up\n\
              addr replace {NODE_IPV4}/16 dev {BRIDGE}\n\
@@ -223,7 +221,7 @@ impl Lab {
         let expected: Vec<String> = expected.collect();
         wait_or_abort(
             PORTS_TIMEOUT,
-            "ovn-controller to make all patch ports",
+            "ovn-controller to create all patch ports",
             || {
                 let ports = self
                     .openflow_ports()
@@ -299,7 +297,7 @@ impl Lab {
     pub fn add_udn(&mut self, id: u16) -> Result<Network> {
         let network = Network(id);
         if !self.networks.insert(network) {
-            return Err(LabError::Other(format!("network {id} exists already")));
+            return Err(LabError::Other(format!("network {id} already exists")));
         }
         let options = self.router_options();
         self.with_database(Daemon::Northbound, |northbound| {
@@ -318,7 +316,7 @@ impl Lab {
     pub fn remove_udn(&mut self, id: u16) -> Result<()> {
         let network = Network(id);
         if network.is_default() || !self.networks.remove(&network) {
-            return Err(LabError::Other(format!("no UDN {id}")));
+            return Err(LabError::Other(format!("UDN {id} does not exist")));
         }
         self.with_database(Daemon::Northbound, |northbound| {
             northbound::remove_network(northbound, network)
@@ -344,7 +342,7 @@ impl Lab {
     pub fn recreate_udn(&self, id: u16) -> Result<()> {
         let network = Network(id);
         if network.is_default() || !self.networks.contains(&network) {
-            return Err(LabError::Other(format!("no UDN {id}")));
+            return Err(LabError::Other(format!("UDN {id} does not exist")));
         }
         let options = self.router_options();
         self.with_database(Daemon::Northbound, |northbound| {
@@ -401,8 +399,8 @@ impl Lab {
         })?;
         // Pod namespaces are named after a network ID, which a secondary network lacks.
         // Count down from the highest ID to avoid clashing with pod namespaces on primary networks.
-        let placeholder_network =
-            Network(u16::MAX - u16::try_from(self.secondaries.len()).unwrap_or_default());
+        let secondary_count = u16::try_from(self.secondaries.len()).unwrap_or_default();
+        let placeholder_network = Network(u16::MAX - secondary_count);
         self.create_pod_interface(
             &format!("sec{}", self.secondaries.len()),
             placeholder_network,

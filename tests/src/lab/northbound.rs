@@ -106,10 +106,12 @@ pub(crate) fn remove_network(northbound: &Database, network: Network) -> Result<
         delete("Logical_Switch", network.external_switch()),
         delete("Logical_Switch", network.pod_switch()),
     ];
-    let bindings = SUBNETS.iter().flat_map(|subnet| subnet.rows(network));
-    operations.extend(bindings.map(|(ip, _mac)| {
+    let bindings = SUBNETS
+        .iter()
+        .flat_map(|subnet| subnet.static_bindings(network));
+    operations.extend(bindings.map(|neighbour| {
         json!({"op": "delete", "table": "Static_MAC_Binding",
-            "where": [["logical_port", "==", network.external_port()], ["ip", "==", ip]]})
+            "where": [["logical_port", "==", network.external_port()], ["ip", "==", neighbour.ip]]})
     }));
     northbound.transact(operations).map(drop)
 }
@@ -242,15 +244,15 @@ fn network_inserts(network: Network, options: &RouterOptions, policy: &Value) ->
         for (family_index, subnet) in subnets(options.ipv6).enumerate() {
             let name = format!("masquerade{id}_{family_index}");
             let port = network.external_port();
-            let (next_hop, _mac) = subnet.next_hop;
+            let next_hop = subnet.next_hop.ip;
             routes.push(named(&name));
             let row = json!({"ip_prefix": subnet.prefix, "nexthop": next_hop, "output_port": port,
                 "external_ids": map([("k8s.ovn.org/node-masquerade-subnet", String::new())])});
             operations.push(insert("Logical_Router_Static_Route", &name, row));
             operations.extend(
                 subnet
-                    .rows(network)
-                    .map(|(ip, mac)| static_rows::insert(&port, ip, mac)),
+                    .static_bindings(network)
+                    .map(|neighbour| static_rows::insert(&port, neighbour.ip, neighbour.mac)),
             );
         }
     }

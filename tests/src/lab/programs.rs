@@ -77,11 +77,12 @@ impl OvnVersion {
             if release == self {
                 return Ok(programs);
             }
-            rolling_releases += &format!(", {release} (Debian's {suite})");
+            rolling_releases += &format!(", {release} (Debian {suite})");
         }
         Err(LabError::Other(format!(
-            "no OVN {self} for labs; there are 23.03, 25.03{rolling_releases}. `cargo xtask lab` and `demo` fetch \
-             what sid and experimental have today, unless it is in target/trees already"
+            "OVN {self} is not available; choose from 23.03, 25.03{rolling_releases}. \
+             `cargo xtask lab` and `cargo xtask demo` fetch the current packages from Debian sid \
+             and experimental, unless target/trees already has a copy"
         )))
     }
 
@@ -130,7 +131,7 @@ impl FromStr for OvnVersion {
         }
         Self::parse_release(name).ok_or_else(|| {
             LabError::Other(format!(
-                "no OVN {name} for labs; name a release such as 25.03, or `newest`"
+                "invalid OVN version {name}; use a release such as 25.03, or `newest`"
             ))
         })
     }
@@ -257,6 +258,6 @@ mod tests {
     fn unknown_release_error_lists_available_releases() {
         let version: OvnVersion = "24.09".parse().unwrap();
         let error = version.programs().unwrap_err().to_string();
-        assert!(error.starts_with("no OVN 24.09 for labs; there are 23.03, 25.03"));
+        assert!(error.starts_with("OVN 24.09 is not available; choose from 23.03, 25.03"));
     }
 }

@@ -104,7 +104,7 @@ impl Lab {
                 &["datapath"],
             )?;
             let Some(row) = rows.first() else {
-                return Err(LabError::Other(format!("no port binding of {port}")));
+                return Err(LabError::Other(format!("{port} has no Port_Binding row")));
             };
             let binding = json!({"logical_port": port, "ip": ip, "mac": mac,
                 "datapath": row["datapath"], "timestamp": timestamp});

@@ -105,8 +105,8 @@ impl StaticBinding {
         // Any UDN will do, since they all have the same rows.
         SUBNETS
             .iter()
-            .flat_map(|subnet| subnet.rows(Network(1)))
-            .any(|(ip, _)| ip == self.ip)
+            .flat_map(|subnet| subnet.static_bindings(Network(1)))
+            .any(|neighbour| neighbour.ip == self.ip)
     }
 }
 

@@ -111,7 +111,7 @@ impl Lab {
             let has_moved = |port: &str| new_ports.lines().any(|line| line == port);
             match patch_ports.iter().find(|port| !has_moved(port)) {
                 None => Ok(()),
-                Some(missing) => Err(format!("{missing} is not there")),
+                Some(missing) => Err(format!("{missing} is not on {UPLINK_BRIDGE} yet")),
             }
         })
     }

@@ -76,7 +76,7 @@ pub enum LoopEvent {
 
 /// What woke the loop.
 enum Wakeup {
-    Event(Event),
+    Monitor(Event),
     Write(WriteEvent),
     Timer,
 }
@@ -97,7 +97,10 @@ impl Mirroring {
     ) -> anyhow::Result<Self> {
         // Monitor no rows at first. The mirrors set their own conditions.
         let no_rows = MonitorCondition::AnyOf(Vec::new());
-        let first_remote = remotes.first().context("a remote is needed")?.clone();
+        let first_remote = remotes
+            .first()
+            .context("at least one database remote is required")?
+            .clone();
         // Use a dedicated writer, as the agent does.
         let options = adjust_options(Options {
             dedicated_writer: true,
@@ -166,23 +169,23 @@ impl Mirroring {
         let deadline = self.mirrors.next_deadline();
         let wakeup = tokio::select! {
             biased;
-            event = self.monitor.next() => Wakeup::Event(event.context("the client has ended")?),
+            event = self.monitor.next() => Wakeup::Monitor(event.context("the client has shut down")?),
             write_event = self.mirrors.next_write_event() => Wakeup::Write(write_event),
             () = sleep_until(deadline) => Wakeup::Timer,
             () = sleep_until(Some(self.next_usage_report)) => Wakeup::Timer,
         };
 
         let loop_event = match wakeup {
-            Wakeup::Event(Event::Changes(batch)) => {
+            Wakeup::Monitor(Event::Changes(batch)) => {
                 self.mirrors.apply(&batch.changes, batch.conditions);
                 LoopEvent::Changes(batch)
             }
-            Wakeup::Event(Event::Synced(batch)) => {
+            Wakeup::Monitor(Event::Synced(batch)) => {
                 self.mirrors.apply(&batch.changes, batch.conditions);
                 self.mirrors.on_synced();
                 LoopEvent::Synced(batch)
             }
-            Wakeup::Event(Event::Disconnected { error }) => {
+            Wakeup::Monitor(Event::Disconnected { error }) => {
                 self.mirrors.on_disconnected();
                 LoopEvent::Disconnected(error)
             }

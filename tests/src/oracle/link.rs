@@ -36,6 +36,8 @@ pub(super) fn is_multicast(mac: &[u8]) -> bool {
     mac.first().is_some_and(|byte| byte & 1 == 1)
 }
 
+/// Parses the link-layer headers. `outer_tag` is a VLAN tag that is in the packet metadata rather
+/// than in `frame`. Fails if the Ethernet header is truncated.
 pub(super) fn parse(
     frame: &[u8],
     outer_tag: Option<OuterTag>,

@@ -189,7 +189,9 @@ fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let bottom = ticks[0];
     let top = ticks[ticks.len() - 1];
     // Pad the x axis by 20 % on each side.
-    let x_axis = (sizes[0] / 1.2..sizes[sizes.len() - 1] * 1.2).log_scale();
+    let left = sizes[0] / 1.2;
+    let right = sizes[sizes.len() - 1] * 1.2;
+    let x_axis = (left..right).log_scale();
     let y_axis = (bottom..top).log_scale().with_key_points(ticks);
     let mut chart =
         chart_builder(area).build_cartesian_2d(x_axis.with_key_points(sizes), y_axis)?;
@@ -220,15 +222,13 @@ fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         chart.draw_series(error_bars)?;
         let marker_at = |at| EmptyElement::at(at) + Polygon::new(marker.clone(), colour);
         chart.draw_series(medians.map(marker_at))?;
-        chart.draw_series(
-            figures
-                .filter(|figure| figure.median.is_none())
-                .map(|figure| {
-                    EmptyElement::at(point(figure, top))
-                        + Cross::new((0, 0), 4, colour.stroke_width(2))
-                        + Text::new("never", (-42, 2), font(14))
-                }),
-        )?;
+        let never_happened = figures.filter(|figure| figure.median.is_none());
+        let crosses = never_happened.map(|figure| {
+            EmptyElement::at(point(figure, top))
+                + Cross::new((0, 0), 4, colour.stroke_width(2))
+                + Text::new("never", (-42, 2), font(14))
+        });
+        chart.draw_series(crosses)?;
     }
     Ok(())
 }

@@ -202,24 +202,7 @@ fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
         .collect();
     let rows = SUMMARY_ROWS.iter().filter_map(|(chart, title)| {
         let table = all_tables.iter().find(|table| table.chart.name == *chart)?;
-        let largest = table.columns.last()?;
-        let cell = |variant| {
-            let figure = table.get(variant, largest)?;
-            let value = figure
-                .median
-                .map(|median| format!("{} {}", format_number(median), figure.unit));
-            Some(escape(value.as_deref().unwrap_or("never")))
-        };
-        let with_agent = cell(variant::DEFAULT)?;
-        let dash = || "–".to_owned();
-        let without_agent = cell(variant::LEGACY)
-            .or_else(|| cell(variant::OVN_ALONE))
-            .unwrap_or_else(dash);
-        let reference = cell(variant::REFERENCE).unwrap_or_else(dash);
-        Some(format!(
-            "| {title} | {} | {with_agent} | {without_agent} | {reference} |\n",
-            largest.size()?
-        ))
+        summary_row(title, table)
     });
 
     let rows: String = rows.collect();
@@ -236,6 +219,29 @@ fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
         "A dash means not measured. The reference mirror is a model of OVN-Kubernetes' own design. \
          Without an agent, the single ping comes from the default network.\n"
     )
+}
+
+/// Formats a summary row from the table's last column. Returns `None` if that column is not a size
+/// or has no figure for the default settings.
+fn summary_row(title: &str, table: &Table<'_>) -> Option<String> {
+    let largest = table.columns.last()?;
+    let cell = |variant| {
+        let figure = table.get(variant, largest)?;
+        let value = figure
+            .median
+            .map(|median| format!("{} {}", format_number(median), figure.unit));
+        Some(escape(value.as_deref().unwrap_or("never")))
+    };
+    let with_agent = cell(variant::DEFAULT)?;
+    let dash = || "–".to_owned();
+    let without_agent = cell(variant::LEGACY)
+        .or_else(|| cell(variant::OVN_ALONE))
+        .unwrap_or_else(dash);
+    let reference = cell(variant::REFERENCE).unwrap_or_else(dash);
+    Some(format!(
+        "| {title} | {} | {with_agent} | {without_agent} | {reference} |\n",
+        largest.size()?
+    ))
 }
 
 fn write_table(text: &mut String, table: &Table<'_>) -> std::fmt::Result {

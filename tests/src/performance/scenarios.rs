@@ -127,7 +127,7 @@ pub const SCENARIOS: &[Scenario] = &[
                A new neighbour also costs flows for each router that gets the binding. On a large node, legacy does only a part of \
                this work. Known neighbours send the same replies again. With legacy, OVN's meter has kept most routers from \
                learning the first replies, so that figure still includes new bindings.",
-        details: "No row ages or is renewed during the measurement. An ARP request for a service's external address matches a \
+        details: "No row expires or is refreshed during the measurement. An ARP request for a service's external address matches a \
                separate flow. The measured service belongs to a UDN, so the source also gets the request.",
         charts: &[
             line_chart("lookups", "Resubmits for one ARP reply", UDNS),
@@ -147,8 +147,8 @@ pub const SCENARIOS: &[Scenario] = &[
                A reply that misses an iteration of ovn-controller waits for the next one, so single pings differ by a factor of \
                two or more. If the ranges of two variants overlap, their ratio can be very different in the next run. \
                Alternating pings stop the agent for every other ping, and give the most reliable ratio.",
-        details: "The variants differ only in the program that writes the routers' MAC bindings. The time of a connection runs until \
-               the host's reset.",
+        details: "The variants differ only in the program that writes the routers' MAC bindings. \
+               A connection is timed until the host resets it.",
         // The last word of each name is the background load, so `nothing` means an idle node.
         charts: &[
             line_chart("ping-new-nothing", "New neighbour", UDNS),
@@ -197,7 +197,7 @@ pub const SCENARIOS: &[Scenario] = &[
                IPv6. The pods of five UDNs then open 20 pools of 20 simultaneous TCP connections, each to a host that its network \
                has never used. `MAC_Binding` needs a row for each host, for each of the two next hops on each router, and \
                for each of these 20 pairs. The table counts all of the node's rows.",
-        details: "The pairs stay in use for another 8 s. CPU time covers all of this. At the end, the pods ping ten other known hosts \
+        details: "The pairs stay in use for another 8 s. CPU time includes those 8 s. At the end, the pods ping ten other known hosts \
                once. The reference mirror learns only these ten, because it copies every host to every router.",
         charts: &[
             bar_chart("hosts-retries", "Connections of 200 that take a second or more", "family"),
@@ -266,8 +266,8 @@ pub const SCENARIOS: &[Scenario] = &[
                The reference mirror only writes rows. The agent also redirects packets on the bridge until ovn-controller has \
                applied the row. With legacy, OVN's meter and the resubmit limit keep the announcement from most routers of a large \
                node. The order of the ports decides whether the measured network is among them.",
-        details: "Every router has a row for the gateway. Each variant has three failovers, or stops at the first one that the pod \
-               does not follow.",
+        details: "Every router has a row for the gateway. Each variant runs three \
+               failovers, and stops early if the pod does not switch to the new MAC.",
         charts: &[
             line_chart("failover", "Failover: until a pod sends to the new MAC", UDNS),
             // Superseded by `failover`, and only present in older runs.
@@ -347,7 +347,7 @@ pub const SCENARIOS: &[Scenario] = &[
 /// The error returned when a filter does not match any scenario.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "no scenario's name contains {0:?}; the scenarios are {names}",
+    "no scenario name contains {0:?}; the scenarios are {names}",
     names = SCENARIOS.iter().map(|scenario| scenario.name).collect::<Vec<_>>().join(", ")
 )]
 pub struct UnknownScenario(String);

@@ -120,6 +120,24 @@ fn cell(figure: Option<&Figure>) -> String {
 pub(super) const LEGEND: &str = "A cell has the median of its rounds and their range. A ratio (×) refers to the table's first row, the baseline. \
 Compare ratios: absolute numbers depend on the machine.";
 
+/// Appends `rows`, padding each column to the width of its widest cell.
+fn write_aligned(text: &mut String, rows: &[Vec<String>]) {
+    let column_width = |column: usize| {
+        rows.iter()
+            .filter_map(|row| row.get(column))
+            .map(|cell| cell.chars().count())
+            .max()
+            .unwrap_or_default()
+    };
+    for row in rows {
+        let mut line = String::new();
+        for (column, cell) in row.iter().enumerate() {
+            let _ = write!(line, "  {cell:<width$}", width = column_width(column));
+        }
+        let _ = writeln!(text, "{}", line.trim_end());
+    }
+}
+
 /// Renders all tables as plain text for the terminal.
 pub(super) fn text(run: &Run) -> String {
     let mut text = String::new();
@@ -138,21 +156,7 @@ pub(super) fn text(run: &Run) -> String {
         }
         for table in tables(run, scenario) {
             let _ = writeln!(text, "\n{}", table.title());
-            let rows = table.rows();
-            let column_width = |column: usize| {
-                rows.iter()
-                    .filter_map(|row| row.get(column))
-                    .map(|cell| cell.chars().count())
-                    .max()
-                    .unwrap_or_default()
-            };
-            for row in &rows {
-                let mut line = String::new();
-                for (column, cell) in row.iter().enumerate() {
-                    let _ = write!(line, "  {cell:<width$}", width = column_width(column));
-                }
-                let _ = writeln!(text, "{}", line.trim_end());
-            }
+            write_aligned(&mut text, &table.rows());
             for note in table.notes() {
                 let _ = writeln!(text, "  {note}");
             }

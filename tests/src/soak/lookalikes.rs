@@ -45,7 +45,7 @@ impl Lookalikes {
     pub(super) fn new(lab: &Lab) -> Result<Self> {
         let outside = lab.external_netns();
         for family in ["-4", "-6"] {
-            // Drop the reset (TCP is protocol 6) from port 9, so that the closed port looks filtered.
+            // Drop TCP (protocol 6) resets from port 9, so that the closed port looks filtered.
             let rule = [
                 family,
                 "rule",
@@ -96,7 +96,12 @@ impl Lookalikes {
                 Err(Errno::EAGAIN | Errno::EINTR) => continue,
                 received => received?,
             };
-            let Some((destination, sender, target)) = parse_request(&buffer[..length]) else {
+            let Some(ArpRequest {
+                destination,
+                sender,
+                target,
+            }) = parse_request(&buffer[..length])
+            else {
                 continue;
             };
             if target != SWITCH_PAIR_IP && target != LOAD_BALANCED_IP {
@@ -165,8 +170,14 @@ impl Lookalikes {
     }
 }
 
-/// Parses an ARP request sent by the node into (destination MAC, sender IP, target IP).
-fn parse_request(frame: &[u8]) -> Option<(Mac, Ipv4Addr, Ipv4Addr)> {
+struct ArpRequest {
+    destination: Mac,
+    sender: Ipv4Addr,
+    target: Ipv4Addr,
+}
+
+/// Parses `frame` if it is an ARP request sent by the node.
+fn parse_request(frame: &[u8]) -> Option<ArpRequest> {
     let packet = SlicedPacket::from_ethernet(frame).ok()?;
     let (Some(LinkSlice::Ethernet2(link)), Some(NetSlice::Arp(body))) = (&packet.link, &packet.net)
     else {
@@ -180,7 +191,11 @@ fn parse_request(frame: &[u8]) -> Option<(Mac, Ipv4Addr, Ipv4Addr)> {
     if !is_request_from_node {
         return None;
     }
-    Some((Mac(link.destination()), sender, target))
+    Some(ArpRequest {
+        destination: Mac(link.destination()),
+        sender,
+        target,
+    })
 }
 
 /// Returns the IPv4 and IPv6 addresses of an external host.

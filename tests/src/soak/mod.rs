@@ -5,6 +5,7 @@ mod lookalikes;
 
 use std::{
     net::Ipv4Addr,
+    process::Command,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
@@ -136,25 +137,7 @@ pub fn run(
 
         // Poll the commands and the alerts for as long as the traffic runs.
         while is_running() && !traffic.is_finished() {
-            let mut alarms = Vec::new();
-            for (name, command) in COMMANDS.iter().zip(&mut commands) {
-                let output = command.output()?;
-                if !output.status.success() {
-                    let text = [output.stdout, output.stderr].concat();
-                    alarms.push(format!(
-                        "{name}: {}\n{}",
-                        output.status,
-                        String::from_utf8_lossy(&text)
-                    ));
-                }
-            }
-            let alerts = prometheus.query(r#"ALERTS{alertstate="firing"}"#)?;
-            alarms.extend(
-                alerts
-                    .iter()
-                    .map(|alert| format!("alert {}", alert["metric"])),
-            );
-            for text in alarms {
+            for text in poll_alarms(&mut commands, &prometheus)? {
                 let text = format!("after {} s: {text}", start.elapsed().as_secs());
                 on_alarm(&text);
                 report.alarms.push(text);
@@ -167,13 +150,36 @@ pub fn run(
         arp_responder
             .join()
             .ok()
-            .context("the router thread panicked")??;
+            .context("the ARP responder thread panicked")??;
         report.pings = traffic
             .join()
             .ok()
             .context("the traffic thread panicked")??;
         Ok(report)
     })
+}
+
+/// Runs each command once. Returns a message for each failed command and each firing alert.
+fn poll_alarms(commands: &mut [Command], prometheus: &Prometheus) -> Result<Vec<String>> {
+    let mut alarms = Vec::new();
+    for (name, command) in COMMANDS.iter().zip(commands) {
+        let output = command.output()?;
+        if !output.status.success() {
+            let text = [output.stdout, output.stderr].concat();
+            alarms.push(format!(
+                "{name}: {}\n{}",
+                output.status,
+                String::from_utf8_lossy(&text)
+            ));
+        }
+    }
+    let alerts = prometheus.query(r#"ALERTS{alertstate="firing"}"#)?;
+    alarms.extend(
+        alerts
+            .iter()
+            .map(|alert| format!("alert {}", alert["metric"])),
+    );
+    Ok(alarms)
 }
 
 /// Generates load: pods ping hosts and gateways, hosts resolve the node and each other, an address

@@ -193,7 +193,7 @@ impl Node {
                 ensure!(
                     static_rows.iter().any(|row| row.ip == ipv4.to_string())
                         || learnt.iter().any(|row| row.mac != mac.to_string()),
-                    "no static binding"
+                    "the peer has no static binding yet"
                 );
             }
             Ok(())

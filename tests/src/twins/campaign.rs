@@ -94,10 +94,10 @@ impl Campaign {
                 && let Some(case) = cases.get(next_case.fetch_add(1, Ordering::Relaxed))
             {
                 self.ensure_labs(&mut nodes, &modes, case)?;
-                let case_outcomes = self.run_case(&mut nodes, case);
-                for outcome in
-                    case_outcomes.with_context(|| format!("{}: {}", case.name, case.history))?
-                {
+                let case_outcomes = self
+                    .run_case(&mut nodes, case)
+                    .with_context(|| format!("{}: {}", case.name, case.history))?;
+                for outcome in case_outcomes {
                     report(&outcome);
                     let mut all = outcomes.lock().unwrap_or_else(PoisonError::into_inner);
                     all.push(outcome);
@@ -132,7 +132,7 @@ impl Campaign {
             let mut worker_total = Diagnoses::default();
             while let Some(case) = cases.get(next_case.fetch_add(1, Ordering::Relaxed)) {
                 self.ensure_labs(&mut nodes, &[mode], case)?;
-                let node = nodes.first_mut().context("no lab")?;
+                let node = nodes.first_mut().context("no lab is running")?;
                 let mut play = || {
                     diagnose(node, &case.history)
                         .with_context(|| format!("{}: {}", case.name, case.history))
@@ -175,8 +175,10 @@ impl Campaign {
     fn run_case(&self, nodes: &mut [Node], case: &Case) -> Result<Vec<Outcome>> {
         let history = &case.history;
         let records = in_parallel(nodes.iter_mut(), |node| node.play(history))?;
-        let (baseline, agent_nodes) = nodes.split_first_mut().context("no lab")?;
-        let (without_agent, agent_records) = records.split_first().context("no record")?;
+        let (baseline, agent_nodes) = nodes.split_first_mut().context("no lab is running")?;
+        let (without_agent, agent_records) = records
+            .split_first()
+            .context("the baseline lab produced no record")?;
         let mut outcomes = Vec::new();
         for ((node, with_agent), mode) in agent_nodes.iter_mut().zip(agent_records).zip(&self.modes)
         {
@@ -185,7 +187,7 @@ impl Campaign {
                 under_test: node,
             };
             let first_run = twins.compare(history, without_agent, with_agent)?;
-            let (finding, unconfirmed_plays) = match twins.confirm(&first_run)? {
+            let (finding, unconfirmed_runs) = match twins.confirm(&first_run)? {
                 // A confirmed difference leaves no unconfirmed runs to count.
                 RerunResult::Confirmed(difference, run) => (
                     Some(twins.shrink_to_finding(difference, *run, self.shrink)?),
@@ -193,26 +195,25 @@ impl Campaign {
                 ),
                 RerunResult::Unconfirmed(worse_runs) => (None, worse_runs),
             };
+            let redirected_steps = with_agent
+                .steps
+                .iter()
+                .filter(|step| step.redirected)
+                .count();
+            let baseline_steps = &first_run.without_agent.steps;
+            let has_control = baseline_steps.iter().any(|step| step.control.is_some());
             outcomes.push(Outcome {
                 name: case.name.clone(),
                 version: self.version,
                 ovnkube: self.ovnkube,
                 mode: *mode,
                 limits: first_run.verdict.limits,
-                redirected_steps: with_agent
-                    .steps
-                    .iter()
-                    .filter(|step| step.redirected)
-                    .count(),
+                redirected_steps,
                 first_difference: first_run.verdict.differences.into_iter().next(),
                 table: first_run.table,
                 finding,
-                unconfirmed_plays,
-                has_control: first_run
-                    .without_agent
-                    .steps
-                    .iter()
-                    .any(|step| step.control.is_some()),
+                unconfirmed_runs,
+                has_control,
             });
         }
         Ok(outcomes)
@@ -328,11 +329,10 @@ impl Twins<'_> {
             let Some(last_step) = suspects.iter().map(|suspect| suspect.step).max() else {
                 break;
             };
-            let run = self.play(
-                &first_run
-                    .history
-                    .filter_steps(|index, _| index <= last_step),
-            )?;
+            let truncated_history = first_run
+                .history
+                .filter_steps(|index, _| index <= last_step);
+            let run = self.play(&truncated_history)?;
             baselines.push(run.without_agent.clone());
             reruns.push(run);
 

@@ -148,7 +148,7 @@ impl Options {
             let total = campaign.diagnose(mode, &cases, |case, diagnoses| {
                 println!("{}: {diagnoses}", case.name);
                 for (step, text) in &diagnoses.false_diagnoses {
-                    println!("  FALSE at step {}: {text}", step + 1);
+                    println!("  FALSE DIAGNOSIS at step {}: {text}", step + 1);
                 }
                 for (step, text) in &diagnoses.unconfirmed {
                     println!("  not confirmed at step {}: {text}", step + 1);

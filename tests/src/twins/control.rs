@@ -1,13 +1,14 @@
-//! Control runs, which provide a fair baseline for the source when the agent changes which ARP/NDP
-//! requests the followers send.
+//! Control runs, which check whether the agent is to blame for packet loss on the default network.
 //!
-//! Replies to a follower's request also reach the source, where they can fix a stale row or install
-//! a proxy's MAC. Known limits never apply to the source, so the baseline lab instead replays the
-//! history with the followers sending the same requests as they did with the agent.
+//! A *history* is a scripted sequence of network events, and the *baseline* lab plays it without
+//! the agent. The *source* is the default network's gateway router, the *followers* are the UDNs'
+//! routers, and a *row* is a router's MAC binding.
 //!
-//! The *source* is the default network's gateway router, and the *followers* are the UDNs' routers.
-//! A *row* is a router's MAC binding. The known limits are listed in `excuse.rs`. A *history* is a
-//! scripted sequence of network events, and the *baseline* lab plays it without the agent.
+//! The agent changes which ARP and NDP requests the followers send. The replies also reach the
+//! source, where they can fix a stale row or install a proxy's MAC, so the source may behave
+//! differently too. The known limitations in `excuse.rs` never apply to the source. To compare it
+//! fairly, the baseline lab replays the history, modified so that the followers send the same
+//! requests as they did with the agent. That replay is the *control run*.
 
 use std::collections::BTreeMap;
 

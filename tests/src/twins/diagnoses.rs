@@ -77,7 +77,7 @@ impl fmt::Display for Diagnoses {
         write!(
             f,
             "why: {ok} ok, {faults} faults, {unknown} unknown; losses reported: {reported_losses}; \
-             losses not caused by why: {}; false diagnoses: {count} confirmed, {} unconfirmed",
+             losses not caused by `why`: {}; false diagnoses: {count} confirmed, {} unconfirmed",
             self.losses_without_why,
             self.unconfirmed.len()
         )
@@ -122,7 +122,7 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
         } else {
             let lost = suspect.networks;
             let address = suspect.address;
-            let text = format!("networks {lost:?} lost connectivity to {address} after why ran");
+            let text = format!("networks {lost:?} lost connectivity to {address} after `why` ran");
             result.false_diagnoses.push((suspect.step_index, text));
         }
     }
@@ -217,17 +217,17 @@ impl DiagnosisRun<'_> {
         Ok(lost)
     }
 
-    /// Whether the fan-out has exceeded OVN's meter, which is a real fault even though no step
-    /// injects it.
+    /// Whether copying replies to every router (the fan-out) has exceeded OVN's rate limit. That is
+    /// a real fault even though no step injects it.
     ///
-    /// With few networks, this only happens if every refresh draws two replies: 4 requests produce
-    /// 8 replies and a burst of 32 copies.
+    /// With only four routers, this requires an address with two owners. When the routers refresh
+    /// their rows, the 4 requests get 8 replies, which fan out into a burst of 32 copies.
     fn is_rate_limited(&self) -> Result<bool> {
         let mut addresses = self.addresses.iter();
         let has_two_replies = self.has_timers
             && addresses.any(|address| self.faults.has(*address, &[Fault::TwoOwners]));
-        Ok((self.node.udns() > DEFAULT_UDNS || has_two_replies)
-            && self.node.fan_out_drops()? > self.initial_meter_drops)
+        let can_exceed_limit = self.node.udns() > DEFAULT_UDNS || has_two_replies;
+        Ok(can_exceed_limit && self.node.fan_out_drops()? > self.initial_meter_drops)
     }
 
     fn report_false_diagnosis(&mut self, text: String) {
@@ -248,13 +248,13 @@ impl DiagnosisRun<'_> {
         let network = *lost_before
             .first()
             .or(networks.last())
-            .context("no network")?;
+            .context("the set of networks is empty")?;
         let destination = self.node.numbering().destination(address).to_string();
         let start = Instant::now();
-        let (why_output, code) = match self
+        let skipped_call = self
             .control
-            .filter(|suspect| suspect.step_index == self.step_index)
-        {
+            .filter(|suspect| suspect.step_index == self.step_index);
+        let (why_output, code) = match skipped_call {
             Some(suspect) => {
                 // Sleep for as long as `why` took, so that OVN's timers advance equally in the
                 // control run.
@@ -276,7 +276,7 @@ impl DiagnosisRun<'_> {
             .result
             .answers
             .get_mut(code)
-            .context("an exit code above 2")?;
+            .context("`why` exited with a code above 2")?;
         *runs_with_code += 1;
         let is_correct = match code {
             EXIT_OK => !is_lost,
@@ -295,7 +295,8 @@ impl DiagnosisRun<'_> {
         };
         if !is_correct {
             self.report_false_diagnosis(format!(
-                "why exited with {code} for network {network}, which contradicts the ping result: {why_output}"
+                "`why` exited with {code} for network {network}, \
+                 which contradicts the ping result: {why_output}"
             ));
         }
         Ok(())
@@ -334,8 +335,8 @@ impl DiagnosisRun<'_> {
                     break;
                 }
                 self.report_false_diagnosis(format!(
-                    "no incident names {address} (has an owner: {has_owner}), \
-                     which networks {lost:?} do not reach: {incidents}"
+                    "networks {lost:?} cannot reach {address} (has an owner: {has_owner}), \
+                     but no incident reports it: {incidents}"
                 ));
                 break;
             }
@@ -369,7 +370,7 @@ impl DiagnosisRun<'_> {
 
     /// Checks that `why --passive` also fails while an incident is open for the loss.
     fn check_passive(&mut self, address: Address, lost: &Networks) -> Result<()> {
-        let network = *lost.first().context("no network")?;
+        let network = *lost.first().context("the set of networks is empty")?;
         let destination = self.node.numbering().destination(address).to_string();
         let name = Network(network.into()).name();
         let (why_output, code) = self.node.json(&["why", &name, &destination, "--passive"])?;
@@ -379,7 +380,7 @@ impl DiagnosisRun<'_> {
         let still_lost = self.play_step(&Step::Ping(address, [network].into(), ONE_CONNECTION))?;
         if !still_lost.is_empty() {
             self.report_false_diagnosis(format!(
-                "why --passive exited with 0 for network {network}, \
+                "`why --passive` exited with 0 for network {network}, \
                  despite an open incident: {why_output}"
             ));
         }
@@ -413,7 +414,9 @@ impl DiagnosisRun<'_> {
             if !faulty_addresses
                 .any(|address| incident["subject"] == numbering.ip(*address).to_string())
             {
-                self.report_false_diagnosis(format!("an incident without a fault: {incident}"));
+                self.report_false_diagnosis(format!(
+                    "this incident matches no injected fault: {incident}"
+                ));
             }
         }
         Ok(())

@@ -15,6 +15,7 @@ const SHORT_THRESHOLD: u8 = 5;
 /// Maximum number of simultaneous new connections. OVN's meter only allows 25 packets per second to
 /// trigger a request.
 const MAX_SIMULTANEOUS: usize = 24;
+const ONE_CONNECTION: u8 = 1;
 /// Long enough to send three SYNs and for the agent to take two samples.
 const CONNECT_SECONDS: u8 = 5;
 /// Long enough for a row to be mirrored to a follower that is using it.
@@ -70,7 +71,8 @@ pub fn generate(seed: u64) -> History {
     }
 
     let is_slow = has_timers || is_large || has_block || crowd;
-    for episode in 0..generator.rng.u8(if is_slow { 4..=5 } else { 6..=10 }) {
+    let episode_count = generator.rng.u8(if is_slow { 4..=5 } else { 6..=10 });
+    for episode in 0..episode_count {
         let address = generator.one_of(&addresses);
         generator.add_episode(address);
         if has_timers && episode % 2 == 1 {
@@ -118,6 +120,7 @@ struct Generator {
     hosts: Hosts,
     steps: Vec<Step>,
     agent: Agent,
+    /// Whether the bridge has so many localnet ports that a broadcast exceeds the resubmit limit.
     crowd: bool,
     udns: u8,
 }
@@ -210,6 +213,7 @@ impl Generator {
         self.ping_from(address, networks);
     }
 
+    /// Pings from each network, with a random number of connections per pod.
     fn ping_from(&mut self, address: Address, networks: Networks) {
         let max_per_pod = (1..=MAX_BUFFERED)
             .rfind(|per_pod| usize::from(*per_pod) * networks.len() <= MAX_SIMULTANEOUS)
@@ -232,7 +236,7 @@ impl Generator {
         for _ in 0..self.rng.u8(1..=2) {
             self.push(Step::Send(block, Host(4), form));
         }
-        self.push(Step::Ping(block, networks, 1));
+        self.push(Step::Ping(block, networks, ONE_CONNECTION));
     }
 
     /// Adds healthy behaviour that resembles a fault. Avoids the `used` addresses, where real
@@ -240,11 +244,9 @@ impl Generator {
     fn add_fault_lookalike(&mut self, used: &[Address]) {
         use Address::{A4, A6, B4, B6, Gateway4, Gateway6, Peer4, Peer6, Service4, Service6};
         let unused = |addresses: &[Address]| {
+            let mut addresses = addresses.to_vec();
+            addresses.retain(|address| !used.contains(address));
             addresses
-                .iter()
-                .copied()
-                .filter(|address| !used.contains(address))
-                .collect::<Vec<_>>()
         };
         let address = self.one_of(&unused(&[A4, B4, A6, B6, Gateway4, Gateway6]));
         let first = address.initial_owner().unwrap_or(Host(3));
@@ -432,7 +434,7 @@ impl Generator {
     fn open_connection_pool(&mut self, address: Address) {
         let network = self.rng.u8(..=self.udns);
         let udn = self.rng.u8(1..=self.udns);
-        self.push(Step::Ping(address, [network].into(), 1));
+        self.push(Step::Ping(address, [network].into(), ONE_CONNECTION));
         self.push(Step::Ping(address, [udn].into(), MAX_CONNECTIONS));
     }
 

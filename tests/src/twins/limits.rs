@@ -8,6 +8,8 @@
 //! a *row* is a router's MAC binding. `with` and `without` are the labs with and without the agent.
 //! The agent *heals* a stale MAC by probing for the new one. Its *shared lookup* lets followers use
 //! the source's rows, and a *lease* is a flow that expires unless the agent renews it.
+//! A *stray* frame claims an address that its sender does not own. A *redirect* is a temporary flow
+//! that rewrites an old MAC. The *fan-out* copies ARP and NDP to every gateway router.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -79,7 +81,7 @@ pub(super) struct LimitTracker {
     /// The dead MAC that pods last sent to while the agent ran, and the owners' MACs at that time.
     healed_macs: BTreeMap<Address, HealedMac>,
     /// The MAC most recently advertised by a stray frame or proxy. Cleared when the address moves.
-    false_macs: BTreeMap<Address, Mac>,
+    non_owner_macs: BTreeMap<Address, Mac>,
     /// Followers that received a proxy's reply because a limit forced them to send a request.
     proxied_followers: BTreeMap<(Address, u8), Limit>,
     /// Node addresses that another host has owned or claimed.
@@ -141,10 +143,10 @@ impl LimitTracker {
         match *step {
             Step::Agent(step) => self.record_agent_step(step, with.at),
             Step::Stray(address, host, _) | Step::Proxy(address, host) => {
-                self.false_macs.insert(address, host.mac());
+                self.non_owner_macs.insert(address, host.mac());
             }
             Step::Move(address, _) => {
-                self.false_macs.remove(&address);
+                self.non_owner_macs.remove(&address);
                 self.moved_at.insert(address, with.at);
                 self.unannounced.insert(address);
             }
@@ -162,15 +164,13 @@ impl LimitTracker {
                 if !with.on_demand || address.is_gateway() =>
             {
                 // Look for a follower that uses a stale copy of the source's MAC, whereas in the
-                // baseline it has no row and would send a request.
+                // baseline it has no row and would send a request. A copy may outlive its original.
                 let source_mac = without.rows.get(&SOURCE);
-                let followers_without_row = networks
+                let mut copies = networks
                     .iter()
-                    .filter(|network| **network != SOURCE && !without.rows.contains_key(network));
-                // A copy may outlive the source's row.
-                let mut copies = followers_without_row
+                    .filter(|network| **network != SOURCE && !without.rows.contains_key(network))
                     .filter_map(|network| self.mac_in_use(with, *network))
-                    .filter(|mac| self.false_macs.get(&address) != Some(mac))
+                    .filter(|mac| self.non_owner_macs.get(&address) != Some(mac))
                     .filter(|mac| source_mac.is_none_or(|source_mac| source_mac == mac));
                 if let Some(mac) = copies.find(|mac| !self.hosts.accepts(address, *mac)) {
                     self.stale_copies.insert(address, mac);
@@ -229,6 +229,7 @@ impl LimitTracker {
         }
     }
 
+    /// Records which followers received a proxy's reply for `address` because of a known limit.
     fn record_proxy(&mut self, address: Address, without: &Observation, with: &Observation) {
         if self.hosts.proxy(address).is_none() {
             self.proxied_followers
@@ -314,11 +315,11 @@ impl LimitTracker {
 
     /// Excuses a follower that uses a stale MAC from the source after an unannounced move.
     fn excuse_silent_move(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
-        let works = |mac: &Mac| self.hosts.accepts(pings.address, *mac);
+        let is_valid = |mac: &Mac| self.hosts.accepts(pings.address, *mac);
         let mac = self.mac_in_use(pings.with, pings.network)?;
-        let is_stale_copy = !works(&mac) && self.stale_copies.get(&pings.address) == Some(&mac);
+        let is_stale_copy = !is_valid(&mac) && self.stale_copies.get(&pings.address) == Some(&mac);
         let can_be_corrected =
-            self.agent == Agent::Running && pings.with.rows.get(&SOURCE).is_some_and(works);
+            self.agent == Agent::Running && pings.with.rows.get(&SOURCE).is_some_and(is_valid);
         let outage = self.until_expiry(pings).min(self.until_healed(pings, mac));
         (is_stale_copy && !can_be_corrected).then(|| Limit::SilentMove.excuse_for(outage))
     }
@@ -330,12 +331,12 @@ impl LimitTracker {
             successors,
         } = self.healed_macs.get(&pings.address)?;
         let mac = self.mac_in_use(pings.with, pings.network)?;
-        let is_back = pings.bound_mac_without_agent() == Some(*replaced)
+        let has_moved_back = pings.bound_mac_without_agent() == Some(*replaced)
             && successors.contains(&mac)
             && !self.hosts.accepts(pings.address, mac)
             && self.unannounced.contains(&pings.address);
         let outage = self.until_expiry(pings).min(self.until_healed(pings, mac));
-        is_back.then(|| Limit::MovedBack.excuse_for(outage))
+        has_moved_back.then(|| Limit::MovedBack.excuse_for(outage))
     }
 
     /// Returns the time the agent needs to heal a stale MAC. A MAC that still answers probes is
@@ -349,8 +350,9 @@ impl LimitTracker {
             .probed_at
             .get(&pings.address)
             .filter(|at| **at < pings.with.at);
-        MAX_HEALING_TIME
-            + probed_at.map_or(Duration::ZERO, |at| pings.time_until(*at + REACHABLE_TIME))
+        let until_next_probe =
+            probed_at.map_or(Duration::ZERO, |at| pings.time_until(*at + REACHABLE_TIME));
+        MAX_HEALING_TIME + until_next_probe
     }
 
     /// Returns how many healing probes this step's traffic may trigger. None are allowed if the MAC
@@ -457,7 +459,7 @@ impl LimitTracker {
     /// Excuses a follower that picks up a stray frame's MAC from the source through a dead agent's
     /// shared lookup.
     fn excuse_unchecked_stray(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
-        let stray = *self.false_macs.get(&pings.address)?;
+        let stray = *self.non_owner_macs.get(&pings.address)?;
         let is_shared = pings.bound_mac_with_agent().is_none()
             && self.mac_in_use(pings.with, pings.network) == Some(stray);
         let is_unchecked = self.agent != Agent::Running
@@ -514,8 +516,7 @@ impl LimitTracker {
             .collect()
     }
 
-    /// Returns the virtual-MAC addresses whose rows were written by an agent that is no longer
-    /// running.
+    /// Returns the virtual-MAC addresses whose rows were written by an agent that no longer runs.
     pub(super) fn addresses_with_staggered_rows(&self) -> impl Iterator<Item = Address> {
         self.steered_addresses.iter().copied().filter(|address| {
             let mut owners = self.hosts.responders(*address).into_iter();
@@ -567,8 +568,7 @@ impl LimitTracker {
         }
     }
 
-    /// Returns the limit, if any, that explains why a network sent more requests than in the
-    /// baseline.
+    /// Returns the limit, if any, that made a network send more requests than in the baseline.
     pub(super) fn limit_for_extra_requests(&self, pings: &PingComparison<'_>) -> Option<Limit> {
         let lacks_row =
             pings.bound_mac_with_agent().is_none() && pings.bound_mac_without_agent().is_some();

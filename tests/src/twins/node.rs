@@ -94,7 +94,7 @@ pub struct Node {
     pub(super) has_steered: bool,
     /// The service addresses used by this history.
     service_ips: Vec<IpAddr>,
-    /// OVN's meter for the packets that make a router send an ARP request.
+    /// A model of OVN's rate limit on the packets that make a router send an ARP request.
     resolve_meter: Bucket,
     pub(super) manifests: Manifests,
     pods: Pods,
@@ -299,7 +299,9 @@ impl Node {
                 ["options", "delete", ["set", [key]]],
                 ["options", "insert", ["map", [[key, threshold.to_string()]]]],
             ]);
-            let operation = json!({"op": "mutate", "table": "Logical_Router", "where": [], "mutations": mutations});
+            let operation = json!({
+                "op": "mutate", "table": "Logical_Router", "where": [], "mutations": mutations,
+            });
             self.lab.with_database(Daemon::Northbound, |database| {
                 database.transact(vec![operation])
             })?;
@@ -312,7 +314,7 @@ impl Node {
         self.has_observed = false;
         self.has_steered = false;
         // Retry, because a late reply to a probe can recreate a row.
-        wait_until(TIMEOUT, "a node without rows", || {
+        wait_until(TIMEOUT, "the MAC bindings to be cleared", || {
             self.lab.clear_mac_bindings()?;
             self.settle()?;
             let mut rows = self.rows()?;
@@ -413,6 +415,7 @@ impl Node {
         Ok(observation)
     }
 
+    /// Restarts the simulated flow manager at `rate`, or stops it if `rate` is 0.
     fn set_churn(&mut self, rate: u8) -> Result<()> {
         if let Some(manager) = self.churn.take() {
             manager.stop()?;
@@ -469,6 +472,7 @@ impl Node {
         Ok(())
     }
 
+    /// Binds each of `ips` to the owner's MAC on those routers that have no row for it yet.
     fn insert_rows(&self, address: Address, networks: &Networks, ips: &[String]) -> Result<()> {
         let Some(owner) = self.wire.state().hosts.responders(address).pop() else {
             return Ok(());
@@ -496,7 +500,11 @@ impl Node {
             anyhow::Ok(self.lab.sync()?)
         };
         // Retry, because the transaction fails if the agent inserts one of these rows concurrently.
-        wait_until(TIMEOUT, format_args!("rows for {address}"), insert_missing)?;
+        wait_until(
+            TIMEOUT,
+            format_args!("the rows for {address} to be inserted"),
+            insert_missing,
+        )?;
         Ok(())
     }
 
@@ -577,7 +585,7 @@ impl Node {
                 return Ok(());
             }
         }
-        bail!("rows keep changing: {rows:?}")
+        bail!("the MAC bindings keep changing: {rows:?}")
     }
 }
 

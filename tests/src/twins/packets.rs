@@ -100,7 +100,8 @@ impl Numbering {
         }
     }
 
-    /// Returns the IP that a pod pings. For a block, that is its first member.
+    /// Returns the IP that a pod pings. For a block, that is its first member. For the gateway, it
+    /// is a remote IP that is routed through the gateway.
     pub(super) fn destination(self, address: Address) -> IpAddr {
         match address {
             Address::Gateway4 => Ipv4Addr::new(192, 0, 2, 1 + self.run).into(),
@@ -124,6 +125,25 @@ impl Numbering {
             .collect()
     }
 
+    /// Answers `packet` if it is a ping and the address's owner accepts `destination_mac`.
+    fn answer_ping(
+        self,
+        hosts: &Hosts,
+        packet: &SlicedPacket<'_>,
+        destination_mac: Mac,
+    ) -> Option<Reaction> {
+        let (ip, reply) = echo_reply(packet)?;
+        let gateway = [Address::Gateway4, Address::Gateway6]
+            .into_iter()
+            .find(|gateway| self.destination(*gateway) == ip);
+        let address = gateway.or_else(|| self.address_of(ip))?;
+        let owner = hosts.receiver(address, destination_mac)?;
+        // Fill in the reply's destination and source MACs.
+        let macs = [BRIDGE_MAC.0, owner.host.mac().0].concat();
+        let after_macs = reply.get(macs.len()..)?;
+        Some(Reaction::Echo([macs.as_slice(), after_macs].concat()))
+    }
+
     /// Returns the hosts' response to a frame from the node.
     pub(super) fn react(self, hosts: &mut Hosts, frame: &[u8]) -> Option<Reaction> {
         let packet = SlicedPacket::from_ethernet(frame).ok()?;
@@ -136,17 +156,7 @@ impl Numbering {
         let destination_mac = Mac(link.destination());
         // Anything other than an ARP request or NS may be a ping.
         let Some((sender, target)) = parse_request(&packet) else {
-            // Answer a ping only if it was sent to a MAC that the address's owner accepts.
-            let (ip, reply) = echo_reply(&packet)?;
-            let gateway = [Address::Gateway4, Address::Gateway6]
-                .into_iter()
-                .find(|gateway| self.destination(*gateway) == ip);
-            let owner =
-                hosts.receiver(gateway.or_else(|| self.address_of(ip))?, destination_mac)?;
-            // Fill in the reply's destination and source MACs.
-            let macs = [BRIDGE_MAC.0, owner.host.mac().0].concat();
-            let rest = reply.get(macs.len()..)?;
-            return Some(Reaction::Echo([macs.as_slice(), rest].concat()));
+            return self.answer_ping(hosts, &packet, destination_mac);
         };
         // Ignore ovn-controller's periodic announcements for the node's addresses.
         if sender == target {

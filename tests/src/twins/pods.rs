@@ -94,10 +94,8 @@ impl Pods {
                 // All pod traffic leaves with the node's address, so the ICMP identifiers must be
                 // unique.
                 let open = |connection_number| {
-                    ping_socket(
-                        ipv6,
-                        1000 * u16::from(connection_number) + u16::from(network),
-                    )
+                    let identifier = 1000 * u16::from(connection_number) + u16::from(network);
+                    ping_socket(ipv6, identifier)
                 };
                 let pod_sockets: nix::Result<_> =
                     pod.enter(|| (1..=MAX_CONNECTIONS).map(open).collect())?;
@@ -153,10 +151,7 @@ impl Pods {
         {
             // Send the next round of requests if it is due.
             if round < pace.count && start.elapsed() >= pace.interval * round {
-                let [high, low] = self.sequence.to_be_bytes();
-                // An echo request is type 128 in ICMPv6 and 8 in ICMP. The kernel fills in the
-                // checksum and identifier.
-                let request = [if ipv6 { 128 } else { 8 }, 0, 0, 0, 0, 0, high, low];
+                let request = echo_request(ipv6, self.sequence);
                 for connection in connections
                     .iter_mut()
                     .filter(|connection| !connection.is_done(pace))
@@ -185,24 +180,12 @@ impl Pods {
                 .collect();
             wait_for_input(&mut poll_fds, wake_at.saturating_sub(start.elapsed()))?;
 
-            // Match each reply to its request by sequence number.
+            // Each socket has one connection per destination.
             for (socket, socket_connections) in sockets
                 .iter()
                 .zip(connections.chunks_mut(destinations.len()))
             {
-                let mut reply = [0; 8];
-                while let Ok((_, from)) = socket.recv_from(&mut reply) {
-                    let [.., high, low] = reply;
-                    let echo_index = u16::from_be_bytes([high, low]).wrapping_sub(first_sequence);
-                    let connection = socket_connections
-                        .iter_mut()
-                        .find(|connection| connection.destination == from.ip());
-                    if let Some(echo) = connection
-                        .and_then(|connection| connection.echoes.get_mut(usize::from(echo_index)))
-                    {
-                        echo.answered.get_or_insert(start.elapsed());
-                    }
-                }
+                record_replies(socket, socket_connections, first_sequence, start);
             }
         }
 
@@ -214,6 +197,36 @@ impl Pods {
                 .push(connection.echoes);
         }
         Ok(echoes)
+    }
+}
+
+/// Builds an echo request. The kernel fills in the checksum and the identifier.
+fn echo_request(ipv6: bool, sequence: u16) -> [u8; 8] {
+    let icmp_type = if ipv6 { 128 } else { 8 };
+    let [high, low] = sequence.to_be_bytes();
+    [icmp_type, 0, 0, 0, 0, 0, high, low]
+}
+
+/// Reads all pending replies from `socket`, matches each to its request by sender and sequence
+/// number, and records how long after `start` it was read.
+fn record_replies(
+    socket: &UdpSocket,
+    connections: &mut [Connection<'_>],
+    first_sequence: u16,
+    start: Instant,
+) {
+    let mut reply = [0; 8];
+    while let Ok((_, sender)) = socket.recv_from(&mut reply) {
+        let [.., high, low] = reply;
+        let echo_index = u16::from_be_bytes([high, low]).wrapping_sub(first_sequence);
+        let connection = connections
+            .iter_mut()
+            .find(|connection| connection.destination == sender.ip());
+        if let Some(connection) = connection
+            && let Some(echo) = connection.echoes.get_mut(usize::from(echo_index))
+        {
+            echo.answered.get_or_insert(start.elapsed());
+        }
     }
 }
 

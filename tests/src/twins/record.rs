@@ -38,9 +38,9 @@ pub(super) struct Observation {
     pub(super) has_replied: bool,
     /// Total time the lab's threads spent waiting for a CPU during the pings.
     pub(super) stall: Duration,
-    /// Whether an agent has steered with `--mirror asked`.
+    /// Whether an agent has steered with `--mirror asked`, which copies rows only on demand.
     pub(super) on_demand: bool,
-    /// Whether an agent has steered with `--mirror auto`.
+    /// Whether an agent has steered with `--mirror auto`, in which routers share one router's rows.
     pub(super) shared_lookup: bool,
     /// Whether redirect flows were installed when the pings started.
     pub(super) redirected: bool,

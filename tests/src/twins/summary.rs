@@ -1,7 +1,7 @@
 //! Collects the results of a campaign, decides whether it passed, and formats the report.
 //!
-//! A *history* is a scripted sequence of network events, and a *play* is one run of it. A
-//! *campaign* plays many histories on two labs, one with the agent and a baseline without it.
+//! A *history* is a scripted sequence of network events. A *campaign* runs many histories on two
+//! labs, one with the agent and a baseline without it.
 //!
 //! A *difference* is a way in which the lab with the agent did worse that no *limit* (a known
 //! limitation of the agent) explains. It is *confirmed* if reruns reproduce it. A *control* is an
@@ -54,7 +54,7 @@ pub struct Outcome {
     pub mode: Mode,
     /// The known limits hit during the first run.
     pub limits: BTreeSet<Limit>,
-    /// Number of steps whose pings started while a redirect was active.
+    /// Number of steps whose pings started while the agent's flows were rewriting an old MAC.
     pub redirected_steps: usize,
     /// The earliest difference in the first run, whether or not it was confirmed.
     pub first_difference: Option<Difference>,
@@ -64,7 +64,7 @@ pub struct Outcome {
     pub finding: Option<Finding>,
     /// For an unconfirmed difference, the number of runs (including the first) that did worse than
     /// every baseline run.
-    pub unconfirmed_plays: usize,
+    pub unconfirmed_runs: usize,
     /// Whether the first run needed a control run.
     pub has_control: bool,
 }
@@ -83,16 +83,16 @@ impl fmt::Display for Outcome {
             ),
             (None, Some(difference)) => write!(
                 f,
-                "not confirmed (worse plays: {}): {difference}",
-                self.unconfirmed_plays
+                "not confirmed ({} of the runs did worse than the baseline): {difference}",
+                self.unconfirmed_runs
             ),
             (None, None) => {
                 write!(f, "no difference")?;
                 if self.has_control {
-                    write!(f, ", with a control")?;
+                    write!(f, ", needed a control run")?;
                 }
                 for limit in &self.limits {
-                    write!(f, ", limit {}", value_name(limit))?;
+                    write!(f, ", hit the known limit {}", value_name(limit))?;
                 }
                 Ok(())
             }
@@ -122,7 +122,7 @@ impl Summary {
     fn unconfirmed_runs(&self) -> usize {
         self.outcomes
             .iter()
-            .map(|outcome| outcome.unconfirmed_plays)
+            .map(|outcome| outcome.unconfirmed_runs)
             .sum()
     }
 
@@ -183,7 +183,8 @@ impl fmt::Display for Summary {
         }
         writeln!(
             f,
-            "plays with an unconfirmed difference: {} (at most {}); histories with a control: {}",
+            "runs with an unconfirmed difference: {} (at most {} allowed); \
+             histories that needed a control run: {}",
             self.unconfirmed_runs(),
             self.max_unconfirmed(),
             self.outcomes

@@ -153,11 +153,11 @@ impl History {
             Some("fabric") => self.fabric = true,
             Some("crowd") => self.crowd = true,
             Some("udns") => {
-                ensure!(self.steps.is_empty(), "it must come before all steps");
+                ensure!(self.steps.is_empty(), "`udns` must come before all steps");
                 self.udns = words.argument()?.parse()?;
                 ensure!(
                     (1..=MAX_UDNS).contains(&self.udns),
-                    "a lab has 1 to {MAX_UDNS} UDNs"
+                    "the number of UDNs must be between 1 and {MAX_UDNS}"
                 );
             }
             Some(verb) => self.steps.push(words.step(verb, self.udns)?),
@@ -204,7 +204,7 @@ impl Words<'_> {
             "learn" => Step::Learn(self.variant()?, self.networks(udns)?),
             "noise" => Step::Noise(self.argument()?.parse()?),
             "wait" => Step::Wait(self.argument()?.parse()?),
-            _ => bail!("no such step"),
+            _ => bail!("unknown step"),
         })
     }
 
@@ -251,7 +251,7 @@ impl Words<'_> {
             let last: u8 = last.parse()?;
             ensure!(
                 first <= last && last <= udns,
-                "the networks are 0 to {udns}"
+                "expected network numbers from 0 to {udns}"
             );
             networks.extend(first..=last);
         }
@@ -282,15 +282,15 @@ mod tests {
     #[test]
     fn parse_error_quotes_invalid_step() {
         for (text, reason) in [
-            ("ping a4 4", "the networks are 0 to 3"),
-            ("ping a4 1-9", "the networks are 0 to 3"),
+            ("ping a4 4", "expected network numbers from 0 to 3"),
+            ("ping a4 1-9", "expected network numbers from 0 to 3"),
             ("ping a4 1 x21", "`x21` is not one of x1 to x20"),
-            ("udns 20", "it must come before all steps"),
+            ("udns 20", "`udns` must come before all steps"),
             ("ping c4 1", "`c4` is not one of a4, b4"),
             ("leave a4 h9", "`h9` is not one of h1 to h4"),
             ("send a4 h1", "missing argument"),
             ("wait 1 s", "unexpected argument `s`"),
-            ("jump", "no such step"),
+            ("jump", "unknown step"),
         ] {
             let error = format!("agent start\n{text}").parse::<History>();
             let error = error.unwrap_err().to_string();

@@ -37,6 +37,12 @@ const NOISE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// datapath's socket and cause random drops.
 const FRAME_INTERVAL: Duration = Duration::from_millis(1);
 
+// Byte offsets in an untagged frame.
+const ETHERTYPE_OFFSET: usize = 12;
+const ARP_OPCODE_OFFSET: usize = 20;
+const NEXT_HEADER_OFFSET: usize = 20;
+const ICMPV6_TYPE_OFFSET: usize = 54;
+
 /// The hosts' configuration and the traffic they have observed from the node.
 #[derive(Debug, Default)]
 pub(super) struct State {
@@ -46,7 +52,7 @@ pub(super) struct State {
     pub(super) requests: BTreeMap<Option<Address>, usize>,
     /// Whether the node has sent a unicast ARP reply or NA.
     pub(super) has_replied: bool,
-    /// OVN's meter for the ARP frames that routers learn from.
+    /// A model of OVN's rate limit on the ARP frames that routers learn from.
     pub(super) learning_meter: Bucket,
     pub(super) noise: Option<Noise>,
 }
@@ -169,7 +175,7 @@ impl Shared {
 
     /// Sends a frame, and charges it to the model of OVN's meter if it is ARP.
     fn send(&self, frame: &[u8]) -> Result<()> {
-        let ethertype = frame.get(12..14);
+        let ethertype = frame.get(ETHERTYPE_OFFSET..ETHERTYPE_OFFSET + 2);
         if ethertype == Some(&ETHERTYPE_ARP.to_be_bytes()) {
             self.state()
                 .learning_meter
@@ -179,7 +185,8 @@ impl Shared {
     }
 
     fn send_unmetered(&self, frame: &[u8]) -> Result<()> {
-        send(self.socket.as_raw_fd(), frame, MsgFlags::empty()).context("a host cannot send")?;
+        send(self.socket.as_raw_fd(), frame, MsgFlags::empty())
+            .context("cannot send a frame from a simulated host")?;
         Ok(())
     }
 
@@ -210,7 +217,7 @@ impl Shared {
             )?;
             let length = match recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT) {
                 Err(Errno::EAGAIN | Errno::EINTR) => continue,
-                result => result.context("the hosts cannot receive")?,
+                result => result.context("cannot receive frames from the node")?,
             };
 
             let mut state = self.state();
@@ -242,12 +249,13 @@ impl Shared {
 
 /// Whether an untagged frame is a unicast ARP reply or NA.
 fn is_reply(frame: &[u8]) -> bool {
-    let has = |offset: usize, bytes: &[u8]| frame.get(offset..offset + bytes.len()) == Some(bytes);
-    // Offsets: 12 is the EtherType, 20 the ARP opcode or IPv6 next header, and 54 the ICMPv6 type.
-    let is_arp_reply = has(12, &ETHERTYPE_ARP.to_be_bytes()) && has(20, &arp::REPLY.to_be_bytes());
-    let is_advertisement = has(12, &ETHERTYPE_IPV6.to_be_bytes())
-        && has(20, &[ipv6::ICMPV6])
-        && has(54, &[ndp::NEIGHBOR_ADVERTISEMENT]);
+    let has_bytes_at =
+        |offset: usize, bytes: &[u8]| frame.get(offset..offset + bytes.len()) == Some(bytes);
+    let is_arp_reply = has_bytes_at(ETHERTYPE_OFFSET, &ETHERTYPE_ARP.to_be_bytes())
+        && has_bytes_at(ARP_OPCODE_OFFSET, &arp::REPLY.to_be_bytes());
+    let is_advertisement = has_bytes_at(ETHERTYPE_OFFSET, &ETHERTYPE_IPV6.to_be_bytes())
+        && has_bytes_at(NEXT_HEADER_OFFSET, &[ipv6::ICMPV6])
+        && has_bytes_at(ICMPV6_TYPE_OFFSET, &[ndp::NEIGHBOR_ADVERTISEMENT]);
     let is_unicast = frame.first().is_some_and(|byte| byte & 1 == 0);
     is_unicast && (is_arp_reply || is_advertisement)
 }

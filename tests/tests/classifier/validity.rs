@@ -95,8 +95,7 @@ fn parse(frame: &[u8]) -> Parsed {
     }
 
     let payload = ip.payload();
-    // Next header 58 is ICMPv6.
-    if payload.ip_number.0 != 58 || ip.header().payload_length() == 0 {
+    if payload.ip_number.0 != ipv6::ICMPV6 || ip.header().payload_length() == 0 {
         return Parsed::NotNdp;
     }
 
@@ -219,8 +218,14 @@ fn frame_is_dropped_iff_it_violates_a_rule() {
     let malformed = malformed.get();
     let ndp = ndp.get();
     // Check that the generator exercised the rules often enough.
-    assert!(ndp > 5_000 && dropped > 2_000, "{ndp} {dropped}");
-    assert!(malformed < dropped / 2, "{malformed} {dropped}");
+    assert!(
+        ndp > 5_000 && dropped > 2_000,
+        "only {ndp} NDP frames were generated, of which {dropped} were dropped"
+    );
+    assert!(
+        malformed < dropped / 2,
+        "{malformed} malformed frames is too many for {dropped} dropped NDP frames"
+    );
 }
 
 /// No flow matches on the IP version, so the classifier ignores it. Receivers discard such a

@@ -18,18 +18,42 @@ const NODE_PORT: u16 = 40_000;
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 
-/// Builds a TCP segment. Each endpoint is `(MAC, IP address, port)`.
-fn segment(from: ([u8; 6], &str, u16), to: ([u8; 6], &str, u16), flags: u8) -> Vec<u8> {
-    let (source_mac, source_ip, source_port) = from;
-    let (dest_mac, dest_ip, dest_port) = to;
-    let builder = PacketBuilder::ethernet2(source_mac, dest_mac);
-    let builder = match [source_ip, dest_ip].map(|address| address.parse().unwrap()) {
+/// One end of a TCP connection.
+#[derive(Clone, Copy)]
+struct Endpoint<'a> {
+    mac: [u8; 6],
+    ip: &'a str,
+    port: u16,
+}
+
+impl<'a> Endpoint<'a> {
+    fn node(ip: &'a str) -> Self {
+        Self {
+            mac: BRIDGE_MAC,
+            ip,
+            port: NODE_PORT,
+        }
+    }
+
+    fn host(ip: &'a str, port: u16) -> Self {
+        Self {
+            mac: SENDER_MAC,
+            ip,
+            port,
+        }
+    }
+}
+
+/// Builds a frame with an empty TCP segment.
+fn segment(source: Endpoint<'_>, destination: Endpoint<'_>, flags: u8) -> Vec<u8> {
+    let builder = PacketBuilder::ethernet2(source.mac, destination.mac);
+    let builder = match [source.ip, destination.ip].map(|address| address.parse().unwrap()) {
         [IpAddr::V4(from), IpAddr::V4(to)] => builder.ipv4(from.octets(), to.octets(), 64),
         [IpAddr::V6(from), IpAddr::V6(to)] => builder.ipv6(from.octets(), to.octets(), 64),
-        mixed => panic!("{mixed:?}"),
+        mixed => panic!("the addresses are of different families: {mixed:?}"),
     };
     let mut frame = Vec::new();
-    let builder = builder.tcp(source_port, dest_port, 1, 65_000);
+    let builder = builder.tcp(source.port, destination.port, 1, 65_000);
     builder.write_to_vec(&mut frame, &[]).unwrap();
     // The flags precede the window, the checksum and the urgent pointer, which take 6 bytes.
     let flags_offset = frame.len() - 7;
@@ -38,15 +62,15 @@ fn segment(from: ([u8; 6], &str, u16), to: ([u8; 6], &str, u16), flags: u8) -> V
 }
 
 fn send_syn(node: &str, host: &str, port: u16) {
-    let frame = segment((BRIDGE_MAC, node, NODE_PORT), (SENDER_MAC, host, port), SYN);
+    let frame = segment(Endpoint::node(node), Endpoint::host(host, port), SYN);
     PacketSocket::open(UPLINK).unwrap().send(&frame).unwrap();
 }
 
 /// Delivers a segment from `host` to the node.
 fn receive_segment(node: &str, host: &str, port: u16, flags: u8) {
     send(&segment(
-        (SENDER_MAC, host, port),
-        (BRIDGE_MAC, node, NODE_PORT),
+        Endpoint::host(host, port),
+        Endpoint::node(node),
         flags,
     ));
 }
@@ -79,14 +103,18 @@ fn unanswered_syns(pair: &VethPair, host: &str) -> Option<Unanswered> {
 }
 
 fn wait_for_syns(pair: &VethPair, host: &str, expected: Unanswered) {
-    wait_until(TIMEOUT, format!("{expected:?}"), || {
-        let counts = unanswered_syns(pair, host);
-        if counts == Some(expected) {
-            Ok(())
-        } else {
-            Err(format!("{counts:?}"))
-        }
-    })
+    wait_until(
+        TIMEOUT,
+        format!("the SYN counts to be {expected:?}"),
+        || {
+            let counts = unanswered_syns(pair, host);
+            if counts == Some(expected) {
+                Ok(())
+            } else {
+                Err(format!("{counts:?}"))
+            }
+        },
+    )
     .unwrap();
 }
 
@@ -131,7 +159,7 @@ fn reply_is_only_expected_from_known_open_ports() {
         );
         // A host that sends other traffic but ignores SYNs to port 80 is filtering that port, so
         // the port eventually stops counting as open.
-        wait_until(TIMEOUT, "a filtered port", || {
+        wait_until(TIMEOUT, "port 80 to stop counting as open", || {
             receive_segment(node, host, 22, ACK);
             wait_for_syns(&pair, host, Unanswered::NONE);
             send_syn(node, host, 80);
@@ -157,7 +185,7 @@ fn data_amid_other_traffic_clears_attempts_only_after_retry() {
     // frame could put more than `ATTEMPT_PAUSE_NS` between the two attempts.
     let outside = sender();
     for [node, _, host, other] in FAMILIES {
-        let other_hosts_ack = segment((SENDER_MAC, other, 22), (BRIDGE_MAC, node, NODE_PORT), ACK);
+        let other_hosts_ack = segment(Endpoint::host(other, 22), Endpoint::node(node), ACK);
         // Reattach so that the program starts out not waiting for any packet.
         datapath::attach(&pair.options(Hook::Tc)).unwrap();
         send_syn(node, host, 80);
@@ -218,7 +246,7 @@ fn attempts_outside_gateway_vlan_are_ignored() {
         options.policy.as_mut().unwrap().gateway_vlan = gateway_vlan;
         datapath::attach(&options).unwrap();
         for vlan in [None, Some(5), Some(300)] {
-            let mut frame = segment((BRIDGE_MAC, node, NODE_PORT), (SENDER_MAC, host, 80), SYN);
+            let mut frame = segment(Endpoint::node(node), Endpoint::host(host, 80), SYN);
             let tag = vlan.map(|vlan: u16| [[0x81, 0], vlan.to_be_bytes()].concat());
             // Insert the VLAN tag, if any, after the MACs.
             frame.splice(12..12, tag.unwrap_or_default());

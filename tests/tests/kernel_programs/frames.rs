@@ -123,10 +123,12 @@ fn headers_in_nonlinear_data_are_parsed() {
     let mut arp = arp_reply(BRIDGE_MAC);
     arp.resize(6000, 0);
 
-    // The EtherType and an IPv6 header, followed by its two addresses.
     let mut ndp = [BRIDGE_MAC, SENDER_MAC].concat();
-    ndp.extend([0x86, 0xdd, 0x60, 0, 0, 0, 0x17, 0x50, 0, 255]);
-    ndp.extend([0xfd; 32]);
+    ndp.extend([0x86, 0xdd]); // EtherType
+    ndp.extend([0x60, 0, 0, 0]); // IP version, traffic class and flow label
+    ndp.extend([0x17, 0x50]); // Payload length
+    ndp.extend([ipv6::DESTINATION_OPTIONS, 255]); // Next header and hop limit
+    ndp.extend([0xfd; 32]); // Source and destination addresses
 
     // Two destination options of 2,048 bytes, then a Neighbor Advertisement.
     for next_header in [ipv6::DESTINATION_OPTIONS, ipv6::ICMPV6] {
@@ -134,8 +136,6 @@ fn headers_in_nonlinear_data_are_parsed() {
         ndp.extend([next_header, 255]);
         ndp.extend([0; 2046]);
     }
-    let next_header_offset = 20;
-    ndp[next_header_offset] = ipv6::DESTINATION_OPTIONS;
     ndp.extend([NEIGHBOR_ADVERTISEMENT, 0, 0, 0]);
     ndp.resize(6000, 0);
 

@@ -157,7 +157,11 @@ fn stale_pins_from_deleted_interface_are_replaced() {
         assert_ne!(second.interface_index, first.interface_index);
         send(&arp_reply(BRIDGE_MAC));
         pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 2);
-        assert_eq!(pair.counters().len(), 2, "one for each interface index");
+        assert_eq!(
+            pair.counters().len(),
+            2,
+            "each interface index must have its own counter"
+        );
         pair.detach();
     }
 }
@@ -278,7 +282,9 @@ fn hardware_offload_requires_existing_ingress_qdisc() {
     let Some(pair) = VethPair::new() else { return };
     let mut options = pair.options(Hook::Tc);
     options.clsact = true;
-    let attach = |is_offloaded| datapath::attach::attach_member(&options, &[], is_offloaded);
+    let no_bond_members = [];
+    let attach =
+        |is_offloaded| datapath::attach::attach_member(&options, &no_bond_members, is_offloaded);
     let qdisc = |verb, kind| run("tc", &["qdisc", verb, "dev", UPLINK, kind]);
     let attach_without_offload = || attach(false);
     let attach_with_offload = || attach(true);

@@ -42,7 +42,7 @@ fn watch_resyncs_after_socket_overflow() {
             .await;
             assert!(
                 result.is_ok(),
-                "{verb}: timed out with {} links",
+                "timed out after `ip link {verb}`: the watch lists {} links",
                 count_test_links(&mut watch)
             );
         }

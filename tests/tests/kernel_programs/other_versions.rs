@@ -144,7 +144,7 @@ fn upgrade_handles_renamed_interface() {
                 packets => Err(packets.to_string()),
             }
         };
-        wait_until(TIMEOUT, "two frames", check_count).unwrap();
+        wait_until(TIMEOUT, "both frames to be counted", check_count).unwrap();
 
         assert!(datapath::detach(RENAMED, &bpffs).unwrap());
         assert!(pair.is_clean());

@@ -89,12 +89,14 @@ fn bpftool_loads_object_and_decodes_counters() {
 
 /// Waits until a map has an entry, and returns bpftool's dump of it.
 fn wait_for_dump(pin: &str) -> serde_json::Value {
-    let map_dump = wait_until(Duration::from_secs(10), "a counted frame", || {
-        match run("bpftool", &["-j", "map", "dump", "pinned", pin]) {
+    let map_dump = wait_until(
+        Duration::from_secs(10),
+        "a frame to be counted",
+        || match run("bpftool", &["-j", "map", "dump", "pinned", pin]) {
             empty if empty.trim() == "[]" => Err(empty),
             map_dump => Ok(map_dump),
-        }
-    });
+        },
+    );
     serde_json::from_str(&map_dump.unwrap()).unwrap()
 }
 

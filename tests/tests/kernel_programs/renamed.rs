@@ -81,6 +81,7 @@ fn attach(bpffs: &Path, interface: &str, hook: Hook) -> Attached {
         .unwrap_or_else(|error| panic!("{interface}: {}", chain(&error)))
 }
 
+/// Whether attaching replaced an existing program and kept its counters.
 fn was_taken_over(attached: &Attached) -> bool {
     attached.replaced && attached.counters_kept
 }
@@ -236,7 +237,7 @@ fn new_interface_with_reused_name_does_not_steal_pins() {
         ip(&["link", "add", "p0", "type", "veth", "peer", "name", "other"]);
         assert!(
             !datapath::detach("p0", &bpffs).unwrap(),
-            "the new p0 has no program"
+            "the new p0 must have no program to detach"
         );
         let attachments = datapath::attachments(&bpffs).unwrap();
         assert_eq!(attachments[0].state, State::Stale);

@@ -210,7 +210,10 @@ fn verdict_matches_native_when_kernel_strips_vlan_tag() {
     for _ in 0..vm::cases(4_000) {
         check("generated", &cases.new_tree(&mut runner).unwrap().current());
     }
-    assert!(tagged_frames > vm::cases(500), "{tagged_frames}");
+    assert!(
+        tagged_frames > vm::cases(500),
+        "only {tagged_frames} frames had a VLAN tag"
+    );
 }
 
 #[test]
@@ -402,7 +405,7 @@ fn programs_stay_below_10_percent_of_verifier_limit() {
                 let verified = info.verified_instruction_count().unwrap();
                 assert!(
                     verified < LIMIT / 10,
-                    "{name} {validate} {policy:?}: {verified}"
+                    "{name} {validate} {policy:?}: the verifier processed {verified} instructions"
                 );
             }
         }

@@ -178,10 +178,17 @@ impl VethPair {
     pub fn wait_for_packets(&self, kind: Kind, decision: Decision, expected: u64) {
         let probe = || match self.packets(kind, decision) {
             packets if packets == expected => Ok(()),
-            packets => Err(format!("{packets}; all: {:?}", self.counters())),
+            packets => Err(format!(
+                "counted {packets}; the counters are {:?}",
+                self.counters()
+            )),
         };
-        wait_until(TIMEOUT, format!("{expected} × {kind} {decision}"), probe)
-            .unwrap_or_else(|error| panic!("{error}"));
+        wait_until(
+            TIMEOUT,
+            format!("{expected} {kind} frames with the decision {decision}"),
+            probe,
+        )
+        .unwrap_or_else(|error| panic!("{error}"));
     }
 }
 

@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{
 };
 
 use self::Outcome::{Accepted, Rejected};
-use crate::network::{MockNetwork, NO_ENV, SERVED, plugin};
+use crate::network::{MockNetwork, NO_ENV, NO_REQUESTS, SERVED, plugin};
 
 /// How a client should treat a server's certificate chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +26,9 @@ pub enum Outcome {
     Accepted,
     Rejected,
 }
+
+/// Adds no extra fields to the cluster in the kubeconfig.
+const NO_SETTINGS: &str = "";
 
 /// Gives a certificate one property before it is signed.
 type Property<'a> = &'a dyn Fn(&mut CertificateParams);
@@ -157,7 +160,7 @@ pub fn assert_outcome(chain: &Chain, trusted: &str, settings: &str, outcome: Out
     let network = serve(chain, trusted, settings);
     let expected_requests: &[&str] = match outcome {
         Accepted => &[SERVED],
-        Rejected => &[],
+        Rejected => NO_REQUESTS,
     };
     network.expect_from_all(NO_ENV, expected_requests);
 }
@@ -166,7 +169,7 @@ pub fn assert_outcome(chain: &Chain, trusted: &str, settings: &str, outcome: Out
 #[track_caller]
 pub fn assert_chain_outcome(properties: &[&[Property<'_>]], outcome: Outcome) {
     let chain = Chain::new(properties);
-    assert_outcome(&chain, &chain.root_pem(), "", outcome);
+    assert_outcome(&chain, &chain.root_pem(), NO_SETTINGS, outcome);
 }
 
 #[test]
@@ -185,12 +188,12 @@ fn pinned_certificate_only_needs_valid_dates_name_and_usage() {
     }
     let chain = Chain::new(&[&[CA], &[PLAIN]]);
     let server_pem = chain.pem(1);
-    assert_outcome(&chain, &server_pem, "", Accepted);
+    assert_outcome(&chain, &server_pem, NO_SETTINGS, Accepted);
     // The trusted certificate has the same names but a different key.
     assert_outcome(
         &Chain::new(&[&[CA]]),
         &Chain::new(&[&[CA]]).root_pem(),
-        "",
+        NO_SETTINGS,
         Rejected,
     );
 }
@@ -198,9 +201,9 @@ fn pinned_certificate_only_needs_valid_dates_name_and_usage() {
 #[test]
 fn certificate_error_includes_reason() {
     let chain = Chain::new(&[&[CA], &[NOT_CA], &[PLAIN]]);
-    let network = serve(&chain, &chain.root_pem(), "");
+    let network = serve(&chain, &chain.root_pem(), NO_SETTINGS);
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
-        let errors = network.run(client, NO_ENV, &[]);
+        let errors = network.run(client, NO_ENV, NO_REQUESTS);
         let reason = "an issuer in its chain lacks CA:TRUE";
         assert!(errors.contains(reason), "{errors}");
     }
@@ -218,7 +221,12 @@ fn leaf_with_ca_flag_is_allowed_but_still_verified() {
     }
     assert_chain_outcome(&[&[CA, OTHER_DOMAIN], &[CA]], Rejected);
     let forged = Chain::new(&[&[CA], &[CA]]);
-    assert_outcome(&forged, &Chain::new(&[&[CA]]).root_pem(), "", Rejected);
+    assert_outcome(
+        &forged,
+        &Chain::new(&[&[CA]]).root_pem(),
+        NO_SETTINGS,
+        Rejected,
+    );
 }
 
 #[test]
@@ -260,7 +268,7 @@ fn system_roots_are_default_unless_verification_is_skipped() {
     network.write("other.crt", &Chain::new(&[&[CA]]).root_pem());
     network.write_config(&format!("{server}, certificate-authority-data: ''"), "");
     network.expect_from_all(&[("SSL_CERT_FILE", "own.crt")], &[SERVED]);
-    network.expect_from_all(&[("SSL_CERT_FILE", "other.crt")], &[]);
+    network.expect_from_all(&[("SSL_CERT_FILE", "other.crt")], NO_REQUESTS);
     for value in ["true", "yes"] {
         network.write_config(&format!("{server}, insecure-skip-tls-verify: {value}"), "");
         network.expect_from_all(NO_ENV, &[SERVED]);
@@ -275,7 +283,7 @@ fn server_with_wrong_private_key_is_rejected() {
         tls.with_cert_resolver(chain.tls().cert_resolver)
     };
     // The first round uses the certificate's key, and the second an unrelated one.
-    for expected in [&[SERVED][..], &[]] {
+    for expected in [&[SERVED][..], NO_REQUESTS] {
         for version in ALL_VERSIONS {
             let mut network = MockNetwork::new();
             let port = network.start_server(Some(with_version(&chain, *version)));
@@ -323,7 +331,8 @@ fn x509_v1_root_is_trusted() {
     let key = KeyPair::generate().unwrap();
     let server = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     let server = server.signed_by(&key, &Issuer::from_params(&params, &issuer_key));
-    let network = serve(&Chain::single(server.unwrap(), &key), "", "");
+    // Start with an empty ca.crt. OpenSSL writes the root certificate to it below.
+    let network = serve(&Chain::single(server.unwrap(), &key), "", NO_SETTINGS);
     network.write("ca.key", &issuer_key.serialize_pem());
     openssl(
         &network,
@@ -419,5 +428,5 @@ fn openssl_generated_client_certificate_is_presented() {
     );
     network.expect_from_all(NO_ENV, &[SERVED]);
     network.write_config(&cluster, "");
-    network.expect_from_all(NO_ENV, &[]);
+    network.expect_from_all(NO_ENV, NO_REQUESTS);
 }

@@ -169,12 +169,12 @@ fn why_distinguishes_node_faults_from_segment_faults() {
         (
             "web 172.18.0.77",
             EXIT_FAULT,
-            "the check also fails on 5 of 5 other nodes: the fault is not on node-007 alone",
+            "the check also fails on 5 of 5 other nodes: the fault is not limited to node-007",
         ),
         (
             "web 172.18.0.3 --others 99",
             EXIT_FAULT,
-            "the check also fails on 18 of 19 other nodes: look at what these have in common",
+            "the check also fails on 18 of 19 other nodes: look at what those nodes have in common",
         ),
         (
             "web 172.18.0.4",

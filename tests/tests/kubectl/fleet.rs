@@ -63,7 +63,11 @@ fn node_failures_are_reported_alongside_other_results() {
             disputed_incident(44),
             incident("no-answer", "172.18.0.1", "the next hop does not answer"),
         ]),
-        45 => incidents_reply([incident("new-cause", "x", "a cause of a later release")]),
+        45 => incidents_reply([incident(
+            "new-cause",
+            "x",
+            "a cause that a later release added",
+        )]),
         _ => incidents_reply([disputed_incident(number)]),
     });
     cluster.add_agent(&node(498), |pod| {
@@ -80,7 +84,7 @@ fn node_failures_are_reported_alongside_other_results() {
         "on 466 of 467 nodes: br-ex: a host claims this node's 172.18.0.9 (node-address-taken, began ",
         "nodes: node-031, node-032, node-033, node-034, node-035 and 461 more; the text is from node-042",
         "reported by only 1 of 467 nodes:\non node-044: br-ex: the next hop does not answer (no-answer",
-        "on node-045: br-ex: a cause of a later release (new-cause",
+        "on node-045: br-ex: a cause that a later release added (new-cause",
         "33 of 500 nodes did not answer:",
         "node-018, node-019: no answer within 30s",
         "node-020: the API server answers: error dialing backend: no route to host",
@@ -251,7 +255,7 @@ fn memory_stays_below_100_mb_and_grows_at_most_linearly() {
     let peak_500 = peak_memory_kb(500);
     assert!(
         peak_500 < 100_000 && peak_500 < 2 * peak_250,
-        "{peak_250} and {peak_500} kB"
+        "peak memory was {peak_250} kB for 250 nodes and {peak_500} kB for 500"
     );
 }
 
@@ -270,7 +274,7 @@ fn parallel_flag_sets_concurrency() {
         }
         running.fetch_sub(1, Ordering::SeqCst);
         if is_too_many || started.load(Ordering::SeqCst) < PARALLEL {
-            error_reply("not eight at a time")
+            error_reply("expected exactly eight concurrent requests")
         } else {
             incidents_reply([])
         }

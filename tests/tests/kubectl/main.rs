@@ -69,10 +69,11 @@ fn now_ms() -> i64 {
 }
 
 /// Builds an incident in the format used by release a98ed01.
-fn incident(cause: &str, subject: &str, what: &str) -> Value {
+fn incident(cause: &str, subject: &str, description: &str) -> Value {
     json!({
-        "cause": cause, "bridge": "br-ex", "subject": subject, "what": what, "effect": "pods lose packets",
-        "advice": "find the host", "since_ms": now_ms() - 300_000, "changed_ms": null, "last_ms": now_ms(), "is_over": false,
+        "cause": cause, "bridge": "br-ex", "subject": subject, "what": description,
+        "effect": "pods lose packets", "advice": "find the host", "since_ms": now_ms() - 300_000,
+        "changed_ms": null, "last_ms": now_ms(), "is_over": false,
     })
 }
 

@@ -25,6 +25,9 @@ pub const SERVED: &str = "served";
 /// Runs a client without extra environment variables.
 pub const NO_ENV: &[(&str, &str)] = &[];
 
+/// The request log of a client that never got through.
+pub const NO_REQUESTS: &[&str] = &[];
+
 type RequestLog = Arc<Mutex<Vec<String>>>;
 
 trait Stream: Read + Write {}
@@ -161,29 +164,29 @@ impl MockNetwork {
     /// Starts a SOCKS5 proxy that forwards every connection to `server_port`. It logs the host and
     /// login.
     pub fn socks_proxy(&mut self, server_port: u16) -> u16 {
+        const VERSION: u8 = 5;
+        const NO_AUTH: u8 = 0;
+        const PASSWORD_AUTH: u8 = 2;
+        const LOGIN_ACCEPTED: [u8; 2] = [1, 0];
+        const IPV4: u8 = 1;
         self.listen(move |mut client, requests| {
             let _version = read_bytes(&mut client, 1)?;
             let mut login = "-".to_owned();
-            // Method 2 is authentication with a user name and password.
             let offered_methods = read_string(&mut client)?;
-            if offered_methods.contains('\x02') {
-                client.write_all(&[5, 2])?;
+            if offered_methods.contains(char::from(PASSWORD_AUTH)) {
+                client.write_all(&[VERSION, PASSWORD_AUTH])?;
                 let _version = read_bytes(&mut client, 1)?;
-                login = format!(
-                    "{}:{}",
-                    read_string(&mut client)?,
-                    read_string(&mut client)?
-                );
-                // Accept the login.
-                client.write_all(&[1, 0])?;
+                let user = read_string(&mut client)?;
+                let password = read_string(&mut client)?;
+                login = format!("{user}:{password}");
+                client.write_all(&LOGIN_ACCEPTED)?;
             } else {
-                // Version 5, no authentication.
-                client.write_all(&[5, 0])?;
+                client.write_all(&[VERSION, NO_AUTH])?;
             }
-            // Address type 1 is IPv4. Otherwise expect a domain name.
+            // The destination is either an IPv4 address or a domain name.
             let address_type = read_bytes(&mut client, 4)?[3];
             let host = match address_type {
-                1 => format!("{:?}", read_bytes(&mut client, 4)?),
+                IPV4 => format!("{:?}", read_bytes(&mut client, 4)?),
                 _ => read_string(&mut client)?,
             };
             let _port = read_bytes(&mut client, 2)?;
@@ -192,7 +195,7 @@ impl MockNetwork {
                 .unwrap()
                 .push(format!("SOCKS {host} {login}"));
             // Report success, with 0.0.0.0:0 as the bound address.
-            client.write_all(&[5, 0, 0, 1, 0, 0, 0, 0, 0, 0])?;
+            client.write_all(&[VERSION, 0, 0, IPV4, 0, 0, 0, 0, 0, 0])?;
             relay(client, TcpStream::connect(("127.0.0.1", server_port))?)
         })
     }
@@ -211,7 +214,7 @@ impl MockNetwork {
             if open == 0 {
                 Ok(())
             } else {
-                Err(format!("{open} are open"))
+                Err(format!("{open} connections are still open"))
             }
         })
         .unwrap();

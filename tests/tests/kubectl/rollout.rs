@@ -88,7 +88,7 @@ fn pause_and_resume_report_progress_on_selected_nodes() {
                 let log = "2026-01-01T00:00:00.000000Z  WARN neighsteer::cli: the pause state cannot be saved\n";
                 return Exec::Exits(answer.to_string().into(), log.to_owned(), EXIT_OK);
             }
-            4 => return error_reply("it was not selected"),
+            4 => return error_reply("this node was contacted although it was not selected"),
             _ => {}
         }
         let exit_code = if number == 2 { EXIT_FAULT } else { EXIT_OK };
@@ -173,7 +173,7 @@ fn status_reads_json_problems_and_flags_failing_old_agents() {
         let mut status = recorded("status");
         match (number, args) {
             // Node 0 lists its problems in JSON, so the plugin must not need its text output.
-            (0, ["status"]) => return error_reply("its text was read"),
+            (0, ["status"]) => return error_reply("the plugin should not request text output"),
             (0, _) => {
                 status["problems"] = json!([
                     {"found": "a lock is lost", "advice": "wait", "is_incident": false},

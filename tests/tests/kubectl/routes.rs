@@ -6,7 +6,7 @@
 
 use crate::{
     certificates::{CA, Chain, PLAIN},
-    network::{MockNetwork, NO_ENV, SERVED},
+    network::{MockNetwork, NO_ENV, NO_REQUESTS, SERVED},
 };
 
 /// Starts a server whose CA certificate is in `ca.crt`. Returns the network and the server's port.
@@ -80,7 +80,7 @@ fn proxy_env_vars_apply_to_non_loopback_server() {
     }
     network.expect_from_all(&[("HTTP_PROXY", &proxy), ("ALL_PROXY", &proxy)], direct);
     let refusing_address = format!("127.0.0.1:{}", network.refusing_proxy());
-    network.expect_from_all(&[("HTTPS_PROXY", &refusing_address)], &[]);
+    network.expect_from_all(&[("HTTPS_PROXY", &refusing_address)], NO_REQUESTS);
 }
 
 #[test]
@@ -111,6 +111,7 @@ fn plain_http_is_proxied_without_tunnel() {
     let port = network.start_server(None);
     let proxy = format!("http://a:b@127.0.0.1:{}", network.http_proxy(port));
     network.write_config(&format!("server: '0.0.0.0:{port}'"), "");
+    // `YTpi` is the login `a:b` in base64.
     network.expect_from_all(&[("HTTP_PROXY", &proxy)], &["GET 0.0.0.0 YTpi", SERVED]);
     network.expect_from_all(&[("HTTPS_PROXY", &proxy)], &[SERVED]);
 }
@@ -141,7 +142,7 @@ fn flags_override_kubeconfig() {
         network.expect_from_kubectl_and_plugin(
             flags,
             NO_ENV,
-            if is_served { &[SERVED] } else { &[] },
+            if is_served { &[SERVED] } else { NO_REQUESTS },
         );
     }
 }

@@ -72,7 +72,7 @@ fn cpu_cost_per_pod_does_not_scale_with_zone_size() {
     let cpu_after_all_updates = |marker: u8| {
         let version = format!("25.03.{marker}");
         set_northd_version(&rig, &version);
-        wait_until(TIMEOUT * 4, "the last update", || {
+        wait_until(TIMEOUT * 4, "the agent to apply the last update", || {
             let status = rig.status();
             if status["ovn_version"] == version {
                 Ok(())
@@ -162,8 +162,8 @@ fn deleted_flows_are_restored_while_main_thread_is_stopped() {
         .ofctl_on("br-ex", &["del-flows"], &[&cookie_filter])
         .unwrap();
     // Stay below the watchdog's timeout.
-    let restored = wait_until(TIMEOUT / 2, "our flows", || {
-        rig.our_flows().pop().ok_or("none")
+    let restored = wait_until(TIMEOUT / 2, "the agent's flows to be restored", || {
+        rig.our_flows().pop().ok_or("the flows are still missing")
     });
     ptrace::detach(main_thread, None).unwrap();
     restored.unwrap();

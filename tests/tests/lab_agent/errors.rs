@@ -19,7 +19,10 @@ fn assert_refused(output: &Output, expected: &[&str]) {
     assert_eq!(output.status.code(), Some(EXIT_ERROR), "{stderr}");
     assert_eq!(lines.len(), 1, "{stderr}");
     for text in expected {
-        assert!(lines[0].contains(text), "{text:?} in {stderr}");
+        assert!(
+            lines[0].contains(text),
+            "expected {text:?} in the error line of: {stderr}"
+        );
     }
 }
 

@@ -43,15 +43,26 @@ fn has_lock(rig: &Rig, agent: &AgentProcess) -> bool {
     neighsteer::agent::lock::holder_in(&rig.lab.state_directory()) == Some(agent.pid())
 }
 
+fn wait_until_logged_twice(agent: &AgentProcess, text: &str) {
+    eventually(format_args!("the agent to log {text:?} twice"), || {
+        let log = agent.log();
+        if log.matches(text).count() == 2 {
+            Ok(())
+        } else {
+            Err(log)
+        }
+    });
+}
+
 fn wait_for_lock(rig: &Rig, agent: &AgentProcess) {
     let check_lock = || {
         if has_lock(rig, agent) {
             Ok(())
         } else {
-            Err("another holder")
+            Err("the agent does not hold the lock")
         }
     };
-    eventually("the node's lock", check_lock);
+    eventually("the agent to take the node lock", check_lock);
 }
 
 #[test]
@@ -91,14 +102,7 @@ fn standby_agent_remains_in_standby_after_reload() {
     let new = start_successor(&rig, &FLAGS);
     old.wait_for_log("standing by", TIMEOUT).unwrap();
     old.signal(Signal::SIGHUP).unwrap();
-    eventually("the standby after the reload", || {
-        let log = old.log();
-        if log.matches("standing by").count() == 2 {
-            Ok(())
-        } else {
-            Err(log)
-        }
-    });
+    wait_until_logged_twice(&old, "standing by");
     wait_for_lock(&rig, &new);
 }
 
@@ -110,7 +114,7 @@ fn standby_agent_resumes_on_successor_exit_but_not_reload() {
     old.wait_for_log("standing by", TIMEOUT).unwrap();
     // Reload the new agent repeatedly. The old one must never mistake a reload for an exit.
     for expected_starts in 1..=15 {
-        eventually("the new agent's start", || {
+        eventually("the new agent to start", || {
             assert!(!old.log().contains("taking the node back"));
             let log = new.log();
             if log.matches(STARTUP_LOG_LINE).count() == expected_starts {
@@ -130,14 +134,7 @@ fn agent_hands_over_after_reload() {
     let rig = Rig::with_udns(1);
     let mut old = rig.steering_agent_with(&FLAGS);
     old.signal(Signal::SIGHUP).unwrap();
-    eventually("the second start", || {
-        let log = old.log();
-        if log.matches(STARTUP_LOG_LINE).count() == 2 {
-            Ok(())
-        } else {
-            Err(log)
-        }
-    });
+    wait_until_logged_twice(&old, STARTUP_LOG_LINE);
     let new = start_successor(&rig, &FLAGS);
     old.wait_for_log("standing by", TIMEOUT).unwrap();
     wait_for_lock(&rig, &new);
@@ -155,10 +152,10 @@ fn handover_does_not_delay_connections_to_new_neighbours() {
             if neighbours.connections() >= target_count {
                 Ok(())
             } else {
-                Err("too few")
+                Err("too few connections so far")
             }
         };
-        eventually("connections", has_enough);
+        eventually("three more connections", has_enough);
     };
 
     let delayed_connections = thread::scope(|scope| {
@@ -220,7 +217,8 @@ fn misconfigured_new_agent_exits_without_taking_over() {
         start_with_flag("--ovs-rundir", &empty_path.to_string()),
         "br-ex",
     );
-    assert_refused(rig.lab.agent_with_capabilities(&[], FLAGS).unwrap(), "CAP_");
+    let unprivileged_agent = rig.lab.agent_with_capabilities(&[], FLAGS).unwrap();
+    assert_refused(unprivileged_agent, "CAP_");
     wait_for_steering_and_mirroring(&rig, "172.18.7.7");
 }
 

@@ -85,8 +85,9 @@ fn blocked_log_drops_lines_without_stalling_agent() {
     while stderr.write(b"\n").is_ok() {}
     stderr.set_nonblocking(false).unwrap();
 
+    // Disconnect a database so that the agent has something to log.
     rig.lab.kill_daemon(Daemon::Northbound).unwrap();
-    rig.wait_until_status("the disconnect, which the agent logs", |status| {
+    rig.wait_until_status("the agent to notice the disconnect", |status| {
         status["databases"]["OVN_Northbound"]["connected"] == false
     });
     rig.lab.start_daemon(Daemon::Northbound).unwrap();

@@ -106,7 +106,7 @@ fn missing_host_directory_is_reported_and_leaves_no_partial_state() {
 
     let mut agent = start_agent_without_dir(&rig, None, &["--check-interval", "1"]);
     wait_for_steering_and_mirroring(&rig, "172.18.7.2");
-    rig.wait_until_status("the datapath", |status| {
+    rig.wait_until_status("the eBPF program to be attached", |status| {
         status["datapath"][0]["mode"].is_string()
     });
 
@@ -115,7 +115,7 @@ fn missing_host_directory_is_reported_and_leaves_no_partial_state() {
     fs::remove_dir_all(run_directory(&rig)).unwrap();
     assert!(!agent.wait(TIMEOUT).unwrap().success());
     let log = agent.log();
-    assert!(log.contains("has removed /var/run/openvswitch"), "{log}");
+    assert!(log.contains("/var/run/openvswitch was deleted"), "{log}");
     assert_eq!(rig.our_flows().len(), FLOWS);
 }
 
@@ -140,7 +140,7 @@ fn uninstall_pod_removes_all_steering_state() {
     let file = file.display().to_string();
     let start = |arguments: Vec<&str>| {
         let [command, config_flag, _path_in_pod] = arguments[..] else {
-            panic!("{arguments:?}")
+            panic!("expected a command, a flag and a path, but got {arguments:?}")
         };
         start_in_pod(&rig, &pod, None, &[command, config_flag, &file])
     };

@@ -42,13 +42,13 @@ fn wait_for_ping(rig: &Rig, network: Network, address: impl Into<IpAddr> + Copy)
         rig.lab
             .ping(network, address.into(), Duration::from_secs(2))
             .unwrap()
-            .ok_or("none")
+            .ok_or("no reply")
     });
 }
 
 /// Waits until a bridge is steered and mirrored, and `program_count` interfaces have an eBPF program.
 fn wait_for_steering(rig: &Rig, bridge: &str, program_count: usize) {
-    rig.wait_for_status("steering, mirroring and programs", |status| {
+    rig.wait_for_status("the bridge to be fully set up", |status| {
         let steering = rig::bridge(status, bridge)?;
         let attached = status["datapath"]
             .as_array()?
@@ -185,7 +185,7 @@ fn access_port_ignores_other_vlans_and_reflected_frames() {
     eventually("the node's own probe to come back", || {
         let probes = frames_per_member(&rig, "arp-probe", "flood");
         if probes == [0, 0] {
-            Err("none")
+            Err("no probe was counted")
         } else {
             Ok(())
         }
@@ -194,7 +194,7 @@ fn access_port_ignores_other_vlans_and_reflected_frames() {
     // A claim is a MAC that was seen using an address.
     let claims = |neighbour: &Value| neighbour["claims"].as_array().cloned().unwrap_or_default();
     // A host on the access VLAN must be recorded, with the uplink as its port.
-    let listing = eventually("a host that announces itself", || {
+    let listing = eventually("the announcing host to be listed", || {
         let frame = arp_announcement(HOST_MAC, same_vlan_ip);
         rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
         let (listing, _) = rig.query_json(&["neighbors"]);

@@ -243,17 +243,17 @@ fn reconnects_are_counted_by_cause() {
     let mut rig = Rig::with_udns(1);
     let _agent = rig.agent(&[]);
     let southbound = |status: &Value| status["databases"]["OVN_Southbound"].clone();
-    rig.wait_until_status("a connection", |status| {
+    rig.wait_until_status("the agent to connect", |status| {
         southbound(status)["connected"] == true
     });
 
     rig.lab.kill_daemon(Daemon::Southbound).unwrap();
-    rig.wait_until_status("no connection", |status| {
+    rig.wait_until_status("the agent to lose its connection", |status| {
         southbound(status)["connected"] == false
     });
 
     rig.lab.start_daemon(Daemon::Southbound).unwrap();
-    let causes = rig.wait_for_status("a reconnect", |status| {
+    let causes = rig.wait_for_status("the agent to reconnect", |status| {
         let southbound = southbound(status);
         (southbound["connected"] == true).then(|| southbound["reconnects"].clone())
     });

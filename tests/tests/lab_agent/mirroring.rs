@@ -3,6 +3,7 @@
 //!
 //! To *mirror* is to copy MAC binding rows from the *source*, the gateway router of the default
 //! network (network 0), to the *followers*, the routers of the UDNs (networks 1 and up).
+//! `wait_for_bindings` takes the numbers of the networks that must have a binding.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
@@ -20,6 +21,14 @@ use crate::rig::{LockHolder, PING, Rig, eventually, now_ms};
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7));
 const HOST6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 7));
 const HOST_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
+
+/// Gives a network's router a MAC binding with the current time as its timestamp.
+#[track_caller]
+fn insert_binding(rig: &Rig, network: Network, ip: &str, mac: &str) {
+    rig.lab
+        .insert_mac_binding(network, ip, mac, now_ms())
+        .unwrap();
+}
 
 #[test]
 fn first_packet_to_unresolved_host_is_answered() {
@@ -120,9 +129,7 @@ fn off_subnet_and_invalid_mac_bindings_are_not_mirrored() {
         ("172.18.7.8", "ff:ff:ff:ff:ff:ff"),
         ("172.18.7.9", "00:00:00:00:00:00"),
     ] {
-        rig.lab
-            .insert_mac_binding(Network::DEFAULT, ip, mac, now_ms())
-            .unwrap();
+        insert_binding(&rig, Network::DEFAULT, ip, mac);
     }
 
     // The mirror works in order: once the next binding is mirrored, the rows above have been
@@ -140,14 +147,7 @@ fn off_subnet_and_invalid_mac_bindings_are_not_mirrored() {
 fn deleting_a_source_row_keeps_the_followers_rows() {
     let rig = Rig::with_udns(2).mirroring_to_all();
     let _agent = rig.steering_agent();
-    rig.lab
-        .insert_mac_binding(
-            Network::DEFAULT,
-            "172.18.7.7",
-            &HOST_MAC.to_string(),
-            now_ms(),
-        )
-        .unwrap();
+    insert_binding(&rig, Network::DEFAULT, "172.18.7.7", &HOST_MAC.to_string());
     rig.wait_for_bindings(HOST, &[0, 1, 2]);
 
     rig.lab
@@ -155,14 +155,7 @@ fn deleting_a_source_row_keeps_the_followers_rows() {
         .unwrap();
     // The mirror works in order: once the next binding is mirrored, the deletion has been
     // processed.
-    rig.lab
-        .insert_mac_binding(
-            Network::DEFAULT,
-            "172.18.7.8",
-            &HOST_MAC.to_string(),
-            now_ms(),
-        )
-        .unwrap();
+    insert_binding(&rig, Network::DEFAULT, "172.18.7.8", &HOST_MAC.to_string());
     rig.wait_for_bindings("172.18.7.8".parse().unwrap(), &[0, 1, 2]);
     rig.wait_for_bindings(HOST, &[1, 2]);
 }
@@ -177,19 +170,10 @@ fn malformed_rows_are_counted_and_skipped() {
         ("172.18.7.9", ""),
         ("172.18.7.10", "zz"),
     ] {
-        rig.lab
-            .insert_mac_binding(Network::DEFAULT, ip, mac, now_ms())
-            .unwrap();
+        insert_binding(&rig, Network::DEFAULT, ip, mac);
     }
 
-    rig.lab
-        .insert_mac_binding(
-            Network::DEFAULT,
-            "172.18.7.7",
-            "02:AA:00:00:00:09",
-            now_ms(),
-        )
-        .unwrap();
+    insert_binding(&rig, Network::DEFAULT, "172.18.7.7", "02:AA:00:00:00:09");
     rig.wait_for_bindings(HOST, &[0, 1]);
 
     let rows = rig.lab.all_mac_bindings().unwrap();
@@ -211,17 +195,8 @@ fn malformed_rows_are_counted_and_skipped() {
 #[test]
 fn missing_follower_rows_are_inserted_at_startup() {
     let rig = Rig::with_udns(2).mirroring_to_all();
-    rig.lab
-        .insert_mac_binding(
-            Network::DEFAULT,
-            "172.18.7.7",
-            &HOST_MAC.to_string(),
-            now_ms(),
-        )
-        .unwrap();
-    rig.lab
-        .insert_mac_binding(Network(1), "172.18.7.7", &HOST_MAC.to_string(), now_ms())
-        .unwrap();
+    insert_binding(&rig, Network::DEFAULT, "172.18.7.7", &HOST_MAC.to_string());
+    insert_binding(&rig, Network(1), "172.18.7.7", &HOST_MAC.to_string());
     rig.wait_for_bindings(HOST, &[0, 1]);
 
     let _agent = rig.steering_agent();
@@ -257,11 +232,11 @@ fn unanswered_requests_expire_while_lock_is_lost() {
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
     let discard_port = 9;
     // Nobody has this address, so the router's Neighbor Solicitation stays unanswered.
-    rig.wait_until_status("the request", |status| {
+    rig.wait_until_status("the request to be counted as unanswered", |status| {
         socket.send_to(b"absent", (HOST6, discard_port)).unwrap();
         status["mirror"]["br-ex"]["unanswered"] == 1
     });
-    rig.wait_until_status("no request", |status| {
+    rig.wait_until_status("the unanswered request to expire", |status| {
         status["mirror"]["br-ex"]["unanswered"] == 0
     });
 }

@@ -33,19 +33,22 @@ fn send_and_wait(rig: &Rig, times: usize) {
     let before = frame_counts(rig);
     let sent: Vec<_> = std::iter::repeat_n(frames(), times).flatten().collect();
     rig.lab.send_from_outside(&sent, Duration::ZERO).unwrap();
-    eventually(format_args!("{times} more of each kind"), || {
-        let now = frame_counts(rig);
-        let increase: Vec<u64> = now
-            .iter()
-            .zip(before)
-            .map(|(now, before)| now - before)
-            .collect();
-        if increase.iter().all(|increase| *increase >= times as u64) {
-            Ok(())
-        } else {
-            Err(format!("{increase:?}"))
-        }
-    });
+    eventually(
+        format_args!("{times} more frames of each kind to be counted"),
+        || {
+            let now = frame_counts(rig);
+            let increase: Vec<u64> = now
+                .iter()
+                .zip(before)
+                .map(|(now, before)| now - before)
+                .collect();
+            if increase.iter().all(|increase| *increase >= times as u64) {
+                Ok(())
+            } else {
+                Err(format!("{increase:?}"))
+            }
+        },
+    );
 }
 
 /// Waits for a transaction on `MAC_Binding`, and returns the comments of all such transactions.
@@ -72,7 +75,7 @@ fn observer_counts_frames_and_changes_nothing() {
     let flow_count_before = rig.lab.flows("br-ex").unwrap().len();
     let no_flood_before = rig.lab.no_flood_ports().unwrap();
     let _agent = rig.agent(&[]);
-    rig.wait_until_status("an attached datapath", |status| {
+    rig.wait_until_status("the eBPF program to be attached", |status| {
         status["datapath"][0]["mode"].is_string()
     });
     send_and_wait(&rig, 10);
@@ -104,7 +107,7 @@ fn counters_and_steering_survive_agent_crash() {
             .iter()
             .zip(before)
             .all(|(after, before)| *after >= before),
-        "{before:?} {after:?}"
+        "a counter decreased from {before:?} to {after:?}"
     );
     send_and_wait(&rig, 5);
 }
@@ -113,7 +116,7 @@ fn counters_and_steering_survive_agent_crash() {
 fn externally_detached_program_is_reattached() {
     let rig = Rig::with_udns(1);
     let _agent = rig.agent(&["--check-interval", "1"]);
-    rig.wait_until_status("an attached datapath", |status| {
+    rig.wait_until_status("the eBPF program to be attached", |status| {
         status["datapath"][0]["mode"].is_string()
     });
     let detached = rig.datapath(&["detach", &rig.lab.uplink()]);

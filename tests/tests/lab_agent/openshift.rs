@@ -96,9 +96,10 @@ impl Host {
         agent.arg("agent").args(STEER);
         let agent = self.rig.lab.start_agent(agent).unwrap();
         wait_for_steering_and_mirroring(&self.rig, "172.18.7.1");
-        self.rig.wait_until_status("the datapath", |status| {
-            status["datapath"][0]["mode"].is_string()
-        });
+        self.rig
+            .wait_until_status("the eBPF program to be attached", |status| {
+                status["datapath"][0]["mode"].is_string()
+            });
         // Each database socket exists at only one of the candidate paths. The agent must not wait
         // for the others.
         assert!(!agent.log().contains("waiting up to"), "{}", agent.log());

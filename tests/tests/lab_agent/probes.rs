@@ -56,7 +56,11 @@ fn agent_is_live_but_not_ready_until_node_is_configured() {
     // The agent exits if the chassis changes, so that its service manager restarts it.
     vsctl("set open . external_ids:system-id=another");
     assert!(!agent.wait(TIMEOUT).unwrap().success());
-    assert!(agent.log().contains("is another now"), "{}", agent.log());
+    assert!(
+        agent.log().contains("changed to another"),
+        "{}",
+        agent.log()
+    );
 }
 
 #[test]

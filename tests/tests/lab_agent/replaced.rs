@@ -42,7 +42,8 @@ fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
     let (sent, mut last_agent) = during_stream(lab, &reply, || {
         first_agent.terminate(TIMEOUT).unwrap();
         // Upgrade from an older ABI version.
-        move_pins_to_version(&rig, "v4", &["neighbours", "events"]);
+        let missing_maps = ["neighbours", "events"];
+        move_pins_to_version(&rig, "v4", &missing_maps);
         let mut upgraded = rig.steering_agent();
 
         // Crash and restart.
@@ -50,7 +51,7 @@ fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
         let mut restarted = rig.steering_agent();
         restarted.terminate(TIMEOUT).unwrap();
 
-        // Roll back from a newer ABI version.
+        // Roll back from a newer ABI version, which has all of our maps.
         move_pins_to_version(&rig, "v99", &[]);
         rig.steering_agent()
     });
@@ -58,7 +59,7 @@ fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
     // Stopping an agent removes its flows, so the flow counter only covers frames sent since the
     // last agent started.
     eventually(
-        "every frame to be counted, and the last ones steered",
+        "every frame to be counted, and at least one to be steered",
         || {
             let (steered, flows) = lab.flow_counters(&[COOKIE, "priority=52,arp"]).unwrap();
             let counted = packets(&rig, "arp-reply", "steer-arp");
@@ -67,7 +68,7 @@ fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
                 Ok(())
             } else {
                 Err(format!(
-                    "{counted} of {sent} counted, {steered} steered by {flows} flows"
+                    "counted {counted} of {sent} frames, and {flows} flows steered {steered}"
                 ))
             }
         },

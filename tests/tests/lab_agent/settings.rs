@@ -114,9 +114,21 @@ fn signals_during_reload_are_neither_lost_nor_fatal() {
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 
-/// Runs `neighsteer config show` with the given flags, environment and configuration file. Returns
-/// the non-default settings as `name=value` pairs (`None` on exit code 2), along with stderr.
-fn config_show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<String>, String) {
+// Empty inputs for `config_show`.
+const NO_FLAGS: &str = "";
+const NO_VARIABLES: &str = "";
+const EMPTY_FILE: &str = "";
+
+/// The output of `neighsteer config show`.
+#[derive(Debug, PartialEq)]
+struct ConfigOutput {
+    /// The non-default settings as `name=value` pairs, or `None` if the command exited with code 2.
+    settings: Option<String>,
+    stderr: String,
+}
+
+/// Runs `neighsteer config show` with the given flags, environment and configuration file.
+fn config_show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> ConfigOutput {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("config.toml"), file).unwrap();
     let output = std::process::Command::new(binary().unwrap())
@@ -138,18 +150,27 @@ fn config_show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<
         .filter(|row| !row.ends_with("default"));
     let stderr = String::from_utf8(output.stderr).unwrap();
     if output.status.code() == Some(EXIT_ERROR) {
-        return (None, stderr);
+        return ConfigOutput {
+            settings: None,
+            stderr,
+        };
     }
 
     let settings: Vec<_> = rows
         .map(|row| row.split_whitespace().take(2).collect::<Vec<_>>().join("="))
         .collect();
-    (Some(settings.join(" ")), stderr)
+    ConfigOutput {
+        settings: Some(settings.join(" ")),
+        stderr,
+    }
 }
 
 /// Returns the result of a [`config_show`] that lists `settings` and prints nothing to stderr.
-fn without_warnings(settings: &str) -> (Option<String>, String) {
-    (Some(settings.to_owned()), String::new())
+fn without_warnings(settings: &str) -> ConfigOutput {
+    ConfigOutput {
+        settings: Some(settings.to_owned()),
+        stderr: String::new(),
+    }
 }
 
 #[test]
@@ -157,12 +178,15 @@ fn config_show_lists_gates_implied_by_steer() {
     let expected = without_warnings(
         "steer=true enable-network-segmentation=true disable-udn-arp-ndp-flood=true",
     );
-    assert_eq!(config_show("--steer", "", ""), expected);
+    assert_eq!(config_show("--steer", NO_VARIABLES, EMPTY_FILE), expected);
     assert_eq!(
-        config_show("", "NEIGHSTEER_STEER=yes", "steer = false"),
+        config_show(NO_FLAGS, "NEIGHSTEER_STEER=yes", "steer = false"),
         expected
     );
-    assert_eq!(config_show("", "", "steer = true"), expected);
+    assert_eq!(
+        config_show(NO_FLAGS, NO_VARIABLES, "steer = true"),
+        expected
+    );
 }
 
 #[test]
@@ -170,10 +194,10 @@ fn alternative_spellings_and_encodings_are_equivalent() {
     let expected =
         without_warnings("enable-network-segmentation=true check-interval=120 mirror-neighbours=9");
     let flags = "--enable-network-segmentation=yes --check-interval 2m --mirror-neighbors 9";
-    assert_eq!(config_show(flags, "", ""), expected);
+    assert_eq!(config_show(flags, NO_VARIABLES, EMPTY_FILE), expected);
     let variables = "NEIGHSTEER_ENABLE_NETWORK_SEGMENTATION=On NEIGHSTEER_CHECK_INTERVAL=120s \
                      NEIGHSTEER_MIRROR_NEIGHBORS=9 NEIGHSTEER_HTTP=";
-    assert_eq!(config_show("", variables, ""), expected);
+    assert_eq!(config_show(NO_FLAGS, variables, EMPTY_FILE), expected);
 
     let plain = "enable-network-segmentation = true\ncheck-interval = 120\nmirror-neighbours = 9\n";
     let byte_order_mark = 0xfeff;
@@ -195,14 +219,14 @@ fn alternative_spellings_and_encodings_are_equivalent() {
         utf16.collect(),
     ] {
         assert_eq!(
-            config_show("", "", &file),
+            config_show(NO_FLAGS, NO_VARIABLES, &file),
             expected,
             "{}",
             file.escape_ascii()
         );
     }
 
-    let context = config_show("--kube-context lab", "", "kubeconfig = '/file'");
+    let context = config_show("--kube-context lab", NO_VARIABLES, "kubeconfig = '/file'");
     assert_eq!(
         context,
         without_warnings("kubeconfig=/file kube-context=lab")
@@ -213,19 +237,19 @@ fn alternative_spellings_and_encodings_are_equivalent() {
 fn invalid_file_or_variable_produces_one_line_error() {
     for (variables, file, cause) in [
         (
-            "",
+            NO_VARIABLES,
             "# a\nmirror = asked\n",
             "line 2, column 10: string values must be quoted",
         ),
-        ("", "token: s3cret\n", "invalid TOML at line 1"),
+        (NO_VARIABLES, "token: s3cret\n", "invalid TOML at line 1"),
         (
-            "",
+            NO_VARIABLES,
             "[agent]\nmirror = 'all'\n",
             "settings must be at the top level",
         ),
-        ("", "miror = 'all'", "(did you mean mirror?)"),
+        (NO_VARIABLES, "miror = 'all'", "(did you mean mirror?)"),
         (
-            "",
+            NO_VARIABLES,
             "mirror_rows = 1\nmirror-rows = 2",
             "mirror-rows is set twice",
         ),
@@ -234,10 +258,21 @@ fn invalid_file_or_variable_produces_one_line_error() {
             "tag = 1",
             "variable NEIGHSTEER_MIRROR: invalid value 'some'",
         ),
-        ("NEIGHSTEER_KEEP_ROWS=2", "", "expected true or false"),
-        ("NEIGHSTEER_LOG=kube=loud", "", "loud is not a log level"),
+        (
+            "NEIGHSTEER_KEEP_ROWS=2",
+            EMPTY_FILE,
+            "expected true or false",
+        ),
+        (
+            "NEIGHSTEER_LOG=kube=loud",
+            EMPTY_FILE,
+            "loud is not a log level",
+        ),
     ] {
-        let (settings, error) = config_show("", variables, file);
+        let ConfigOutput {
+            settings,
+            stderr: error,
+        } = config_show(NO_FLAGS, variables, file);
         assert_eq!(settings, None, "{error}");
         assert_eq!(error.lines().count(), 1, "{error}");
         assert!(error.contains(cause), "{error}");
@@ -251,7 +286,7 @@ fn invalid_file_or_variable_produces_one_line_error() {
 
 #[test]
 fn ignored_variables_warn_unless_set_by_kubernetes_or_lab() {
-    for (variables, settings, warning) in [
+    for (variables, expected_settings, warning) in [
         (
             "NEIGHSTEER_DATAPATH=xdp NEIGHSTEER_CHECK_INTERVAL=5 NEIGHSTEER_MATCH=mark",
             "datapath=xdp check-interval=5",
@@ -275,8 +310,11 @@ fn ignored_variables_warn_unless_set_by_kubernetes_or_lab() {
         ("NEIGHSTEER_PORT=9478", "", "NEIGHSTEER_PORT is unknown"),
         ("NEIGHSTEER_LOG=verbose", "", "verbose is not a log level"),
     ] {
-        let (listing, error) = config_show("", variables, "");
-        assert_eq!(listing.as_deref(), Some(settings), "{error}");
+        let ConfigOutput {
+            settings,
+            stderr: error,
+        } = config_show(NO_FLAGS, variables, EMPTY_FILE);
+        assert_eq!(settings.as_deref(), Some(expected_settings), "{error}");
         assert_eq!(error.lines().count(), 1, "{error}");
         assert!(error.contains(warning), "{error}");
     }
@@ -284,7 +322,7 @@ fn ignored_variables_warn_unless_set_by_kubernetes_or_lab() {
                      NEIGHSTEER_METRICS_SERVICE_HOST=10.96.0.8 NEIGHSTEER_METRICS_PORT_9478_TCP_PORT=9478 \
                      NEIGHSTEER_LAB_MEMBER=/lab NEIGHSTEER_TREES=/trees";
     assert_eq!(
-        config_show("", unrelated_variables, ""),
+        config_show(NO_FLAGS, unrelated_variables, EMPTY_FILE),
         without_warnings("")
     );
 }
@@ -294,11 +332,12 @@ fn log_level_warning_is_alias_for_warn() {
     // With JSON output, warnings are emitted as log records.
     for (level, warnings) in [("warning", 1), ("error", 0)] {
         // The deprecated `--match` flag causes one warning.
-        let (_, log) = config_show(
+        let log = config_show(
             "-o json --match mark",
             &format!("NEIGHSTEER_LOG={level}"),
-            "",
-        );
+            EMPTY_FILE,
+        )
+        .stderr;
         assert_eq!(log.matches("\"level\":\"WARN\"").count(), warnings, "{log}");
         assert_eq!(log.lines().count(), warnings, "{log}");
     }

@@ -41,7 +41,7 @@ fn pins_from_other_versions_are_adopted_with_their_counters() {
     assert!(attached.status.success(), "{attached:?}");
 
     let nonzero_count = || match send_reply_and_read_count(&rig) {
-        0 => Err("none".to_owned()),
+        0 => Err("the count is still zero".to_owned()),
         counted => Ok(counted),
     };
     let mut before = eventually("frames to be counted", nonzero_count);
@@ -155,7 +155,7 @@ fn chart_capabilities_suffice_and_only_datapath_needs_them() {
         .agent_with_capabilities(&capabilities, &flags)
         .unwrap();
     wait_for_steering_and_mirroring(&rig, "172.18.7.8");
-    rig.wait_until_status("the datapath", |status| {
+    rig.wait_until_status("the datapath to be attached", |status| {
         status["datapath"][0]["mode"].is_string()
     });
     assert!(agent.terminate(TIMEOUT).unwrap().success());
@@ -199,7 +199,7 @@ fn datapath_attaches_once_foreign_xdp_program_is_removed() {
     let _agent = rig.agent(&[&STEER[..], &flags].concat());
     assert_steers_without_datapath(&rig, "172.18.7.1", "another XDP program");
     run(&["detach", &uplink]);
-    rig.wait_until_status("the datapath", |status| {
+    rig.wait_until_status("the datapath to be attached", |status| {
         status["datapath"][0]["mode"].is_string()
     });
 }
@@ -265,7 +265,7 @@ fn agent_waits_for_space_for_lock_file_and_logs_once() {
     let tmpfs = SmallTmpfs::mount(&rig, "nr_inodes=1");
     let mut agent = rig.agent(&STEER);
     agent
-        .wait_for_log("starts when there is free space", TIMEOUT)
+        .wait_for_log("will start once there is free space", TIMEOUT)
         .unwrap();
 
     let remount_with = |inodes: &str| {
@@ -274,7 +274,7 @@ fn agent_waits_for_space_for_lock_file_and_logs_once() {
     };
     // Add an inode for the lock file, but none for the socket.
     remount_with("nr_inodes=2");
-    let message = "do not work until there is free space";
+    let message = "will not work until there is free space";
     agent.wait_for_log(message, TIMEOUT).unwrap();
 
     remount_with("nr_inodes=100");
@@ -283,7 +283,7 @@ fn agent_waits_for_space_for_lock_file_and_logs_once() {
     assert_eq!(
         agent
             .log()
-            .matches("starts when there is free space")
+            .matches("will start once there is free space")
             .count(),
         1
     );
@@ -306,7 +306,7 @@ fn corrupt_state_file_is_backed_up_and_agent_starts() {
         let warnings = agent.log().matches("damaged state file").count();
         assert_eq!(warnings, 1, "{}", agent.log());
         assert!(
-            agent.log().contains("count as another program's"),
+            agent.log().contains("treated as another program's"),
             "{}",
             agent.log()
         );

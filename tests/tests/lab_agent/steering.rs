@@ -55,7 +55,7 @@ fn steered_frames_reach_only_source_and_host_at_any_scale() {
     for (lookups_with_one, lookups_with_six) in with_one_udn.into_iter().zip(with_six_udns) {
         assert!(
             lookups_with_one.abs_diff(lookups_with_six) <= 2,
-            "{with_one_udn:?} {with_six_udns:?}"
+            "{with_one_udn:?} lookups with one UDN, but {with_six_udns:?} with six"
         );
     }
 }
@@ -75,26 +75,28 @@ fn no_flood_is_set_only_on_followers() {
 fn steering_is_restored_after_vswitchd_restart() {
     let mut rig = Rig::new(Lab::builder().manager(false).udns(2));
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
-    rig.wait_until_status("all flows", |status| {
+    rig.wait_until_status("all flows to be added", |status| {
         status["steering"][0]["flows_added"] == FLOWS
     });
 
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     eventually("ovnkube-node's flows", || rig.lab.set_flows(FlowSet::Base));
-    eventually("flows, flags and entry", || {
+    eventually("the flows, port flags and FDB entry to be restored", || {
         // The bridge is briefly unavailable after the restart.
         let Ok(flows) = rig.lab.merged_flows("br-ex") else {
-            return Err("no bridge".to_owned());
+            return Err("the bridge is unavailable".to_owned());
         };
         let Ok(no_flood_ports) = rig.lab.no_flood_ports() else {
-            return Err("no bridge".to_owned());
+            return Err("the bridge is unavailable".to_owned());
         };
         let flows: Vec<_> = flows.into_iter().filter(|flow| is_planned(flow)).collect();
         let has_fdb_entry = rig.lab.has_static_fdb_entry().unwrap_or(false);
         if flows.len() == FLOWS && no_flood_ports.len() == 2 && has_fdb_entry {
             Ok(())
         } else {
-            Err(format!("{flows:?} {no_flood_ports:?} {has_fdb_entry}"))
+            Err(format!(
+                "flows: {flows:?}, no-flood ports: {no_flood_ports:?}, FDB entry: {has_fdb_entry}"
+            ))
         }
     });
 }
@@ -103,7 +105,7 @@ fn steering_is_restored_after_vswitchd_restart() {
 fn agent_writes_nothing_on_idle_node() {
     let rig = Rig::new(Lab::builder().manager(false).udns(2));
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
-    rig.wait_until_status("all flows", |status| {
+    rig.wait_until_status("all flows to be added", |status| {
         status["steering"][0]["flows_added"] == FLOWS
     });
 
@@ -133,7 +135,7 @@ fn agent_writes_nothing_on_idle_node() {
         if after == before {
             Ok(())
         } else {
-            Err(format!("{before:?} {after:?}"))
+            Err(format!("the counts changed from {before:?} to {after:?}"))
         }
     });
 }
@@ -156,7 +158,7 @@ fn foreign_flows_are_left_untouched() {
     let before = rig.lab.flows("br-ex").unwrap();
     let _agent = rig.agent(&STEER);
     // The agent stands down (leaves the bridge alone) if another program already steers on it.
-    let status = rig.wait_for_status("standing down", |status| {
+    let status = rig.wait_for_status("the agent to stand down", |status| {
         let bridge = &status["steering"][0];
         (bridge["standing_down"] == true).then(|| bridge.clone())
     });

@@ -27,6 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const NODE: &str = "worker-7";
 const HTTP: &str = "127.0.0.1:9477";
 const NOBODY_ID: u32 = 65_534;
+const NO_FLAGS: &str = "";
 const SECRET: &str = "s3cr3t-v4lue";
 
 /// A command's exit code and JSON output.
@@ -136,20 +137,21 @@ impl Laptop {
             if warnings.lines().any(is_stall) {
                 return Err(warnings);
             }
-            let live_results = cases.iter().map(|(line, code)| {
+            let mut live_results = Vec::new();
+            for (line, expected_code) in cases {
                 let live = run_normalised(json_command(rig, &format!("{line} {common_flags}")));
                 let recorded = self.run_on_bundle(line);
                 let (live_code, live_json) = &live;
                 let (recorded_code, recorded_json) = &recorded;
-                let difference =
-                    format!("{line}: {live_code:?} {live_json}, {recorded_code:?} {recorded_json}");
-                if live == recorded && *live_code == Some(*code) {
-                    Ok(live)
-                } else {
-                    Err(difference)
+                if live != recorded || *live_code != Some(*expected_code) {
+                    return Err(format!(
+                        "`{line}` returned {live_code:?} {live_json} on the node, \
+                         and {recorded_code:?} {recorded_json} from the bundle"
+                    ));
                 }
-            });
-            live_results.collect::<Result<_, String>>()
+                live_results.push(live);
+            }
+            Ok(live_results)
         })
         .unwrap()
     }
@@ -225,8 +227,8 @@ fn unprivileged_offline_replay_matches_live_output() {
 
     // The incident eventually closes, so compare it using a separate bundle.
     let second_laptop = Laptop::new();
-    let incidents = wait_until(TIMEOUT, "the same incidents", || {
-        second_laptop.record(&rig, "")?;
+    let incidents = wait_until(TIMEOUT, "bundle and live incidents to match", || {
+        second_laptop.record(&rig, NO_FLAGS)?;
         let live = run_normalised(json_command(&rig, "incidents --all"));
         let (_, live_json) = &live;
         let is_same =
@@ -277,7 +279,7 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
         ("why tenant-1 172.18.0.9 --passive", EXIT_OK),
         ("why tenant-1 9.9.9.9 --passive", EXIT_OK),
     ];
-    laptop.assert_matches_live(&rig, "", &cases);
+    laptop.assert_matches_live(&rig, NO_FLAGS, &cases);
     assert!(!laptop.extract("*/mac-bindings-later.jsonl").is_empty());
 
     let (code, error) = laptop.run_on_bundle("incidents");
@@ -291,8 +293,8 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
     laptop.assert_matches_live(&rig, "--address 8.8.8.8", &[(dropped, EXIT_FAULT)]);
 
     rig.lab.stop_daemon(Daemon::Southbound).unwrap();
-    wait_until(TIMEOUT, "a bundle with the other parts", || {
-        let warnings = laptop.record(&rig, "")?;
+    wait_until(TIMEOUT, "a bundle with switch and Northbound data", || {
+        let warnings = laptop.record(&rig, NO_FLAGS)?;
         assert!(warnings.contains("rows/southbound.jsonl"), "{warnings}");
         let has_other_parts =
             !warnings.contains("switch/") && !warnings.contains("northbound.jsonl");
@@ -375,6 +377,53 @@ fn all_commands(binary: &Path) -> BTreeSet<String> {
         .collect()
 }
 
+/// Requests every HTTP route of the agent, and checks the node name in each JSON response.
+fn assert_json_routes_include_node_name(lab: &Lab) {
+    let get = |path: &str| http_get(lab.node_netns(), HTTP, path).unwrap_or_default();
+    // The response for an unknown path lists all routes.
+    let routes = wait_until(TIMEOUT, "the list of routes", || {
+        let answer = get("/none");
+        answer
+            .split_once("try ")
+            .map(|(_, routes)| routes.to_owned())
+            .ok_or(answer)
+    })
+    .unwrap();
+    let mut json_routes = 0;
+
+    for path in routes
+        .split([' ', ',', '\n'])
+        .filter(|word| word.starts_with('/'))
+    {
+        let is_json_route = wait_until(TIMEOUT, path, || {
+            let answer = get(&path.replace("/why", "/why?from=default&address=172.18.0.1"));
+            let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+            let is_json = head.contains("application/json");
+            if !head.contains(" 200 ") {
+                return Err(answer);
+            }
+            if !is_json {
+                return Ok(false);
+            }
+            if !head.contains(&format!("neighsteer-node: {NODE}")) {
+                return Err(answer);
+            }
+            match path {
+                // This object is keyed by bridge name.
+                "/rates" => {}
+                "/neighbors" => check_node_name(body, "node_name")?,
+                _ => check_node_name(body, "node")?,
+            }
+            Ok(true)
+        })
+        .unwrap();
+        if is_json_route {
+            json_routes += 1;
+        }
+    }
+    assert!(json_routes >= 4, "{routes}");
+}
+
 #[test]
 fn all_json_output_includes_node_name() {
     let rig = Rig::new(Lab::builder().udns(1).pods_on_networks([1]));
@@ -437,49 +486,7 @@ fn all_json_output_includes_node_name() {
     })
     .unwrap();
 
-    // Check every HTTP route. The response for an unknown path lists them.
-    let get = |path: &str| http_get(lab.node_netns(), HTTP, path).unwrap_or_default();
-    let routes = wait_until(TIMEOUT, "the list of routes", || {
-        let answer = get("/none");
-        answer
-            .split_once("try ")
-            .map(|(_, routes)| routes.to_owned())
-            .ok_or(answer)
-    })
-    .unwrap();
-    let mut json_routes = 0;
-
-    for path in routes
-        .split([' ', ',', '\n'])
-        .filter(|word| word.starts_with('/'))
-    {
-        let is_json_route = wait_until(TIMEOUT, path, || {
-            let answer = get(&path.replace("/why", "/why?from=default&address=172.18.0.1"));
-            let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
-            let is_json = head.contains("application/json");
-            if !head.contains(" 200 ") {
-                return Err(answer);
-            }
-            if !is_json {
-                return Ok(false);
-            }
-            if !head.contains(&format!("neighsteer-node: {NODE}")) {
-                return Err(answer);
-            }
-            match path {
-                // This object is keyed by bridge name.
-                "/rates" => {}
-                "/neighbors" => check_node_name(body, "node_name")?,
-                _ => check_node_name(body, "node")?,
-            }
-            Ok(true)
-        })
-        .unwrap();
-        if is_json_route {
-            json_routes += 1;
-        }
-    }
-    assert!(json_routes >= 4, "{routes}");
+    assert_json_routes_include_node_name(lab);
 
     agent.terminate(TIMEOUT).unwrap();
     let uplink = lab.uplink();

@@ -54,9 +54,20 @@ fn northd_check_falls_back_to_heartbeat_without_pid_file() {
     assert!(found.contains("ovnkube"), "{found}");
 }
 
-/// Runs `doctor` and returns `(verdict, "finding; advice")` for the named check, or `None` if it
-/// did not run.
-fn doctor_check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String)> {
+/// The result of one check in the output of `doctor`.
+#[derive(Debug, PartialEq)]
+struct Check {
+    verdict: String,
+    /// What the check found, followed by its advice.
+    found: String,
+}
+
+/// Runs `doctor` and returns the named check, or `None` if it did not run.
+fn doctor_check(rig: &Rig, name: &str) -> Option<Check> {
+    doctor_check_with_flags(rig, &[], name)
+}
+
+fn doctor_check_with_flags(rig: &Rig, flags: &[&str], name: &str) -> Option<Check> {
     let checks = rig.json(&[&["doctor"], flags].concat());
     let check = checks
         .as_array()
@@ -68,21 +79,24 @@ fn doctor_check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String
     let found = field("found");
     let advice = field("advice");
     println!("{verdict} {name}: {found}; {advice}");
-    Some((verdict.to_owned(), format!("{found}; {advice}")))
+    Some(Check {
+        verdict: verdict.to_owned(),
+        found: format!("{found}; {advice}"),
+    })
 }
 
 #[test]
 fn untested_ovn_version_warns_and_uses_default_mode() {
     let mut rig = Rig::with_udns(1);
-    assert_eq!(doctor_check(&rig, &[], "OVN"), None);
+    assert_eq!(doctor_check(&rig, "OVN"), None);
     // Kill northd so that it cannot overwrite the fake version.
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
     let version = "options:northd_internal_version=27.03.0-22.0.0-90.1";
     rig.nbctl(&["set", "NB_Global", ".", version]);
-    let (verdict, found) = doctor_check(&rig, &[], "OVN").unwrap();
+    let Check { verdict, found } = doctor_check(&rig, "OVN").unwrap();
     assert_eq!(verdict, "warning");
     assert!(found.contains("OVN 27.03.0 is untested"), "{found}");
-    let (_, found) = doctor_check(&rig, &STEER, "mirror on br-ex").unwrap();
+    let Check { found, .. } = doctor_check_with_flags(&rig, &STEER, "mirror on br-ex").unwrap();
     assert!(found.starts_with("mode auto"), "{found}");
 }
 
@@ -117,15 +131,16 @@ fn neighbour_table_check_reports_limit_and_busiest_interface() {
             }
         }
 
-        let (_, found) = doctor_check(&rig, &[], name).unwrap();
+        let Check { found, .. } = doctor_check(&rig, name).unwrap();
         let limit =
             std::fs::read_to_string(format!("/proc/sys/net/{family}/neigh/default/gc_thresh3"));
         // This sysctl only exists in the initial network namespace.
         let expected = format!("{} entries (gc_thresh3)", limit.unwrap_or_default().trim());
         assert!(found.contains(&expected), "{found}");
         assert!(
-            found
-                .contains("the interface with the most entries is busy0: 35, 5 of them unresolved"),
+            found.contains(
+                "the interface with the most entries is busy0, which has 35 (5 unresolved)"
+            ),
             "{found}"
         );
     }
@@ -135,11 +150,11 @@ fn neighbour_table_check_reports_limit_and_busiest_interface() {
 fn bridge_table_checks_report_usage_and_warn_without_ageing() {
     let rig = Rig::with_udns(1);
     rig.source_learns("172.18.7.7");
-    let (verdict, found) = doctor_check(&rig, &[], "FDB of br-ex").unwrap();
+    let Check { verdict, found } = doctor_check(&rig, "FDB of br-ex").unwrap();
     assert_eq!(verdict, "ok", "{found}");
     assert!(found.contains(" of 8192 entries"), "{found}");
 
-    let (verdict, found) = doctor_check(&rig, &[], "MAC bindings on br-ex").unwrap();
+    let Check { verdict, found } = doctor_check(&rig, "MAC bindings on br-ex").unwrap();
     assert_eq!(verdict, "ok", "{found}");
     assert!(
         found.contains("the router with the most rows is GR_"),
@@ -154,7 +169,7 @@ fn bridge_table_checks_report_usage_and_warn_without_ageing() {
         "options",
         "mac_binding_age_threshold",
     ]);
-    let (verdict, found) = doctor_check(&rig, &[], "MAC bindings on br-ex").unwrap();
+    let Check { verdict, found } = doctor_check(&rig, "MAC bindings on br-ex").unwrap();
     assert_eq!(verdict, "warning");
     let expected =
         format!("1 gateway router with no mac_binding_age_threshold in effect: {router}");

@@ -103,33 +103,36 @@ fn plugin_commands_work_with_real_agent() {
         .unwrap()
     };
 
-    let expect = |arguments: &str, code, expected: &[&str]| {
-        expect_while_repeating(&|| {}, arguments, code, expected)
+    let expect_output = |arguments: &str, code, expected: &[&str]| {
+        let no_setup = || {};
+        expect_while_repeating(&no_setup, arguments, code, expected)
     };
 
-    // The expected texts are parts of table rows, with runs of spaces collapsed.
-    expect("check", EXIT_OK, &["node-1 br-ex 3 ", " nothing "]);
-    let status = expect("status -o json", EXIT_OK, &[]).json();
+    // The expected strings are parts of table rows, with runs of spaces collapsed. A row of `check`
+    // starts with the node, its bridge and its number of networks. "nothing" means that no action
+    // is recommended.
+    expect_output("check", EXIT_OK, &["node-1 br-ex 3 ", " nothing "]);
+    let status = expect_output("status -o json", EXIT_OK, &[]).json();
     assert_eq!(status["nodes"]["node-2"]["state"], "observing");
-    expect(
+    expect_output(
         "why shop/web 172.18.0.1",
         EXIT_OK,
         &["node-2: ok from the network default: 172.18.0.1 answers from"],
     );
-    expect(
+    expect_output(
         "why shop/web 172.18.0.77",
         EXIT_FAULT,
         &["also fails on 1 of 1 other node"],
     );
 
-    expect("doctor", EXIT_OK, &["NODE CHECKS ERRORS WARNINGS"]);
-    expect(
+    expect_output("doctor", EXIT_OK, &["NODE CHECKS ERRORS WARNINGS"]);
+    expect_output(
         "audit",
         EXIT_OK,
         &["only observe:\n node-1, node-2: br-ex: "],
     );
-    expect("pause --node node-1", EXIT_OK, &["node-1: ", "paused"]);
-    expect("resume --node node-1", EXIT_OK, &["node-1: "]);
+    expect_output("pause --node node-1", EXIT_OK, &["node-1: ", "paused"]);
+    expect_output("resume --node node-1", EXIT_OK, &["node-1: "]);
 
     let expect_as_viewer = |arguments: &str, code, expected: &[&str]| {
         wait_until(TIMEOUT, arguments, || {

@@ -66,19 +66,23 @@ fn page_shows_networks_highlights_incidents_and_fits_viewport() {
         [UNUSED_IP, DUPLICATE_IP],
         ["team-a/blue"]
     ]);
-    wait_until(TIMEOUT * 2, format_args!("marks on {expected}"), || {
-        lab.send_from_outside(&frames, Duration::from_millis(100))
-            .unwrap();
-        lab.ping(Network(1), UNUSED_IP.into(), Duration::from_secs(1))
-            .unwrap();
-        let selectors = [".hosts .marked", "tbody .marked", ".networks .marked"];
-        let marked = json!(selectors.map(|selector| text_contents(&mut browser, selector)));
-        if marked == expected {
-            Ok(())
-        } else {
-            Err(marked)
-        }
-    })
+    wait_until(
+        TIMEOUT * 2,
+        format_args!("the page to highlight {expected}"),
+        || {
+            lab.send_from_outside(&frames, Duration::from_millis(100))
+                .unwrap();
+            lab.ping(Network(1), UNUSED_IP.into(), Duration::from_secs(1))
+                .unwrap();
+            let selectors = [".hosts .marked", "tbody .marked", ".networks .marked"];
+            let marked = json!(selectors.map(|selector| text_contents(&mut browser, selector)));
+            if marked == expected {
+                Ok(())
+            } else {
+                Err(marked)
+            }
+        },
+    )
     .unwrap();
 
     let title = format!("neighsteer on {}", rig.status()["node"].as_str().unwrap());
@@ -106,7 +110,7 @@ fn page_shows_networks_highlights_incidents_and_fits_viewport() {
         if agrees {
             Ok(())
         } else {
-            Err(format!("{count}: {state}"))
+            Err(format!("the metric is {count}, but the page shows {state}"))
         }
     });
 
@@ -127,7 +131,7 @@ fn page_shows_networks_highlights_incidents_and_fits_viewport() {
         assert_eq!(
             browser.evaluate(find_overflows).unwrap(),
             json!([]),
-            "{width} px"
+            "elements overflow at a width of {width} px"
         );
         // Optionally save screenshots, which are used to update docs/page.png.
         if let Some(dir) = std::env::var_os("PAGE_SCREENSHOTS") {

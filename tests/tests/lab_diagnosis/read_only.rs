@@ -33,7 +33,8 @@ const ETHERNET_HEADER_LEN: usize = 14;
 /// The MAC that the traced frames claim for the gateway.
 const FORGED_MAC: Mac = Mac([0x02, 0xee, 0, 0, 0, 1]);
 /// The sender of a real ARP reply, which is sent after all traces to mark their end.
-const MARKER_HOST: (Mac, Ipv4Addr) = (Mac([0x02, 0xbb, 0, 0, 0, 1]), Ipv4Addr::new(172, 18, 9, 1));
+const MARKER_MAC: Mac = Mac([0x02, 0xbb, 0, 0, 0, 1]);
+const MARKER_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 9, 1);
 /// An IGMP report that would add a group member if it reached a bridge with multicast snooping.
 const IGMP_REPORT: &str = "01005e010203 02ee00000002 0800 4600002000000000010200000a000001ef010203 \
                     94040000 1600f8faef010203";
@@ -232,31 +233,35 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
     action();
     // OVN processes frames in order. Once it has learned the marker, it has seen any frame that a
     // trace leaked.
-    let (marker_mac, ip) = MARKER_HOST;
-    learn_host(rig, marker_mac, ip, learners);
+    learn_host(rig, MARKER_MAC, MARKER_IP, learners);
     let after = snapshot_state(rig);
-    let marker_mac = marker_mac.to_string();
-    let router_mac = BRIDGE_MAC.to_string();
-    let is_expected = |line: &str| {
-        // Routers announce themselves to each other for a while.
-        let is_binding =
-            line.starts_with("OVN_Southbound: \"MAC_Binding") || line.starts_with("br-int");
-        // The bridge treats such an announcement as an ARP request, and learns flows for the node's
-        // address and the routers' masquerade addresses.
-        // These flows match only the low 10 bits of the address.
-        let is_announced = |octet: u8| line.contains(&format!("arp_spa=0.0.0.{octet}/0.0.3.255"));
-        let last_octets = ALL_NETWORKS.map(|id| Network(id).snat_ipv4().octets()[3]);
-        let is_learned_flow = line.starts_with("br-ex: cookie=0x6e656967")
-            && line.contains("table=52")
-            && last_octets.into_iter().any(is_announced);
-        line.contains(&marker_mac) || is_learned_flow || (is_binding && line.contains(&router_mac))
-    };
 
+    let marker_mac = MARKER_MAC.to_string();
     before
         .symmetric_difference(&after)
-        .filter(|line| !is_expected(line))
+        .filter(|line| !line.contains(&marker_mac) && !is_caused_by_router_announcement(line))
         .cloned()
         .collect()
+}
+
+/// Returns whether a snapshot line results from the gratuitous ARPs that new routers send for a
+/// while. These change the state even if no command runs.
+fn is_caused_by_router_announcement(line: &str) -> bool {
+    // The routers learn MAC bindings for each other. They all use the bridge's MAC.
+    let is_binding =
+        line.starts_with("OVN_Southbound: \"MAC_Binding") || line.starts_with("br-int");
+    let is_router_binding = is_binding && line.contains(&BRIDGE_MAC.to_string());
+
+    // The bridge treats an announcement as an ARP request, and learns a flow in table 52 that
+    // matches the low 10 bits of the router's SNAT address.
+    let is_learned_flow = line.starts_with("br-ex: cookie=0x6e656967") && line.contains("table=52");
+    let matches_router_address = |network_id: u16| {
+        let last_octet = Network(network_id).snat_ipv4().octets()[3];
+        line.contains(&format!("arp_spa=0.0.0.{last_octet}/0.0.3.255"))
+    };
+    let is_router_flow = is_learned_flow && ALL_NETWORKS.into_iter().any(matches_router_address);
+
+    is_router_flow || is_router_binding
 }
 
 fn assert_read_only_without_agent(version: OvnVersion) {
@@ -273,10 +278,11 @@ fn assert_read_only_with_agent(version: OvnVersion) {
     let rig = start_rig(version);
     let _agent = rig.steering_agent();
     // With the shared lookup, UDN routers use the default router's rows and learn none themselves.
-    rig.wait_until_status("the shared lookup", |status| {
+    rig.wait_until_status("the shared lookup to be active", |status| {
         status["shared_lookup"]["br-ex"]["state"] == "active"
     });
-    let changes = changes_during(&rig, &[0], || {
+    let default_network_only = [0];
+    let changes = changes_during(&rig, &default_network_only, || {
         run_all_read_only_commands(&rig);
         run_read_only(&rig, rig.status_command());
         let mut stats = rig.lab.neighsteer(&["stats", "--bpffs"]).unwrap();

@@ -81,8 +81,8 @@ fn status_and_cleanup_report_correct_flow_counts() {
     let steering_count = count_flows(COOKIE) / 2;
     let status = successful_output(&rig, "status --details");
     let expected = format!(
-        " {steering_count} steering flows with the cookie {COOKIE} (without fallback flows; ovs-ofctl \
-         lists a lasting flow twice)"
+        " {steering_count} steering flows with the cookie {COOKIE} (excluding fallback flows; \
+         ovs-ofctl lists a lasting flow twice)"
     );
     assert!(status.contains(&expected), "{status}");
 
@@ -122,14 +122,14 @@ fn database_disconnect_reports_active_socket() {
         .arg(rig.bpffs())
         .stderr(std::fs::File::create(&log).unwrap());
     let mut agent = agent.spawn().unwrap();
-    rig.wait_for_status("an agent", |status| status["pid"].as_u64());
+    rig.wait_for_status("the agent to start", |status| status["pid"].as_u64());
 
     rig.lab.kill_daemon(Daemon::Southbound).unwrap();
     let error = rig.wait_for_status("a failed reconnect", |status| {
         let error = status["databases"]["OVN_Southbound"]["last_error"].as_str()?;
         error.contains("socket").then(|| error.to_owned())
     });
-    let line = eventually("the log line", || {
+    let line = eventually("the lost connection to be logged", || {
         let log = std::fs::read_to_string(&log).unwrap();
         log.lines()
             .find(|line| line.contains("lost the connection"))

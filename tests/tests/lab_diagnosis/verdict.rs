@@ -37,11 +37,15 @@ fn start_node_with_udns(release: Release, udns: u16) -> Rig {
 
 fn verdict(rig: &Rig) -> Value {
     let (audits, code) = rig.json_and_code(&["audit"]);
-    assert_eq!(code, Some(EXIT_FAULT), "the bridge is not steered");
+    assert_eq!(
+        code,
+        Some(EXIT_FAULT),
+        "audit should fail on an unsteered bridge"
+    );
     audits[0]["verdict"].clone()
 }
 
-/// How close the frames that routers must receive come to the resubmit limit.
+/// How much the node can still grow, according to `audit`.
 struct Headroom {
     /// Whether the node is `below`, `near` or `over` the limit.
     level: String,
@@ -86,7 +90,7 @@ fn assert_predicted_headroom(release: Release) {
     let max_udns = 1 + headroom.networks;
     assert!(
         initial.networks.abs_diff(max_udns) <= 1,
-        "{}, {max_udns}",
+        "audit first predicted room for {} UDNs, and then for {max_udns}",
         initial.networks
     );
     drop(rig);
@@ -127,9 +131,11 @@ fn metered_packets(lab: &Lab) -> u64 {
         .sum()
 }
 
-/// Inserts rows for `address_count` IPs on every router, then sends a gratuitous ARP with a new MAC for
-/// each IP. Returns how many tokens the meter may have refilled while sending, or an error if the
-/// trial was disturbed.
+/// Inserts rows for `address_count` IPs on every router, then sends a gratuitous ARP with a new MAC
+/// for each IP.
+///
+/// The meter is a token bucket that gains `rate` tokens a second. Returns how many it may have
+/// gained while the frames were sent, or an error if other traffic or a stall spoiled the trial.
 fn announce_new_mac(lab: &Lab, address_count: u8, rate: u64) -> Result<u64, &'static str> {
     let ips: Vec<_> = (1..=address_count)
         .map(|host| Ipv4Addr::new(172, 18, address_count, host))
@@ -148,7 +154,7 @@ fn announce_new_mac(lab: &Lab, address_count: u8, rate: u64) -> Result<u64, &'st
         .map(|ip| arp_announcement(NEW_MAC, *ip))
         .collect();
     // Wait until the meter's token bucket is full, and note its packet count.
-    let before = eventually("a full meter", || {
+    let before = eventually("the meter's token bucket to fill", || {
         let before = metered_packets(lab);
         control_plane::wait_for_refill();
         if metered_packets(lab) == before {
@@ -167,8 +173,9 @@ fn announce_new_mac(lab: &Lab, address_count: u8, rate: u64) -> Result<u64, &'st
     // the rest, the announcements were not simultaneous.
     let depends_on_refill = (rate..=rate + refill).contains(&copies);
 
-    // After v1.3, the default network's router gets a second copy.
-    if metered_packets(lab) > before + copies + u64::from(address_count) {
+    // In OVN-Kubernetes releases after v1.3, the default network's router gets each frame twice.
+    let max_copies = copies + u64::from(address_count);
+    if metered_packets(lab) > before + max_copies {
         // New routers announce themselves for half a minute.
         Err("other frames have used the meter")
     } else if address_count > 1 && depends_on_refill {
@@ -186,7 +193,7 @@ enum Updated {
 }
 
 /// Moves `address_count` IPs to a new MAC, and compares the updated rows with the verdict.
-/// `need` is the part of the verdict on whether steering is needed.
+/// `need` is the verdict's JSON object that says whether steering is needed, and why.
 fn move_addresses(lab: &Lab, address_count: u8, need: &Value) -> Updated {
     let routers = need["routers"].as_u64().unwrap();
     let rate = need["meter_rate"].as_u64().unwrap();
@@ -211,13 +218,14 @@ fn move_addresses(lab: &Lab, address_count: u8, need: &Value) -> Updated {
         if is_settled { Ok(count) } else { Err(count) }
     });
     let row_count = routers * u64::from(address_count);
-    let summary =
-        format!("{routers} routers, {address_count} addresses: {updated} of {row_count} rows");
-    println!("{summary}");
-    assert!(
-        (rate.min(row_count)..=rate + refill).contains(&updated),
-        "{summary}"
+    let summary = format!(
+        "{updated} of {row_count} rows were updated ({routers} routers, {address_count} addresses)"
     );
+    println!("{summary}");
+    // Each token lets one row be updated.
+    let min_updated = rate.min(row_count);
+    let max_updated = rate + refill;
+    assert!((min_updated..=max_updated).contains(&updated), "{summary}");
     if u64::from(address_count) <= max_simultaneous_moves {
         assert_eq!(updated, row_count, "{summary}");
         Updated::All
@@ -236,6 +244,7 @@ fn verdict_predicts_simultaneous_moves_and_updates_after_loss() {
     assert_eq!(move_addresses(&rig.lab, 1, &need), Updated::All);
     assert_eq!(move_addresses(&rig.lab, 2, &need), Updated::Partly);
 
+    // Once an observing agent has seen announcements being lost, it recommends steering.
     let agent = rig.agent(&[]);
     let wait_for_steering_need =
         |answer| rig.wait_until_status(answer, |status| status["need"][BRIDGE]["answer"] == answer);

@@ -87,7 +87,9 @@ fn node_without_udns_heals_behind_ovs_bond() {
 #[test]
 fn agent_still_heals_when_ovnkube_steers() {
     let (rig, _agent) = start_node(Lab::builder().flows(FlowSet::Steering), "--steer");
-    rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
+    rig.wait_for_bridge("the agent to leave steering to ovnkube", |bridge| {
+        bridge["standing_down"] == true
+    });
     healing::move_gateway(&rig, Network::DEFAULT);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
 }

@@ -43,13 +43,13 @@ fn only_one_way_traffic_is_probed_once_per_address() {
     assert_eq!(frames_sent(&rig), [0, 0, 0]);
 
     let _one_way = MovingHost::start(&rig.lab, 21, &pod, &[Kind::OneWay]).unwrap();
-    // Stall the agent for a while. The exchanges of the stream serve as a clock.
+    // Stall the agent, then let it run. Both periods are timed by counting the stream's exchanges.
     agent.signal(Signal::SIGSTOP).unwrap();
     routed_stream.wait_for_exchanges(6).unwrap();
     agent.signal(Signal::SIGCONT).unwrap();
     routed_stream.wait_for_exchanges(24).unwrap();
     let [probes, requests, announcements] = frames_sent(&rig);
-    assert_eq!(probes, 2, "one probe per address family");
+    assert_eq!(probes, 2, "expected one probe per address family");
     assert_eq!(requests, 0);
     assert_eq!(announcements, 0);
     assert_no_incident(&rig);
@@ -96,7 +96,7 @@ fn assert_proxy_does_not_displace_owner(mode_flag: &str) {
                     .iter()
                     .filter(|packet| !packet.starts_with(&OWNER_MAC.0))
                     .count();
-                assert!(lost <= 2, "{lost} packets for {ip}");
+                assert!(lost <= 2, "{lost} packets for {ip} went to the wrong MAC");
                 let rows = rig.lab.mac_bindings(ip).unwrap();
                 assert!(
                     rows.iter().all(|row| row.mac == OWNER_MAC.to_string()),
@@ -153,7 +153,11 @@ fn moved_host_wins_over_later_proxy_reply() {
                         Err(count)
                     }
                 });
-                assert!(sent_to(PROXY_MAC) <= 3, "{ip}: {}", sent_to(PROXY_MAC));
+                assert!(
+                    sent_to(PROXY_MAC) <= 3,
+                    "{} packets for {ip} went to the proxy",
+                    sent_to(PROXY_MAC)
+                );
             }
         });
     });
@@ -250,6 +254,6 @@ fn probes_to_dead_hosts_are_rate_limited_and_fair_across_tenants() {
         rig.lab
             .signal_daemon(Daemon::Vswitchd, Signal::SIGCONT)
             .unwrap();
-        assert!(queued <= 2, "{queued}");
+        assert!(queued <= 2, "{queued} frames were queued during the stall");
     });
 }

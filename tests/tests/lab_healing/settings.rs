@@ -56,7 +56,7 @@ fn pause_stops_healing_and_later_repair_is_reported() {
             .events()
             .into_iter()
             .find(|event| event["message"].as_str().unwrap().starts_with(&repair))
-            .ok_or("none")
+            .ok_or("no event reports the repair")
     });
     assert_eq!(event["reason"], "StaleMacHealed");
     assert_eq!(event["type"], "Normal");

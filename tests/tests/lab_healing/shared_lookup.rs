@@ -1,5 +1,7 @@
-//! Tests healing when a follower does not have its own row and inherits a stale MAC through the
-//! shared lookup, which lets followers use the source's MAC bindings.
+//! Tests that the agent repairs a stale MAC that a router inherits through the shared lookup.
+//!
+//! The shared lookup lets a UDN's gateway router (a *follower*) that has no MAC binding row use
+//! that of the default network's router (the *source*).
 
 use std::time::{Duration, Instant};
 
@@ -51,7 +53,7 @@ fn recreated_host_is_reachable_even_after_follower_row_is_deleted() {
         .insert_mac_binding(Network(1), &ip, &second_host.mac().to_string(), now_ms())
         .unwrap();
     second_host.set_mac(Mac([2, 0xaa, 0, 0, 0, 2])).unwrap();
-    // Deleting the stale row is no cure: the follower then inherits the source's stale MAC.
+    // Deleting the stale row does not help: the follower then inherits the source's stale MAC.
     rig.lab.delete_mac_binding(Network(1), &ip).unwrap();
     assert_connects(&rig, &second_host);
 }
@@ -66,7 +68,7 @@ fn traffic_moves_to_second_mac_once_first_stops_answering() {
         .send_from_outside(&[request], Duration::ZERO)
         .unwrap();
     eventually(
-        "the source to have the new MAC, and the lookup the old one",
+        "the source to learn the new MAC while the shared lookup keeps the old one",
         || {
             let (neighbours, _) = rig.query_json(&["neighbors", &host.ipv4().to_string()]);
             let rows = rig.lab.mac_bindings(host.ipv4().into()).unwrap();

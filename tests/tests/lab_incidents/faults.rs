@@ -51,7 +51,7 @@ pub(crate) fn start_node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
 /// to let a reading pass. Each call needs a unique `number`, which identifies the marker.
 pub(crate) fn sync_with_marker(rig: &Rig, number: u8) {
     let marker = Ipv4Addr::new(172, 18, 9, number);
-    eventually("a reading of the counters", || {
+    eventually("the agent to report the marker frame", || {
         send(
             rig,
             &[arp_announcement(Mac([2, 0, 0, 0, 9, number]), marker)],
@@ -102,6 +102,7 @@ pub(crate) fn add_host_address(rig: &Rig, address: Ipv4Addr) {
 /// Returns both open and closed incidents.
 pub(crate) fn all_incidents(rig: &Rig) -> Vec<Value> {
     let (report, _) = rig.query_json(&["incidents", "--all"]);
+    // The JSON lists closed incidents under `over`.
     let lists = ["open", "over"].map(|key| report[key].as_array().cloned().unwrap_or_default());
     lists.concat()
 }
@@ -110,6 +111,27 @@ fn incident_key(incident: &Value) -> String {
     let cause = incident["cause"].as_str().unwrap();
     let subject = incident["subject"].as_str().unwrap();
     format!("{cause} {subject}")
+}
+
+/// Finds the incident with `key` whose description, effect or advice contains `text`.
+fn find_incident(incidents: &[Value], key: &str, text: &str) -> Option<Value> {
+    let contains_text = |incident: &Value| {
+        let parts = ["what", "effect", "advice"].map(|field| incident[field].as_str().unwrap());
+        parts.join("; ").contains(text)
+    };
+    incidents
+        .iter()
+        .find(|incident| incident_key(incident) == key && contains_text(incident))
+        .cloned()
+}
+
+/// Lists the incidents for a failure message, one per line.
+fn summarise_incidents(incidents: &[Value]) -> String {
+    let lines: Vec<_> = incidents
+        .iter()
+        .map(|incident| format!("{}: {}", incident_key(incident), incident["what"]))
+        .collect();
+    lines.join("\n")
 }
 
 /// Repeats `fault` until each `(key, text)` pair matches an incident, and returns those incidents
@@ -123,26 +145,12 @@ pub(crate) fn provoke_incidents<const N: usize>(
     wait_until(TIMEOUT * 2, format!("{expected:?}"), || {
         fault();
         let incidents = all_incidents(rig);
-        let found = expected.iter().filter_map(|(expected_key, expected_text)| {
-            let contains_text = |incident: &Value| {
-                ["what", "effect", "advice"]
-                    .map(|key| incident[key].as_str().unwrap())
-                    .join("; ")
-                    .contains(expected_text)
-            };
-            incidents
-                .iter()
-                .find(|incident| incident_key(incident) == *expected_key && contains_text(incident))
-                .cloned()
-        });
-        let found = <[Value; N]>::try_from(found.collect::<Vec<_>>());
-        found.map_err(|_| {
-            incidents
-                .iter()
-                .map(|incident| format!("{}: {}", incident_key(incident), incident["what"]))
-                .collect::<Vec<_>>()
-                .join("\n")
-        })
+        let found: Vec<Value> = expected
+            .iter()
+            .filter_map(|(key, text)| find_incident(&incidents, key, text))
+            .collect();
+        // The conversion succeeds only if all `N` incidents were found.
+        <[Value; N]>::try_from(found).map_err(|_| summarise_incidents(&incidents))
     })
     .unwrap()
     .map(|incident| {
@@ -258,14 +266,16 @@ fn steering_agent_attributes_unanswered_requests_to_network() {
 
 #[test]
 fn observer_lists_bindings_and_detects_stale_macs() {
-    check_stale_mac_incident(Mode::Observing, &[0, 1, 2]);
+    let networks_with_row = [0, 1, 2];
+    check_stale_mac_incident(Mode::Observing, &networks_with_row);
 }
 
 #[test]
 fn follower_without_row_is_listed_with_shared_lookup_mac() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let peer = rig.lab.add_peer_node(1).unwrap();
-    wait_for_mac_on_three_routers(&rig, peer.ipv4(), peer.mac(), &[0, 1]);
+    let networks_with_row = [0, 1];
+    wait_for_mac_on_three_routers(&rig, peer.ipv4(), peer.mac(), &networks_with_row);
 }
 
 /// Pings `address`, then waits until `neighbors` shows `mac` on all three routers. Only
@@ -283,7 +293,7 @@ fn wait_for_mac_on_three_routers(
             .is_some()
     );
     rig.wait_for_bindings(address.into(), networks_with_row);
-    eventually("three routers with the MAC", || {
+    eventually("all three routers to have the MAC", || {
         let (neighbours, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let neighbour = &neighbours[0];
         let all_routers_agree = neighbour["source"] == mac.to_string()

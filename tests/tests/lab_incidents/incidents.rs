@@ -10,7 +10,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    ChildGuard, HOST_IP, MAC_A, MAC_B, add_vm_port, arping, arping_at, failing_step,
+    ChildGuard, HOST_IP, MAC_A, MAC_B, NO_INCIDENTS, add_vm_port, arping, arping_at, failing_step,
     ordinary::run_on_host,
     rig::{LockHolder, PING, Rig, STEER},
     wait_for_incidents, wait_for_incidents_to_close,
@@ -41,8 +41,8 @@ fn duplicate_address_does_not_affect_other_destinations() {
 #[test]
 fn stale_mac_fails_why_only_for_affected_networks() {
     let rig = Rig::new(Lab::builder().udns(2).pods_on_networks([0, 1]));
-    // Disable redirects, which would hide the fault by delivering the followers' packets for a
-    // minute.
+    // Disable redirects. These flows rewrite the old MAC to the new one, and would hide the fault
+    // for a minute.
     let _agent =
         rig.steering_agent_with(&[STEER[0], STEER[1], "--no-redirect", crate::rig::LONG_GRACE]);
     arping(&rig, MAC_A, HOST_IP).wait();
@@ -99,7 +99,7 @@ fn drop_flows_raise_answer_lost_and_not_learnt() {
         None
     );
     rig.lab.set_flows(FlowSet::Base).unwrap();
-    wait_for_incidents(&rig, &[], || arping(&rig, MAC_A, hidden_ip).wait());
+    wait_for_incidents(&rig, NO_INCIDENTS, || arping(&rig, MAC_A, hidden_ip).wait());
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn flapping_mac_is_reported_with_both_ports() {
         .collect();
     ports.sort_unstable();
     assert_eq!(ports, [&*rig.lab.uplink(), "vm0"], "{neighbours}");
-    wait_for_incidents(&rig, &[], || arping(&rig, MAC_A, HOST_IP).wait());
+    wait_for_incidents(&rig, NO_INCIDENTS, || arping(&rig, MAC_A, HOST_IP).wait());
 }
 
 #[test]

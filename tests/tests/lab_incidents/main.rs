@@ -46,6 +46,7 @@ const HOST_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
 const UNUSED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 const HTTP: &str = "127.0.0.1:9477";
 const PROMETHEUS: &str = "127.0.0.1:9490";
+const NO_INCIDENTS: &[String] = &[];
 
 /// Returns the cause and subject of each open incident.
 fn open_incidents(rig: &Rig) -> Vec<String> {
@@ -64,7 +65,7 @@ fn open_incidents(rig: &Rig) -> Vec<String> {
 /// An empty list waits for all incidents to close.
 fn wait_for_incidents(rig: &Rig, expected: &[String], action: impl Fn()) {
     let start = Instant::now();
-    eventually(format!("{expected:?}"), || {
+    eventually(format!("the open incidents to be {expected:?}"), || {
         action();
         let open = open_incidents(rig);
         if open == expected {
@@ -77,7 +78,7 @@ fn wait_for_incidents(rig: &Rig, expected: &[String], action: impl Fn()) {
 }
 
 fn wait_for_incidents_to_close(rig: &Rig) {
-    wait_for_incidents(rig, &[], faults::do_nothing);
+    wait_for_incidents(rig, NO_INCIDENTS, faults::do_nothing);
 }
 
 /// Runs `why` and returns the name of its first failing step.
@@ -156,8 +157,8 @@ impl Drop for ChildGuard {
     }
 }
 
-/// Copies the source's row for `HOST_IP` to both followers, as if their pods had contacted that
-/// host.
+/// Copies the default network's MAC binding for `HOST_IP` to each UDN's router (a *follower*), as
+/// if its pods had contacted that host.
 fn insert_follower_rows(rig: &Rig) {
     let ip = HOST_IP.to_string();
     let mac = MAC_A.to_string();
@@ -207,7 +208,7 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
     // Apply the repairs that the incidents recommend.
     rig.lab.add_external_host(HOST_IP.into()).unwrap();
     let announcement = [arp_announcement(BRIDGE_MAC, NODE_IPV4)];
-    wait_for_incidents(&rig, &[], || {
+    wait_for_incidents(&rig, NO_INCIDENTS, || {
         rig.lab
             .send(rig.lab.node_netns(), "br-ex", &announcement, Duration::ZERO)
             .unwrap();
@@ -227,7 +228,7 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
     for (kind, decision) in [("arp-reply", "steer-arp"), ("arp-announcement", "flood")] {
         // Retry, because the metrics reflect the agent's last reading and `why` has just triggered
         // another reply.
-        eventually("the program's count in the metrics", || {
+        eventually("the metrics to match the eBPF counter", || {
             let packet_count = rig::packets(&rig, kind, decision);
             let body = get_from_agent(&rig, "/metrics");
             let line = format!(
@@ -242,7 +243,12 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
     }
     assert!(get_from_agent(&rig, "/readyz").contains("200 OK"));
 
-    // The conflicting frames appear in `events` and in its packet capture.
+    assert_events_show_conflicting_frames(&rig);
+}
+
+/// Asserts that `events` prints the claim to the node's address, and that its packet capture
+/// contains the claim to `HOST_IP`.
+fn assert_events_show_conflicting_frames(rig: &Rig) {
     let file = rig
         .lab
         .directory()
@@ -366,18 +372,22 @@ fn observer_detects_fan_out_over_resubmit_limit() {
     assert_eq!(open_incidents(&rig), Vec::<String>::new());
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     // At this size, the agent reads the flows about every 25 s.
-    let wait_for_check = |expected: &[&str]| {
-        wait_until(rig::TIMEOUT * 2, "a check of the flows", || {
-            let open = open_incidents(&rig);
-            if open == expected {
-                Ok(())
-            } else {
-                Err(format!("{open:?}"))
-            }
-        })
+    let wait_for_open_incidents = |expected: &[&str]| {
+        wait_until(
+            rig::TIMEOUT * 2,
+            "the incidents to reflect the new flows",
+            || {
+                let open = open_incidents(&rig);
+                if open == expected {
+                    Ok(())
+                } else {
+                    Err(format!("{open:?}"))
+                }
+            },
+        )
         .unwrap();
     };
-    wait_for_check(&["lookup-limit uplink"]);
+    wait_for_open_incidents(&["lookup-limit uplink"]);
     let (report, _) = rig.query_json(&["incidents"]);
     let what = report["open"][0]["what"].as_str().unwrap();
     // There are 101 routers: those of 100 UDNs and of the default network.
@@ -390,7 +400,7 @@ fn observer_detects_fan_out_over_resubmit_limit() {
     );
     assert_eq!(failing_step(&rig, &["default", &gateway]), None);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
-    wait_for_check(&[]);
+    wait_for_open_incidents(&[]);
 }
 
 #[test]

@@ -58,6 +58,14 @@ fn can_connect(rig: &Rig) -> bool {
     })
 }
 
+fn try_connect(rig: &Rig) -> Result<(), &'static str> {
+    if can_connect(rig) {
+        Ok(())
+    } else {
+        Err("a ping got no reply")
+    }
+}
+
 /// Runs `status`, and returns whether the node is healthy along with the output.
 fn status(rig: &Rig) -> (bool, String) {
     let output = rig.query(&["status"]).output().unwrap();
@@ -90,12 +98,12 @@ fn wait_for_outage(rig: &Rig, expected: &str) {
         if !works && !is_healthy && text.contains(expected) {
             Ok(())
         } else {
-            Err(format!("works: {works}\n{text}"))
+            Err(format!("the pod can connect: {works}\n{text}"))
         }
     })
     .unwrap();
     println!(
-        "{expected}: after {:.0?}, {:?}",
+        "`{expected}` was reported after {:.0?}; open incidents: {:?}",
         start.elapsed(),
         open_incidents(rig)
     );
@@ -103,14 +111,7 @@ fn wait_for_outage(rig: &Rig, expected: &str) {
 
 #[track_caller]
 fn wait_for_recovery(rig: &Rig) {
-    wait_until(TIMEOUT * 2, "a new connection", || {
-        if can_connect(rig) {
-            Ok(())
-        } else {
-            Err("lost")
-        }
-    })
-    .unwrap();
+    wait_until(TIMEOUT * 2, "the pod to connect", || try_connect(rig)).unwrap();
     wait_until(TIMEOUT * 2, "a healthy status", || {
         let (is_healthy, text) = status(rig);
         if is_healthy { Ok(()) } else { Err(text) }
@@ -134,7 +135,7 @@ fn assert_prints(rig: &Rig, command: &[&str], code: i32, expected: &str) {
 #[track_caller]
 fn assert_reported_everywhere(rig: &Rig, cause: &str, expected: &str) {
     wait_for_outage(rig, expected);
-    eventually("no other cause", || {
+    eventually("incidents with other causes to close", || {
         let open = open_incidents(rig);
         if open.iter().all(|key| key.starts_with(cause)) {
             Ok(())
@@ -159,13 +160,7 @@ fn assert_reported_everywhere(rig: &Rig, cause: &str, expected: &str) {
 fn stall_and_kill(rig: &mut Rig, daemon: Daemon, expected: Option<[&str; 2]>) {
     let check = |rig: &Rig, expected: Option<&str>| match expected {
         Some(expected) => wait_for_outage(rig, expected),
-        None => eventually(daemon.name(), || {
-            if can_connect(rig) {
-                Ok(())
-            } else {
-                Err("lost")
-            }
-        }),
+        None => eventually(daemon.name(), || try_connect(rig)),
     };
     rig.lab.signal_daemon(daemon, Signal::SIGSTOP).unwrap();
     check(rig, expected.map(|[stalled, _]| stalled));
@@ -511,7 +506,9 @@ fn dead_mirror_is_reported_without_repeated_requests() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
     // The agent defers to these upstream steering flows, but nothing mirrors for them.
-    rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
+    rig.wait_for_bridge("the agent to defer", |bridge| {
+        bridge["standing_down"] == true
+    });
     wait_for_outage(&rig, "nothing mirrors its bindings");
     assert_alert_fires(&rig, "NeighsteerNodeAtRisk", "cause='not-mirrored'");
 
@@ -574,18 +571,18 @@ fn warning_precedes_resubmit_limit() {
     let mut rig = Rig::new(Lab::builder().release(Release::V1_3).udns(5));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&["--http", HTTP]);
-    let room = rig.wait_for_status("the number of networks that still fit", |status| {
+    let networks_left = rig.wait_for_status("the number of networks that still fit", |status| {
         status["resubmits"][BRIDGE]["networks_left"].as_u64()
     });
     let (_, text) = status(&rig);
     assert!(!text.contains("near the resubmit limit"));
 
-    // Use up 90% of the room left after the first five UDNs.
-    for id in 6..6 + u16::try_from(room * 9 / 10).unwrap() {
+    // UDNs 1 to 5 exist. Add 90% of the networks that still fit.
+    for id in 6..6 + u16::try_from(networks_left * 9 / 10).unwrap() {
         rig.lab.add_udn(id).unwrap();
     }
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_until(TIMEOUT * 3, "a warning in a healthy status", || {
+    wait_until(TIMEOUT * 3, "`status` to succeed with a warning", || {
         let (is_healthy, text) = status(&rig);
         if is_healthy && text.contains("warning: bridge br-ex is near the resubmit limit") {
             Ok(())

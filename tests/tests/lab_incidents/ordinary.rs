@@ -71,7 +71,7 @@ fn start_keepalived(rig: &Rig, host: &PeerNode, priority: u8) -> ChildGuard {
 
 /// Waits until `mac` claims the address, then asserts that a pod can ping it.
 fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
-    eventually(format!("{address} at {mac}"), || {
+    eventually(format!("{mac} to claim {address}"), || {
         let (listing, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let is_claimed = listing[0]["claims"][0]["mac"] == mac.to_string();
         if is_claimed { Ok(()) } else { Err(listing) }
@@ -221,7 +221,7 @@ fn ovn_refresh_probes_raise_no_incidents() {
         if is_enough {
             Ok(())
         } else {
-            Err(format!("{probes:?}"))
+            Err(format!("probes per neighbour: {probes:?}"))
         }
     })
     .unwrap();

@@ -32,6 +32,8 @@ use crate::{
     rig::{PING, Rig, eventually},
 };
 
+/// The marker IDs 1 and 2 are used at startup. See `sync_with_marker`.
+const FIRST_FREE_MARKER_ID: u8 = 3;
 const ONE_REPLY: usize = 1;
 const TWO_REPLIES: usize = 2;
 const HOST_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 9);
@@ -115,7 +117,7 @@ fn neighbour_record(rig: &Rig, address: IpAddr) -> Value {
 fn ping_all(rig: &Rig) {
     for address in ADDRESSES {
         let reply = rig.lab.ping(Network(1), address, PING).unwrap();
-        assert!(reply.is_some(), "{address}");
+        assert!(reply.is_some(), "no reply from {address}");
     }
 }
 
@@ -165,7 +167,7 @@ fn check_load_sharing(mode: Mode) {
             assert!(output.status.success(), "{report}");
         }
         // Wait long enough for a spurious `old-mac` incident to open.
-        for marker_id in 3..8 {
+        for marker_id in FIRST_FREE_MARKER_ID..8 {
             sync_with_marker(&rig, marker_id);
         }
         ping_all(&rig);
@@ -274,7 +276,7 @@ fn vrrp_load_balancing_is_healthy_even_if_requests_are_unseen() {
     let replies = [0x11, 0x12]
         .map(|last| Mac([0, 0x0f, 0xe2, 0xff, 0, last]))
         .map(|mac| arp_reply(mac, HOST_IP, BRIDGE_MAC, NODE_IPV4));
-    for marker_id in 3..7 {
+    for marker_id in FIRST_FREE_MARKER_ID..7 {
         send(&rig, &replies);
         sync_with_marker(&rig, marker_id);
     }

@@ -23,6 +23,7 @@ use crate::{
     rig::{PING, Rig, TIMEOUT, eventually},
 };
 
+/// `sync_with_marker` waits until the agent has seen a frame with a unique ID.
 /// `start_node` uses the marker IDs 1 and 2.
 const FIRST_FREE_MARKER_ID: u8 = 3;
 const SERVICE_PORT: u16 = 80;
@@ -39,7 +40,7 @@ fn ping_each(rig: &Rig, addresses: &[IpAddr]) {
 
 fn wait_for_ping_replies(rig: &Rig, addresses: &[IpAddr]) {
     for &address in addresses {
-        eventually("an answered ping", || {
+        eventually("a ping reply", || {
             rig.lab
                 .ping(Network(1), address, PING)
                 .unwrap()
@@ -179,7 +180,7 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
     wait_for_ping_replies(&rig, &firewalled_ips);
     wait_for_ping_replies(&rig, &[ipv4]);
     for &address in firewalled_ips.iter().chain([&ipv6]) {
-        eventually("a reset", || {
+        eventually("a TCP reset", || {
             if is_syn_answered(&rig, address, SERVICE_PORT) {
                 Ok(())
             } else {
@@ -276,7 +277,7 @@ fn dead_host_incident_stays_open_until_host_replies() {
     });
     wait_until(
         TIMEOUT * 3,
-        "both incidents, 30 s after the last packet",
+        "both incidents to stay open for 30 s without traffic",
         || {
             let (report, _) = rig.query_json(&["incidents"]);
             let is_still_open = |index: usize| {
@@ -301,7 +302,7 @@ fn dead_host_incident_stays_open_until_host_replies() {
         let passive_why = ["why", "tenant-1", &address, "--passive"];
         assert_eq!(rig.run(&passive_why).status.code(), Some(EXIT_FAULT));
         run_ip(host.namespace(), "link set eth0 up");
-        eventually("a probe that finds the repair", || {
+        eventually("`why` to find that the host is back", || {
             let why = rig.run(&["why", "tenant-1", &address]);
             if why.status.success() {
                 Ok(())
@@ -370,6 +371,7 @@ fn hardware_offload_suppresses_silent_host_incidents_with_note() {
 
     // Offloaded replies bypass the eBPF program. Simulate that by not replying at all.
     ignore_pings(peer.namespace());
+    // Keep pinging for seven more counter readings, which gives an incident time to open.
     for marker_id in 4..11 {
         ping_each(&rig, &peer.addresses());
         sync_with_marker(&rig, marker_id);
@@ -432,7 +434,7 @@ fn forwarding_gateway_may_drop_pings_without_incident() {
     add_permanent_node_entries(rig.lab.external_netns(), EXTERNAL_INTERFACE);
     wait_for_ping_replies(&rig, &gateways);
     ignore_pings(rig.lab.external_netns());
-    for marker_id in 3..8 {
+    for marker_id in FIRST_FREE_MARKER_ID..8 {
         ping_each(&rig, &gateways);
         // Only the traffic matters here: it shows that the gateway still forwards.
         is_syn_answered(&rig, remote_ip, SERVICE_PORT);

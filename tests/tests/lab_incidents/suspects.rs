@@ -35,11 +35,11 @@ fn incident_stays_open_while_check_cannot_run() {
     });
 
     let check_failed_ms = last_ms();
-    eventually("further readings", || {
+    eventually("the incident to stay open for another 4 s", || {
         if last_ms() > check_failed_ms + 4_000 {
             Ok(())
         } else {
-            Err("the incident has not been updated for long enough")
+            Err("last_ms has not advanced far enough")
         }
     });
     assert_eq!(open_incidents(&rig), [key]);
@@ -85,7 +85,7 @@ fn southbound_write_failure_is_reported_with_io_error() {
         output.status.code() == Some(EXIT_FAULT) && text.contains(expected_error),
         "{text}"
     );
-    assert!(!text.contains("ovn-controller runs"), "{text}");
+    assert!(!text.contains("ovn-controller is running"), "{text}");
 
     set_file_size_limit("unlimited");
     wait_for_incidents_to_close(&rig);

@@ -15,7 +15,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    MAC_A, UNUSED_IP, failing_step,
+    MAC_A, NO_INCIDENTS, UNUSED_IP, failing_step,
     faults::{
         Mode, do_nothing, provoke_incidents, send, send_from_pod, start_node, sync_with_marker,
     },
@@ -48,7 +48,8 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
         ping();
     });
 
-    // The incident must outlast the alert's one-minute delay. Readings are 2 s apart.
+    // The incident must outlast the alert's one-minute delay. Each iteration waits for the
+    // agent's next counter reading, which takes about 2 s.
     for marker_id in 3..36 {
         ping();
         sync_with_marker(&rig, marker_id);
@@ -68,7 +69,7 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
     // The host gives the address up silently, so the incident stays open for now.
     change_address("del");
     assert_eq!(open_incidents(&rig), expected);
-    wait_for_incidents(&rig, &[], || {
+    wait_for_incidents(&rig, NO_INCIDENTS, || {
         // The probe sent by `why` shows the agent that only one host still answers.
         rig.run(&["why", "tenant-1", &gateway]);
     });

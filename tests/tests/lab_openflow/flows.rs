@@ -9,7 +9,7 @@ use crate::{BRIDGE, Ovs, client};
 
 const COOKIE: Cookie = Cookie(0x6e65_6967);
 
-/// Examples of each kind of flow, covering steering, the overlay and the complete set.
+/// Examples of each kind of flow that the agent installs, on its own or on top of ovnkube-node's.
 const EXAMPLE_FLOWS: &[&str] = &[
     "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, arp, \
      actions=output:2,NORMAL",
@@ -173,6 +173,7 @@ async fn dump_flows(switch: &Switch, cookie: Option<Cookie>) -> Vec<Flow> {
         .collect()
 }
 
+/// Returns `true` if our client and ovs-ofctl format `action` differently.
 fn is_printed_differently(action: &Action) -> bool {
     let Action::Other(text) = action else {
         return false;
@@ -355,7 +356,7 @@ async fn large_bundles_and_multipart_dumps_are_handled() {
     let started = Instant::now();
     let listed = client.dump_flows(BRIDGE, Some(COOKIE)).await.unwrap();
     println!(
-        "5,000 flows: added in {add_time:?}, listed in {:?}",
+        "adding 5,000 flows took {add_time:?}, and listing them took {:?}",
         started.elapsed()
     );
     assert_eq!(listed.len(), valid_flows.len());
@@ -384,7 +385,7 @@ async fn large_bundles_and_multipart_dumps_are_handled() {
         .await
         .unwrap();
     println!(
-        "one flow, connection and bundle included: {:?}",
+        "adding one flow took {:?}, including connecting and committing the bundle",
         started.elapsed()
     );
 }

@@ -147,7 +147,7 @@ async fn traced_decision(session: &mut UnixCtlSession, case: &Case) -> Option<De
     ]
     .into_iter()
     .find(|(field, _)| fields.contains(field))
-    .unwrap_or_else(|| panic!("{first:?}"));
+    .unwrap_or_else(|| panic!("unknown steering flow: {first:?}"));
     Some(decision)
 }
 
@@ -189,7 +189,10 @@ async fn corpus_steering_matches_open_vswitch() {
         );
         traced_frames += 1;
     }
-    assert!(traced_frames > 100, "{traced_frames}");
+    assert!(
+        traced_frames > 100,
+        "only {traced_frames} frames were traced"
+    );
 }
 
 #[tokio::test]
@@ -245,12 +248,16 @@ async fn generated_frame_steering_matches_open_vswitch() {
     }
 
     println!(
-        "{traced_frames} traced, {steered_frames} steered, {parser_mismatches} parsed differently by the kernel"
+        "traced {traced_frames} frames: {steered_frames} were steered, and the kernel would parse \
+         {parser_mismatches} differently"
     );
-    assert!(steered_frames > GENERATED_FRAMES / 20, "{steered_frames}");
+    assert!(
+        steered_frames > GENERATED_FRAMES / 20,
+        "only {steered_frames} frames were steered"
+    );
     assert!(
         parser_mismatches < GENERATED_FRAMES / 10,
-        "{parser_mismatches}"
+        "the two parsers disagree on {parser_mismatches} frames"
     );
 }
 

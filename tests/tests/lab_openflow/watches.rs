@@ -13,6 +13,8 @@ use neighsteer::{
 
 use crate::{BRIDGE, Ovs, TIMEOUT, client, within_timeout};
 
+/// An empty filter, which makes a watch report every flow.
+const ALL_FLOWS: &[Match] = &[];
 const OUR_CONTROLLER_ID: u16 = 7;
 const OTHER_CONTROLLER_ID: u16 = 8;
 /// An arbitrary EtherType and payload, to follow the two MACs of a test frame.
@@ -47,7 +49,7 @@ async fn flow_watch_reports_initial_flows_and_later_changes() {
         .await
         .unwrap();
 
-    let (initial, mut watch) = client.watch_flows(BRIDGE, &[]).await.unwrap();
+    let (initial, mut watch) = client.watch_flows(BRIDGE, ALL_FLOWS).await.unwrap();
     assert_eq!(initial, std::slice::from_ref(&ours));
 
     ovs.ofctl(&["del-flows"], &["arp"]);
@@ -173,7 +175,7 @@ async fn lagging_flow_watch_does_not_miss_deletions() {
         .add_flows(BRIDGE, std::slice::from_ref(&ours))
         .await
         .unwrap();
-    let (_, mut watch) = client.watch_flows(BRIDGE, &[]).await.unwrap();
+    let (_, mut watch) = client.watch_flows(BRIDGE, ALL_FLOWS).await.unwrap();
 
     let mut file = tempfile::NamedTempFile::new().unwrap();
     for index in 0..20_000 {
@@ -371,14 +373,14 @@ async fn packet_out_is_sent_only_on_requested_port() {
 async fn watches_close_when_bridge_is_deleted_or_daemon_dies() {
     let mut ovs = Ovs::start();
     let client = client(&ovs);
-    let (_, mut flows) = client.watch_flows(BRIDGE, &[]).await.unwrap();
+    let (_, mut flows) = client.watch_flows(BRIDGE, ALL_FLOWS).await.unwrap();
     let (_, mut ports) = client.watch_ports(BRIDGE).await.unwrap();
     ovs.vsctl(&["del-br", BRIDGE]);
     assert_closes(async || flows.next().await).await;
     assert_closes(async || ports.next().await).await;
 
     ovs.add_bridge();
-    let (_, mut flows) = client.watch_flows(BRIDGE, &[]).await.unwrap();
+    let (_, mut flows) = client.watch_flows(BRIDGE, ALL_FLOWS).await.unwrap();
     ovs.kill_switch();
     assert_closes(async || flows.next().await).await;
 }

@@ -79,6 +79,15 @@ impl FakeServer {
         connection.answer(&request, &reply).await;
         (connection, request["params"].clone())
     }
+
+    /// Accepts `peer`, sends it a snapshot, and waits for its first sync.
+    async fn accept_and_sync(&self, peer: &mut Peer) -> Connection {
+        let ((connection, _params), ()) = tokio::join!(
+            self.accept_monitor(snapshot_reply()),
+            peer.wait_until(|peer| peer.sync_count > 0)
+        );
+        connection
+    }
 }
 
 impl Connection {
@@ -158,6 +167,12 @@ fn snapshot_reply() -> String {
     format!(r#"[false,"{TRANSACTION}",{{"T":{{"{ROW}":{{"initial":{{"a":1}}}}}}}}]"#)
 }
 
+/// Returns a notification that sets column `a` of a row to `json_value`.
+fn update_notification(row_uuid: &str, json_value: &str) -> String {
+    let changes = format!(r#"{{"T":{{"{row_uuid}":{{"modify":{{"a":{json_value}}}}}}}}}"#);
+    format!(r#"{{"id":null,"method":"update3","params":["monitor","{NIL_UUID}",{changes}]}}"#)
+}
+
 #[tokio::test]
 async fn bad_messages_disconnect_with_specific_errors() {
     let server = FakeServer::new().await;
@@ -165,12 +180,8 @@ async fn bad_messages_disconnect_with_specific_errors() {
     let oversized = format!("{{\"x\":\"{}", "y".repeat(200_000));
     // Any UUID other than `ROW` will do.
     let unknown_uuid = TRANSACTION;
-    let unknown_row = format!(
-        r#"{{"id":null,"method":"update3","params":["monitor","{NIL_UUID}",{{"T":{{"{unknown_uuid}":{{"modify":{{"a":1}}}}}}}}]}}"#
-    );
-    let wrong_type = format!(
-        r#"{{"id":null,"method":"update3","params":["monitor","{NIL_UUID}",{{"T":{{"{ROW}":{{"modify":{{"a":"x"}}}}}}}}]}}"#
-    );
+    let unknown_row = update_notification(unknown_uuid, "1");
+    let wrong_type = update_notification(ROW, r#""x""#);
     let canceled = r#"{"id":null,"method":"monitor_canceled","params":["monitor"]}"#;
     type Check = fn(&SessionError) -> bool;
     let cases: [(&str, Check); 7] = [
@@ -229,10 +240,7 @@ async fn bad_messages_disconnect_with_specific_errors() {
 async fn connection_reset_leaves_transaction_outcome_unknown() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
-    let ((mut connection, _), ()) = tokio::join!(
-        server.accept_monitor(snapshot_reply()),
-        peer.wait_until(|peer| peer.sync_count > 0)
-    );
+    let mut connection = server.accept_and_sync(&mut peer).await;
     let client = peer.client.clone();
     let transaction =
         tokio::spawn(async move { client.transact(&[Operation::comment("?")]).await });
@@ -276,10 +284,7 @@ async fn reconnect_applies_incremental_update_to_cache() {
 async fn malformed_reply_is_not_treated_as_commit() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
-    let ((mut connection, _), ()) = tokio::join!(
-        server.accept_monitor(snapshot_reply()),
-        peer.wait_until(|peer| peer.sync_count > 0)
-    );
+    let mut connection = server.accept_and_sync(&mut peer).await;
     // An unparseable result leaves the outcome unknown. An empty one means that nothing ran.
     for (result, changed_nothing) in [("5", false), ("[{\"count\":\"x\"}]", false), ("[]", true)] {
         let client = peer.client.clone();
@@ -313,10 +318,7 @@ async fn client_fails_over_from_silent_server() {
     options.probe_interval = Some(Duration::from_secs(2));
     let mut peer = Peer::connect(options);
     // The client picks a remote at random, and must end up at the working one.
-    let (_open_connection, ()) = tokio::join!(
-        server.accept_monitor(snapshot_reply()),
-        peer.wait_until(|peer| peer.sync_count > 0)
-    );
+    let _open_connection = server.accept_and_sync(&mut peer).await;
 }
 
 #[tokio::test]
@@ -354,10 +356,7 @@ async fn client_disconnects_when_snapshot_never_arrives() {
         peer.errors
     );
     peer.client.set_remotes(working_remotes);
-    let (_open_connection, ()) = tokio::join!(
-        server.accept_monitor(snapshot_reply()),
-        peer.wait_until(|peer| peer.sync_count > 0)
-    );
+    let _open_connection = server.accept_and_sync(&mut peer).await;
 }
 
 #[tokio::test]
@@ -382,10 +381,7 @@ async fn unanswered_transaction_disconnects_despite_echoes() {
     // The probe only fails if the machine stalls for two intervals, a whole second.
     options.probe_interval = Some(Duration::from_millis(500));
     let mut peer = Peer::connect(options);
-    let ((mut connection, _), ()) = tokio::join!(
-        server.accept_monitor(snapshot_reply()),
-        peer.wait_until(|peer| peer.sync_count > 0)
-    );
+    let mut connection = server.accept_and_sync(&mut peer).await;
     let client = peer.client.clone();
     let answer_echoes = async {
         connection.expect_request("transact").await;
@@ -414,10 +410,7 @@ async fn unanswered_lock_or_condition_disconnects_despite_echoes() {
         let mut options = server.options();
         options.snapshot_timeout = Duration::from_secs(2);
         let mut peer = Peer::connect(options);
-        let ((mut connection, _), ()) = tokio::join!(
-            server.accept_monitor(snapshot_reply()),
-            peer.wait_until(|peer| peer.sync_count > 0)
-        );
+        let mut connection = server.accept_and_sync(&mut peer).await;
         let _lock = if method == "lock" {
             Some(peer.client.lock("a").unwrap())
         } else {

@@ -77,7 +77,10 @@ impl Peer {
                 batch
             }
             Event::Changes(batch) => {
-                assert!(self.sync_count > 0, "changes before the first snapshot");
+                assert!(
+                    self.sync_count > 0,
+                    "received changes before the first snapshot"
+                );
                 batch
             }
             Event::Disconnected { error } => {
@@ -105,7 +108,7 @@ impl Peer {
         });
         if wait.await.is_err() {
             panic!(
-                "timed out; {} rows, errors {:?}",
+                "timed out with {} rows cached and these errors: {:?}",
                 self.rows.len(),
                 self.errors
             );

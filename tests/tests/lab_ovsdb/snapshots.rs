@@ -50,7 +50,7 @@ async fn connection_errors_are_actionable() {
     let error = fetch(missing, mac_binding_request()).await.unwrap_err();
     assert_eq!(
         cause(&error).to_string(),
-        "socket missing: /nonexistent/db.sock: is ovsdb-server running?"
+        "socket /nonexistent/db.sock does not exist: is ovsdb-server running?"
     );
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     server.kill().unwrap();

@@ -159,7 +159,7 @@ async fn dangling_reference_error_identifies_row() {
     let peer = Peer::connect_and_sync(southbound_options(&server)).await;
     let (bad, insert) = new_binding_insert(Uuid::random(), "rtoe-GR_a", "10.0.0.1");
     let Err(TransactError::Aborted(aborted)) = peer.client.transact(&[insert]).await else {
-        panic!("the insert was committed");
+        panic!("expected the insert to be aborted");
     };
     let (_, cause) = aborted.cause().unwrap();
     assert_eq!(cause.kind, ErrorKind::ReferentialIntegrity);
@@ -177,7 +177,7 @@ async fn duplicate_uuid_is_reported() {
         .await
         .unwrap();
     let Err(TransactError::Aborted(aborted)) = peer.client.transact(&[insert]).await else {
-        panic!("the insert was committed twice");
+        panic!("expected the second insert to be aborted");
     };
     let (_, cause) = aborted.cause().unwrap();
     assert_eq!(cause.kind, ErrorKind::DuplicateUuid, "{cause}");
@@ -218,7 +218,7 @@ async fn pipelined_transactions_execute_in_order() {
 async fn malformed_operation_does_not_close_connection() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::connect_and_sync(southbound_options(&server)).await;
-    for operation in [
+    let malformed_operations: [Operation; 5] = [
         Operation::insert("No_Such_Table").into(),
         Operation::insert("MAC_Binding")
             .set("no_such_column", 1)
@@ -226,8 +226,8 @@ async fn malformed_operation_does_not_close_connection() {
         Operation::insert("MAC_Binding").set("ip", 1).into(),
         Operation::insert("MAC_Binding").set("ip", f64::NAN).into(),
         Operation::Abort,
-    ] {
-        let operation: Operation = operation;
+    ];
+    for operation in malformed_operations {
         let error = peer
             .client
             .transact(std::slice::from_ref(&operation))

@@ -88,6 +88,52 @@ fn random_datum(column: &str, random: &mut fastrand::Rng) -> Datum {
     }
 }
 
+/// Generates the operations of one transaction, and updates `row_uuids` to the rows that will exist
+/// after it.
+fn random_operations(
+    columns: &[String],
+    row_uuids: &mut Vec<Uuid>,
+    random: &mut fastrand::Rng,
+) -> Vec<Operation> {
+    let mut operations: Vec<Operation> = Vec::new();
+    for _ in 0..random.usize(1..8) {
+        let row: Vec<(String, Datum)> = (0..random.usize(..12))
+            .map(|_| {
+                let column = columns[random.usize(..columns.len())].clone();
+                let value = random_datum(&column, random);
+                (column, value)
+            })
+            .collect();
+
+        // 40 % inserts, 50 % updates and 10 % deletions.
+        match random.usize(..10) {
+            0..4 => {
+                let uuid = Uuid::random();
+                row_uuids.push(uuid);
+                let mut insert = Operation::insert("Thing").uuid(uuid);
+                for (column, value) in row {
+                    insert = insert.set(column, value);
+                }
+                operations.push(insert.into());
+            }
+            4..9 if !row_uuids.is_empty() => {
+                let uuid = row_uuids[random.usize(..row_uuids.len())];
+                let mut update = Operation::update("Thing").by_uuid(uuid);
+                for (column, value) in row {
+                    update = update.set(column, value);
+                }
+                operations.push(update.into());
+            }
+            _ if !row_uuids.is_empty() => {
+                let uuid = row_uuids.swap_remove(random.usize(..row_uuids.len()));
+                operations.push(Operation::delete("Thing").by_uuid(uuid).into());
+            }
+            _ => {}
+        }
+    }
+    operations
+}
+
 #[tokio::test]
 async fn cache_matches_database_after_random_changes() {
     let (schema, columns) = schema();
@@ -112,42 +158,7 @@ async fn cache_matches_database_after_random_changes() {
             peer.wait_until(|peer| peer.sync_count == 2).await;
         }
 
-        let mut operations: Vec<Operation> = Vec::new();
-        for _ in 0..random.usize(1..8) {
-            let row: Vec<(String, Datum)> = (0..random.usize(..12))
-                .map(|_| {
-                    let column = columns[random.usize(..columns.len())].clone();
-                    let value = random_datum(&column, &mut random);
-                    (column, value)
-                })
-                .collect();
-
-            // 40 % inserts, 50 % updates and 10 % deletions.
-            match random.usize(..10) {
-                0..4 => {
-                    let uuid = Uuid::random();
-                    row_uuids.push(uuid);
-                    let mut insert = Operation::insert("Thing").uuid(uuid);
-                    for (column, value) in row {
-                        insert = insert.set(column, value);
-                    }
-                    operations.push(insert.into());
-                }
-                4..9 if !row_uuids.is_empty() => {
-                    let uuid = row_uuids[random.usize(..row_uuids.len())];
-                    let mut update = Operation::update("Thing").by_uuid(uuid);
-                    for (column, value) in row {
-                        update = update.set(column, value);
-                    }
-                    operations.push(update.into());
-                }
-                _ if !row_uuids.is_empty() => {
-                    let uuid = row_uuids.swap_remove(random.usize(..row_uuids.len()));
-                    operations.push(Operation::delete("Thing").by_uuid(uuid).into());
-                }
-                _ => {}
-            }
-        }
+        let operations = random_operations(&columns, &mut row_uuids, &mut random);
         peer.client.transact(&operations).await.unwrap();
 
         let snapshot = Snapshot::fetch(&[server.remote()], "Types", request.clone(), DEADLINE)

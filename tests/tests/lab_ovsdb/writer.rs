@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::ovsdb::{Client, Options, Snapshot, Uuid};
+use neighsteer::ovsdb::{Client, Options, Row, Snapshot, Uuid};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 
 use crate::peer::{DEADLINE, Peer, new_binding_insert};
@@ -75,36 +75,43 @@ impl Writer {
     }
 }
 
+/// Inserts one more binding, retrying until it is committed, and returns its UUID.
+async fn commit_marker_row(client: &Client, datapath: Uuid) -> Uuid {
+    loop {
+        // Use a fresh name, because an earlier attempt may have committed and lost its reply.
+        let name = format!("marker{}", fastrand::u64(..));
+        let (uuid, insert) = new_binding_insert(datapath, &name, "10.0.0.2");
+        match client.transact(&[insert]).await {
+            Ok(_) => return uuid,
+            Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
+        }
+    }
+}
+
+/// Fetches all bindings, retrying until they include `marker`. A former leader that has just been
+/// resumed may briefly keep acting as leader and serve stale rows.
+async fn fetch_rows_including(marker: Uuid, options: &Options) -> BTreeMap<Uuid, Row> {
+    loop {
+        if let Ok(snapshot) = Snapshot::fetch_with(options.clone()).await {
+            let rows: BTreeMap<_, _> = snapshot
+                .rows("MAC_Binding")
+                .map(|(uuid, row)| (uuid, row.clone()))
+                .collect();
+            if rows.contains_key(&marker) {
+                return rows;
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 /// Asserts that the database contains every committed row and none of the rejected ones, and that
 /// `peer` converges on the same rows.
 pub(crate) async fn assert_consistent(peer: &mut Peer, outcomes: &WriteOutcomes, options: Options) {
     let fetch_rows = timeout(DEADLINE, async {
-        // Commit a final marker row. Any snapshot that contains it also contains all earlier
-        // commits.
-        let marker = loop {
-            // Use a fresh name, because an earlier attempt may have committed even though its reply
-            // was lost.
-            let name = format!("marker{}", fastrand::u64(..));
-            let (uuid, insert) = new_binding_insert(outcomes.datapath, &name, "10.0.0.2");
-            match peer.client.transact(&[insert]).await {
-                Ok(_) => break uuid,
-                Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
-            }
-        };
-        loop {
-            // A former leader may briefly keep acting as leader after it is resumed, and serve
-            // stale rows.
-            if let Ok(snapshot) = Snapshot::fetch_with(options.clone()).await {
-                let rows: BTreeMap<_, _> = snapshot
-                    .rows("MAC_Binding")
-                    .map(|(uuid, row)| (uuid, row.clone()))
-                    .collect();
-                if rows.contains_key(&marker) {
-                    break rows;
-                }
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        // Any snapshot that contains the marker also contains all earlier commits.
+        let marker = commit_marker_row(&peer.client, outcomes.datapath).await;
+        fetch_rows_including(marker, &options).await
     });
     let rows = fetch_rows
         .await

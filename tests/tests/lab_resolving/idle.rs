@@ -35,6 +35,12 @@ const MODES: [Mode; 3] = [NO_AGENT, DEFAULT_AGENT, MIRROR_ALL];
 /// Number of idle hosts per address family.
 const HOSTS_PER_FAMILY: u8 = 10;
 
+/// A running lab node and its agent, if it has one.
+struct Node {
+    agent: Option<AgentProcess>,
+    rig: Rig,
+}
+
 /// Returns the MAC binding age threshold for the lab's routers. Production nodes use 300 s.
 fn age_threshold() -> Duration {
     let seconds = env::var("NEIGHSTEER_LAB_AGE").map_or(32, |text| text.parse().unwrap());
@@ -54,11 +60,11 @@ pub fn in_parallel<I: Send, T: Send, const N: usize>(
 }
 
 /// Starts a lab for every combination of OVN version and mode, then runs `work` on all of them in
-/// parallel. The second argument to `work` is whether the lab runs an agent.
+/// parallel. Returns each version with its results, in the order of `modes`.
 fn measure<T: Send, const N: usize>(
     modes: [Mode; N],
     udns: u16,
-    work: impl Fn(&Rig, bool) -> T + Sync,
+    work: impl Fn(&Node) -> T + Sync,
 ) -> [(OvnVersion, [T; N]); 2] {
     let versions = [OvnVersion::V25_03, OvnVersion::newest()];
     let nodes_by_version = versions.map(|version| {
@@ -68,12 +74,12 @@ fn measure<T: Send, const N: usize>(
         )
     });
     in_parallel(nodes_by_version.each_ref(), |(version, nodes)| {
-        let results = in_parallel(nodes.each_ref(), |(agent, rig)| work(rig, agent.is_some()));
+        let results = in_parallel(nodes.each_ref(), &work);
         (*version, results)
     })
 }
 
-fn start_node(version: OvnVersion, udns: u16, mode: Mode) -> (Option<AgentProcess>, Rig) {
+fn start_node(version: OvnVersion, udns: u16, mode: Mode) -> Node {
     let builder = Lab::builder()
         .version(version)
         .udns(udns)
@@ -81,12 +87,14 @@ fn start_node(version: OvnVersion, udns: u16, mode: Mode) -> (Option<AgentProces
     let threshold_seconds = age_threshold().as_secs().try_into().unwrap();
     let rig = Rig::from_lab(builder.age_threshold(threshold_seconds).start().unwrap());
     let agent = mode.map(|flags| rig.steering_agent_with(&[&STEER, flags].concat()));
-    (agent, rig)
+    Node { agent, rig }
 }
 
 /// Sends one frame from each host, then leaves the hosts idle for three age thresholds. Returns how
 /// many requests the node sent for them, as `[ARP, NS]`.
-fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
+fn idle_requests(node: &Node) -> [usize; 2] {
+    let rig = &node.rig;
+    let has_agent = node.agent.is_some();
     let hosts_by_family = Family::ALL.map(|family| {
         (1..=HOSTS_PER_FAMILY)
             .map(|number| add_host(rig, family, number))
@@ -115,7 +123,8 @@ fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
     if has_agent {
         let (incidents, _) = rig.query_json(&["incidents", "--all"]);
         assert_eq!(incidents["open"], json!([]));
-        assert_eq!(incidents["over"], json!([]));
+        let closed_incidents = &incidents["over"];
+        assert_eq!(*closed_incidents, json!([]));
     }
     hosts_by_family
         .map(|hosts| capture.count(|frame| hosts.iter().any(|host| is_request(frame, *host))))
@@ -127,7 +136,7 @@ fn idle_neighbours_cause_no_extra_requests() {
     let modes = [NO_AGENT, DEFAULT_AGENT];
     let udns = 20;
     let counts = measure(modes, udns, idle_requests);
-    println!("ARP requests and NS with {modes:?}: {counts:?}");
+    println!("ARP requests and NS sent in modes {modes:?}: {counts:?}");
     for (version, [baseline, with_agent]) in counts {
         // Without the agent, OVN 25.03 probes each host at most once, depending on when its timer
         // fires. Always allow one probe per host.
@@ -135,7 +144,7 @@ fn idle_neighbours_cause_no_extra_requests() {
         let [arp, ns] = with_agent;
         assert!(
             arp <= max_arp && ns <= max_ns,
-            "OVN {version}: {with_agent:?}, and {baseline:?} without the agent"
+            "OVN {version}: sent {with_agent:?} requests with the agent and {baseline:?} without it"
         );
     }
 }
@@ -159,7 +168,8 @@ fn keep_rows_in_use(rig: &Rig, hosts: &[IpAddr]) {
 ///
 /// Returns `[dead IPv4, dead IPv6, moved IPv4, moved IPv6]`. Recovery is complete when no router
 /// has a row for a dead host, or when a pod that keeps sending can reach a moved host again.
-fn recovery_times(rig: &Rig, _has_agent: bool) -> [Duration; 4] {
+fn recovery_times(node: &Node) -> [Duration; 4] {
+    let rig = &node.rig;
     let dead = add_and_ping_hosts(rig, 1);
     let moved = add_and_ping_hosts(rig, 2);
     let hosts = [dead[0], dead[1], moved[0], moved[1]];
@@ -212,14 +222,14 @@ fn recovery_times(rig: &Rig, _has_agent: bool) -> [Duration; 4] {
 fn agent_does_not_delay_recovery_from_dead_or_moved_hosts() {
     let udns = 3;
     let times = measure(MODES, udns, recovery_times);
-    println!("dead and moved hosts with {MODES:?}: {times:.1?}");
+    println!("recovery times for dead and moved hosts in modes {MODES:?}: {times:.1?}");
     // ovn-controller checks rows every 3/16 of the threshold, and the labs' timers are not in sync.
     let tolerance = age_threshold() / 2;
 
-    // The baseline can be fast by luck: for one threshold after the last reply, a race decides
-    // whether ovn-controller refreshes a row or probes it. It is only certain to probe two checks
-    // later, so always allow time for that. A row that is never probed lives for about two
-    // thresholds, which exceeds this allowance.
+    // The node without an agent can be fast by luck, so the limit has a minimum. For one threshold
+    // after the last reply, ovn-controller may either refresh a row or probe it. A probe is only
+    // certain two checks later, at 11/8 of the threshold. The minimum is above that, but below the
+    // roughly two thresholds that a row lives if it is never probed.
     let min_limit = age_threshold() * 13 / 8;
     // `--mirror all` refreshes its copies up to half a threshold after the source's row.
     let dead_host_lag = age_threshold() / 2;
@@ -237,7 +247,8 @@ fn agent_does_not_delay_recovery_from_dead_or_moved_hosts() {
             for (index, time) in with_agent.into_iter().enumerate() {
                 assert!(
                     time <= limits[index] + extra_allowances[index],
-                    "OVN {version}: {with_agent:.1?}, and {baseline:.1?} without the agent"
+                    "OVN {version}: recovery took {with_agent:.1?} with the agent and \
+                     {baseline:.1?} without it"
                 );
             }
         }

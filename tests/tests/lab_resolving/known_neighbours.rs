@@ -93,7 +93,7 @@ pub fn add_and_ping_hosts(rig: &Rig, host_number: u8) -> [IpAddr; 2] {
             rig.lab
                 .ping(Network(1), host, TCP_RETRY)
                 .unwrap()
-                .ok_or("none")
+                .ok_or("the ping got no reply")
         });
         host
     })
@@ -109,22 +109,24 @@ fn wait_until_shared(rig: &Rig, hosts: &[IpAddr]) {
 
 /// Waits until the source has a binding for each of `hosts`.
 pub fn wait_for_source_bindings(rig: &Rig, hosts: &[IpAddr]) {
-    eventually("the source's rows", || {
-        match hosts
+    eventually(
+        "the source to have a binding for every host",
+        || match hosts
             .iter()
             .find(|host| !has_mac(rig, Network::DEFAULT, **host, GATEWAY_MAC))
         {
             Some(host) => Err(host),
             None => Ok(()),
-        }
-    });
+        },
+    );
 }
 
 /// Makes the pods resolve their own routers, so that this step does not affect the test.
 pub fn warm_up_pods(rig: &Rig, networks: &[Network]) {
+    let connections_per_pod = 1;
     for gateway in GATEWAYS {
         rig.lab
-            .connect_together(networks, 1, gateway, PING)
+            .connect_together(networks, connections_per_pod, gateway, PING)
             .unwrap();
     }
 }
@@ -135,7 +137,12 @@ pub fn assert_connects_without_retry(rig: &Rig, pairs: &[(Network, IpAddr)]) {
     let retried = times
         .iter()
         .filter(|time| time.is_none_or(|time| time >= TCP_RETRY));
-    assert_eq!(retried.count(), 0, "{:?}: {times:?}", pairs[0]);
+    assert_eq!(
+        retried.count(),
+        0,
+        "some connections failed or needed a retry (the first pair is {:?}): {times:?}",
+        pairs[0]
+    );
 }
 
 fn has_mac(rig: &Rig, network: Network, host: IpAddr, mac: Mac) -> bool {
@@ -190,7 +197,7 @@ pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
         let hosts: Vec<_> = (1..=100)
             .map(|host_number| add_host(&rig, family, host_number))
             .collect();
-        eventually("the source's rows", || {
+        eventually("the source to have a binding for every host", || {
             let replies: Vec<_> = hosts
                 .iter()
                 .filter(|host| !has_mac(&rig, Network::DEFAULT, **host, GATEWAY_MAC))
@@ -200,7 +207,7 @@ pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
             if replies.is_empty() {
                 Ok(())
             } else {
-                Err(replies.len())
+                Err(format!("{} hosts have no binding", replies.len()))
             }
         });
         wait_until_shared(&rig, &hosts);
@@ -226,8 +233,8 @@ pub fn known_neighbours_stay_reachable_despite_proxy_replies(version: OvnVersion
     let rig = start_node(version, Release::LATEST, NodeSize { udns: 5, pods: 2 });
     let first = Network(1);
     let second = Network(2);
-    // With `--mirror=asked`, the second network sends its own request and may learn the firewall's
-    // MAC.
+    // By default, both networks keep the host's MAC. When bindings are only mirrored on demand, the
+    // second network sends its own request and may learn the firewall's MAC.
     for (host_number, flags, unaffected_networks) in [
         (1, &[][..], &[first, second][..]),
         (2, &["--mirror=asked"], &[first]),
@@ -242,7 +249,8 @@ pub fn known_neighbours_stay_reachable_despite_proxy_replies(version: OvnVersion
         }
         // A firewall acts as an ARP/NDP proxy: it also replies for the hosts, with its own MAC.
         let firewall = hosts.map(|host| (OTHER_MAC, host));
-        with_responders(&rig.lab, &firewall, Duration::from_millis(60), || {
+        let reply_delay = Duration::from_millis(60);
+        with_responders(&rig.lab, &firewall, reply_delay, || {
             for host in hosts {
                 rig.lab.ping(second, host, Duration::from_secs(1)).unwrap();
             }
@@ -250,7 +258,7 @@ pub fn known_neighbours_stay_reachable_despite_proxy_replies(version: OvnVersion
                 &rig,
                 unaffected_networks,
                 &hosts,
-                &format!("firewall, flags {flags:?}"),
+                &format!("with a firewall and the flags {flags:?}"),
             );
         })
         .unwrap();

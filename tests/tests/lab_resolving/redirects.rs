@@ -2,8 +2,8 @@
 //! before the routers have learnt it.
 //!
 //! The tests stop ovn-controller so that the routers keep the old MAC, and only a redirect can
-//! change where a frame goes. Each check on [`Failovers`] takes the moves to announce, the network
-//! whose pod sends, and the destination MAC expected for each address.
+//! change where a frame goes. `failovers.expect(moves, network, expected)` announces `moves`,
+//! sends datagrams from the network's pod, and checks that each has the expected destination MAC.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -28,7 +28,15 @@ use crate::{
 const FLAGS: [&str; 3] = [STEER[0], STEER[1], LONG_GRACE];
 const POD_NETWORK: Network = Network(2);
 const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
+// Addresses behind the gateway.
+const REMOTE_IPV4: IpAddr = REMOTE[0];
+const REMOTE_IPV6: IpAddr = REMOTE[1];
+// Addresses on the node's subnet.
+const HOST_IPV4: IpAddr = HOSTS[0];
+const HOST_IPV6: IpAddr = HOSTS[1];
 const OTHER_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 8));
+const NO_MOVES: &[(IpAddr, Mac)] = &[];
+const NO_VLAN: Option<u8> = None;
 const MAC_A: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
 const MAC_B: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
 const MAC_C: Mac = Mac([2, 0xaa, 0, 0, 0, 3]);
@@ -96,12 +104,12 @@ fn wait_for_output(rig: &Rig, arguments: &[&str], text: &str, before_attempt: im
 pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
     let rig = start_rig(version);
     let before = with_mac(&[GATEWAYS, HOSTS].concat(), GATEWAY_MAC);
-    let failovers = Failovers::start(&rig.lab, None, &before).unwrap();
+    let failovers = Failovers::start(&rig.lab, NO_VLAN, &before).unwrap();
 
     let _agent = rig.steering_agent_with(&FLAGS);
     for network in [Network::DEFAULT, POD_NETWORK] {
         failovers
-            .expect(&[], network, &with_mac(&REMOTE, GATEWAY_MAC))
+            .expect(NO_MOVES, network, &with_mac(&REMOTE, GATEWAY_MAC))
             .unwrap();
     }
 
@@ -128,7 +136,7 @@ pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
     let (pod_frame, host_frame) = eventually("a redirected pod frame and a host frame", || {
         failovers.announce(&moved)?;
         let host_frame = failovers.frame(node, IpAddr::V4(GATEWAY_IPV4))?;
-        let pod_frame = failovers.frame(&rig.lab.pod_netns(POD_NETWORK), REMOTE[0])?;
+        let pod_frame = failovers.frame(&rig.lab.pod_netns(POD_NETWORK), REMOTE_IPV4)?;
         anyhow::ensure!(pod_frame[DESTINATION_MAC] == MAC_A.0);
         Ok((pod_frame, host_frame))
     });
@@ -150,7 +158,7 @@ pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
     });
     failovers.expect(&moved, POD_NETWORK, &expected).unwrap();
     failovers.expect_no_flows().unwrap();
-    failovers.expect(&[], POD_NETWORK, &expected).unwrap();
+    failovers.expect(NO_MOVES, POD_NETWORK, &expected).unwrap();
 }
 
 /// The two lines of a trace that describe the resulting datapath flow.
@@ -174,10 +182,10 @@ impl DatapathFlow {
 
 pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
     let rig = start_rig(version);
-    let failovers = Failovers::start(&rig.lab, None, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
+    let failovers = Failovers::start(&rig.lab, NO_VLAN, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
     let _agent = rig.steering_agent_with(&FLAGS);
     failovers
-        .expect(&[], POD_NETWORK, &with_mac(&REMOTE, GATEWAY_MAC))
+        .expect(NO_MOVES, POD_NETWORK, &with_mac(&REMOTE, GATEWAY_MAC))
         .unwrap();
     failovers.stop_controller().unwrap();
 
@@ -190,8 +198,8 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
     }
 
     let ip_fields = [
-        format!("udp,nw_src={NODE_IPV4},nw_dst={}", REMOTE[0]),
-        format!("udp6,ipv6_src={NODE_IPV6},ipv6_dst={}", REMOTE[1]),
+        format!("udp,nw_src={NODE_IPV4},nw_dst={REMOTE_IPV4}"),
+        format!("udp6,ipv6_src={NODE_IPV6},ipv6_dst={REMOTE_IPV6}"),
     ];
     let ports = ["LOCAL".to_owned(), rig.lab.uplink()];
     let geneve_packets = ports.iter().flat_map(|port| {
@@ -231,38 +239,34 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
 pub fn redirect_skips_routed_traffic_while_a_next_hop_uses_old_mac(version: OvnVersion) {
     let rig = start_rig(version);
     let before = with_mac(&[IpAddr::V4(GATEWAY_IPV4), OTHER_HOST], GATEWAY_MAC);
-    let failovers = Failovers::start(&rig.lab, None, &before).unwrap();
+    let failovers = Failovers::start(&rig.lab, NO_VLAN, &before).unwrap();
     let router = POD_NETWORK.gateway_router();
     let nbctl = |arguments: String| rig.nbctl(&arguments.split(' ').collect::<Vec<_>>());
     nbctl(format!(
-        "--wait=hv lr-route-add {router} {} {OTHER_HOST}",
-        REMOTE[0]
+        "--wait=hv lr-route-add {router} {REMOTE_IPV4} {OTHER_HOST}"
     ));
 
     let _agent = rig.steering_agent_with(&FLAGS);
     failovers
-        .expect(&[], POD_NETWORK, &[(REMOTE[0], GATEWAY_MAC)])
+        .expect(NO_MOVES, POD_NETWORK, &[(REMOTE_IPV4, GATEWAY_MAC)])
         .unwrap();
     failovers.stop_controller().unwrap();
 
     // ovn-controller is stopped and keeps the old route, so the changes below are only visible to
     // the agent.
-    let moved = [(IpAddr::V4(GATEWAY_IPV4), MAC_A)];
+    let moved_gateway = (IpAddr::V4(GATEWAY_IPV4), MAC_A);
     let expect_routed_via = |next_hop_mac| {
+        // The datagrams to the gateway show that the redirect is active before and after.
+        let expected = [moved_gateway, (REMOTE_IPV4, next_hop_mac), moved_gateway];
         failovers
-            .expect(
-                &moved,
-                POD_NETWORK,
-                &[moved[0], (REMOTE[0], next_hop_mac), moved[0]],
-            )
-            .unwrap()
+            .expect(&[moved_gateway], POD_NETWORK, &expected)
+            .unwrap();
     };
     expect_routed_via(GATEWAY_MAC);
-    nbctl(format!("lr-route-del {router} {}", REMOTE[0]));
+    nbctl(format!("lr-route-del {router} {REMOTE_IPV4}"));
     expect_routed_via(MAC_A);
     nbctl(format!(
-        "lr-policy-add {router} 10 ip4.dst=={} reroute {OTHER_HOST}",
-        REMOTE[0]
+        "lr-policy-add {router} 10 ip4.dst=={REMOTE_IPV4} reroute {OTHER_HOST}"
     ));
     expect_routed_via(GATEWAY_MAC);
     nbctl(format!("lr-policy-del {router} 10"));
@@ -271,13 +275,14 @@ pub fn redirect_skips_routed_traffic_while_a_next_hop_uses_old_mac(version: OvnV
 
 pub fn redirect_survives_bond_member_failure(version: OvnVersion) {
     let rig = start_rig(version);
+    let access_vlan = Some(100);
     rig.lab
-        .bond_uplink(BondOn::PhysicalBridge(Some(100)), FlowSet::Legacy)
+        .bond_uplink(BondOn::PhysicalBridge(access_vlan), FlowSet::Legacy)
         .unwrap();
-    let failovers = Failovers::start(&rig.lab, None, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
+    let failovers = Failovers::start(&rig.lab, NO_VLAN, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
     let _agent = rig.steering_agent_with(&FLAGS);
     failovers
-        .expect(&[], POD_NETWORK, &with_mac(&REMOTE, GATEWAY_MAC))
+        .expect(NO_MOVES, POD_NETWORK, &with_mac(&REMOTE, GATEWAY_MAC))
         .unwrap();
     failovers.stop_controller().unwrap();
     failovers
@@ -318,14 +323,14 @@ pub fn redirect_tracks_repeated_moves_on_gateway_vlan(version: OvnVersion) {
 
     // Redirects are limited to three per address per minute, and a stall can consume one, so move
     // each address only twice.
-    let first = HOSTS[0];
+    let first = HOST_IPV4;
     let second = OTHER_HOST;
-    let third = HOSTS[1];
+    let third = HOST_IPV6;
     let before = [(first, MAC_A), (second, MAC_B), (third, MAC_A)];
     let failovers = Failovers::start(&rig.lab, Some(VLAN), &before).unwrap();
 
     let _agent = rig.steering_agent_with(&FLAGS);
-    failovers.expect(&[], POD_NETWORK, &before).unwrap();
+    failovers.expect(NO_MOVES, POD_NETWORK, &before).unwrap();
     failovers.stop_controller().unwrap();
     for moves in [
         [(first, MAC_B), (second, MAC_A), (third, MAC_C)],
@@ -337,17 +342,17 @@ pub fn redirect_tracks_repeated_moves_on_gateway_vlan(version: OvnVersion) {
 
 pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVersion) {
     let rig = start_rig(version);
-    let before = with_mac(&[HOSTS[0], OTHER_HOST, IpAddr::V6(GATEWAY_IPV6)], MAC_A);
-    let failovers = Failovers::start(&rig.lab, None, &before).unwrap();
+    let before = with_mac(&[HOST_IPV4, OTHER_HOST, IpAddr::V6(GATEWAY_IPV6)], MAC_A);
+    let failovers = Failovers::start(&rig.lab, NO_VLAN, &before).unwrap();
     let mut agent = rig.steering_agent_with(&FLAGS);
-    failovers.expect(&[], POD_NETWORK, &before).unwrap();
+    failovers.expect(NO_MOVES, POD_NETWORK, &before).unwrap();
     failovers.stop_controller().unwrap();
-    let moved = [(HOSTS[0], MAC_B), (IpAddr::V6(GATEWAY_IPV6), MAC_B)];
+    let moved = [(HOST_IPV4, MAC_B), (IpAddr::V6(GATEWAY_IPV6), MAC_B)];
     let announce = || failovers.announce(&moved).unwrap();
     failovers.expect(&moved, POD_NETWORK, &moved).unwrap();
 
     // Every diagnostic command reports the redirect.
-    let text = format!("packets to {} go to {MAC_B} instead of {MAC_A}", HOSTS[0]);
+    let text = format!("packets to {HOST_IPV4} go to {MAC_B} instead of {MAC_A}");
     wait_for_output(
         &rig,
         &["status", "--details"],
@@ -357,7 +362,7 @@ pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVe
     let event = format!("on br-ex redirect-start: {text}");
     wait_for_output(&rig, &["events", "--recent"], &event, announce);
     let router = POD_NETWORK.gateway_router();
-    let address = HOSTS[0].to_string();
+    let address = HOST_IPV4.to_string();
     let why = ["why", &router, &address, "--passive"];
     wait_for_output(&rig, &why, &text, announce);
     let stale = format!("still has {MAC_A} for {address} (MAC_Binding), and a redirect sends");
@@ -394,7 +399,8 @@ pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVe
     run_until_success(&rig, "pause");
     failovers.expect_no_flows().unwrap();
     let end_event = "has ended: the agent does not steer the bridge";
-    wait_for_output(&rig, &["events", "--recent"], end_event, || ());
+    let announce_nothing = || ();
+    wait_for_output(&rig, &["events", "--recent"], end_event, announce_nothing);
     failovers.expect(&moved, POD_NETWORK, &before).unwrap();
     run_until_success(&rig, "resume");
 
@@ -405,13 +411,13 @@ pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVe
         .unwrap();
     agent.kill().unwrap();
     failovers.expect_no_flows().unwrap();
-    failovers.expect(&[], POD_NETWORK, &before).unwrap();
+    failovers.expect(NO_MOVES, POD_NETWORK, &before).unwrap();
 }
 
 pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
     let rig = start_rig(version);
-    let before = with_mac(&[HOSTS[0], OTHER_HOST], MAC_A);
-    let failovers = Failovers::start(&rig.lab, None, &before).unwrap();
+    let before = with_mac(&[HOST_IPV4, OTHER_HOST], MAC_A);
+    let failovers = Failovers::start(&rig.lab, NO_VLAN, &before).unwrap();
     let port = POD_NETWORK.external_port();
     let ip = OTHER_HOST.to_string();
     let mac = MAC_A.to_string();
@@ -425,14 +431,14 @@ pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
         };
         rows > masquerade_row_count as u64
     });
-    failovers.expect(&[], POD_NETWORK, &before).unwrap();
+    failovers.expect(NO_MOVES, POD_NETWORK, &before).unwrap();
     failovers.stop_controller().unwrap();
-    let moved = with_mac(&[OTHER_HOST, HOSTS[0]], MAC_B);
+    let moved = with_mac(&[OTHER_HOST, HOST_IPV4], MAC_B);
     failovers
         .expect(
             &moved,
             POD_NETWORK,
-            &[(HOSTS[0], MAC_B), (OTHER_HOST, MAC_A)],
+            &[(HOST_IPV4, MAC_B), (OTHER_HOST, MAC_A)],
         )
         .unwrap();
 
@@ -445,8 +451,10 @@ pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
     failovers.expect(&moved, POD_NETWORK, &before).unwrap();
     failovers.resume_controller().unwrap();
     failovers
-        .expect(&moved, POD_NETWORK, &[(HOSTS[0], MAC_B)])
+        .expect(&moved, POD_NETWORK, &[(HOST_IPV4, MAC_B)])
         .unwrap();
-    let redirects = rig.wait_for_status("an answer", |status| status.get("redirects").cloned());
+    let redirects = rig.wait_for_status("the status to include `redirects`", |status| {
+        status.get("redirects").cloned()
+    });
     assert_eq!(redirects, json!({}));
 }

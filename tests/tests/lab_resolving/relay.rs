@@ -1,5 +1,8 @@
 //! Tests that an ARP reply or NA is relayed to every router with a pending request for that
 //! address, and that the relay's meters are maintained and cleaned up.
+//!
+//! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
+//! routers on its bridge are followers.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -36,7 +39,8 @@ pub fn host_ipv6(host: u16) -> Ipv6Addr {
 /// from relayed replies.
 fn assert_no_on_demand_writes(rig: &Rig) {
     let writes = &rig.status()["mirror"]["br-ex"]["counters"]["writes"];
-    assert_eq!(writes["asked"], json!(null), "{writes}");
+    let on_demand_writes = &writes["asked"];
+    assert_eq!(*on_demand_writes, json!(null), "{writes}");
 }
 
 /// Sends one packet to `ip` from each of five networks, then calls `send_reply`. Asserts that OVN
@@ -70,7 +74,7 @@ fn assert_all_learn(rig: &Rig, ip: IpAddr, send_reply: impl FnOnce()) {
                 Err(request_count())
             }
         };
-        eventually("five requests", check_all_sent);
+        eventually("all five routers to send a request", check_all_sent);
     });
     assert_eq!(
         rig.lab.mac_bindings(ip).unwrap().len(),
@@ -140,7 +144,7 @@ pub fn reply_is_relayed_on_gateway_vlan_and_from_localnet(version: OvnVersion) {
     lab.sync().unwrap();
 
     let _agent = rig.agent(&MIRROR_ON_DEMAND);
-    rig.wait_until_status("two ingress ports", |status| {
+    rig.wait_until_status("the agent to settle with two ingress ports", |status| {
         let Some(ports) = status["groups"][0]["external_ingress_ports"].as_array() else {
             return false;
         };
@@ -224,7 +228,7 @@ pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
                     .unwrap();
             }
         });
-        eventually("packet-ins that the meter drops", || {
+        eventually("the meter to drop packet-ins", || {
             let meter = format!("meter={}", METERS[0]);
             let stats = rig
                 .lab
@@ -293,7 +297,7 @@ pub fn deleted_meters_are_restored(version: OvnVersion) {
             .unwrap()
     };
     ofctl("del-meters");
-    eventually("both meters", || {
+    eventually("both meters to be restored", || {
         let meters = ofctl("dump-meters");
         if meters.matches("meter=").count() == 2 {
             Ok(())

@@ -35,7 +35,7 @@ const DISCARD_PORT: u16 = 9;
 
 /// Waits for OVN's meters, which allow 25 packets per second, to refill.
 fn wait_for_meters() {
-    wait_for_duration("full meters", Duration::from_millis(1_100));
+    wait_for_duration("OVN's meters to refill", Duration::from_millis(1_100));
 }
 
 /// Waits for a state that depends only on the elapsed time.
@@ -92,7 +92,7 @@ pub fn concurrent_connections_share_one_request_without_retries(version: OvnVers
                 let slowest_ms = times.iter().flatten().max().unwrap().as_millis();
                 assert!(
                     requests as u128 <= 1 + slowest_ms / 100,
-                    "{host}: {requests}, {times:?}, {}",
+                    "sent {requests} requests for {host}; connected in {times:?}; resolver: {}",
                     rig.status()["resolver"]
                 );
                 if requests == 1 {
@@ -122,7 +122,7 @@ pub fn scan_does_not_revalidate_per_address(version: OvnVersion) {
     // revalidations cannot be batched.
     for host in (1..=ADDRESSES).map(|host| host_ipv6(host.into())) {
         socket.send_to(b"scan", (host, DISCARD_PORT)).unwrap();
-        eventually("a request", || {
+        eventually("the NS to leave the node", || {
             let requests = capture.count(|frame| is_request(frame, host.into()));
             if requests > 0 { Ok(()) } else { Err(host) }
         });
@@ -130,7 +130,7 @@ pub fn scan_does_not_revalidate_per_address(version: OvnVersion) {
     let new_revalidations = revalidations() - before;
     assert!(
         new_revalidations < u64::from(ADDRESSES) / 8,
-        "{new_revalidations}"
+        "the scan caused {new_revalidations} revalidations"
     );
 }
 
@@ -175,7 +175,7 @@ pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
 
     // Inject the NS directly. On a busy machine, ovn-controller generates fewer than 500 per second
     // from a scan, too few to be treated as a flood.
-    eventually("the flood's bypass", || {
+    eventually("the flooding router to bypass the agent", || {
         send_ns_burst(&rig, Network(1));
         let flows = rig.lab.flows(BRIDGE).unwrap();
         let is_bypass =
@@ -183,7 +183,7 @@ pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
         if flows.iter().any(is_bypass) {
             Ok(())
         } else {
-            Err("none")
+            Err("there is no bypass flow")
         }
     });
     let capture = rig.lab.capture_outside().unwrap();
@@ -198,20 +198,20 @@ pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
             }
         });
         let is_scan = |frame: &[u8]| (1..=50).any(|host| is_request(frame, host_ipv6(host).into()));
-        eventually("the scan's NS", || {
+        eventually("an NS from the scan to leave the node", || {
             if capture.count(is_scan) > 0 {
                 Ok(())
             } else {
-                Err("none")
+                Err("no NS was captured")
             }
         });
         // Retry, because ovn-controller's own queue drops packets from every network during a
         // flood.
-        eventually("another network's answer", || {
+        eventually("a ping from another network to succeed", || {
             rig.lab
                 .ping(Network(2), host, TCP_RETRY)
                 .unwrap()
-                .ok_or("none")
+                .ok_or("the ping got no reply")
         });
     });
     assert!(
@@ -274,7 +274,10 @@ fn assert_followers_survive_agent_failure(rig: &Rig, flags: &[&str]) {
 
     agent.kill().unwrap();
     let outage = rig.wait_for_lease_removal();
-    assert!(outage < Duration::from_secs(3), "{outage:?}");
+    assert!(
+        outage < Duration::from_secs(3),
+        "the lease took {outage:?} to expire"
+    );
     assert_resolves();
 }
 
@@ -347,9 +350,13 @@ pub fn first_packet_is_not_blocked_by_main_thread(version: OvnVersion) {
     nix::sys::wait::waitpid(main_thread, None).unwrap();
     let host = host_ipv4(1).into();
     rig.lab.add_external_host(host).unwrap();
-    let times = rig
-        .lab
-        .connect_together(&[Network(1), Network(2)], 1, host, PING);
+    let connections_per_network = 1;
+    let times = rig.lab.connect_together(
+        &[Network(1), Network(2)],
+        connections_per_network,
+        host,
+        PING,
+    );
     nix::sys::ptrace::detach(main_thread, None).unwrap();
     let times = times.unwrap();
     let connected_first_try = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
@@ -403,27 +410,36 @@ pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
         arp_reply(old_mac, moved, BRIDGE_MAC, NODE_IPV4),
         arp_announcement(new_mac, moved),
     ]);
-    let written = wait_until(TIMEOUT, "the new MAC", || check_has_new_mac(moved));
+    let written = wait_until(TIMEOUT, "the rows to get the new MAC", || {
+        check_has_new_mac(moved)
+    });
     signal(Signal::SIGCONT);
     written.unwrap();
     rig.lab.sync_datapath().unwrap();
     send(&[arp_announcement(new_mac, marker)]);
-    eventually("a later frame's MAC", || check_has_new_mac(marker));
+    eventually("the marker's row to get the new MAC", || {
+        check_has_new_mac(marker)
+    });
     rig.lab.sync().unwrap();
-    eventually("the new MAC again", || check_has_new_mac(moved));
+    eventually("the rows to end up with the new MAC", || {
+        check_has_new_mac(moved)
+    });
 }
 
 pub fn mass_failover_leaves_no_stale_macs(version: OvnVersion) {
-    move_a_thousand_addresses(version, |_, _, announce| announce());
+    move_a_thousand_addresses(version, |_rig, _agent, announce| announce());
 }
 
 pub fn moves_lost_in_stall_are_counted_and_fixed_on_reannouncement(version: OvnVersion) {
     move_a_thousand_addresses(version, |rig, agent, announce| {
         agent.signal(Signal::SIGSTOP).unwrap();
         announce();
-        wait_for_duration("reports that are too old", Duration::from_secs(3));
+        wait_for_duration(
+            "the queued MAC changes to become stale",
+            Duration::from_secs(3),
+        );
         agent.signal(Signal::SIGCONT).unwrap();
-        rig.wait_until_status("the count of lost reports", |status| {
+        rig.wait_until_status("the lost MAC changes to be counted", |status| {
             status["resolver"]["br-ex"]["lost_mac_changes"]
                 .as_u64()
                 .is_some_and(|lost| lost >= 1_000)
@@ -459,7 +475,7 @@ fn move_a_thousand_addresses(
 
     rig.lab.sync().unwrap();
     let agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
-    rig.wait_until_status("the eBPF program's reports", |status| {
+    rig.wait_until_status("the resolver to rely on eBPF for broadcasts", |status| {
         let resolver = &status["resolver"]["br-ex"];
         resolver["lease"] == true && resolver["broadcast_packet_ins"] == false
     });
@@ -501,7 +517,7 @@ pub fn row_expires_when_probes_are_unanswered(version: OvnVersion) {
         .unwrap();
     assert!(status.success());
 
-    eventually("no row", || {
+    eventually("the host's rows to expire", || {
         for udn in [1, 2] {
             let timeout = Duration::from_millis(200);
             rig.lab.ping(Network(udn), host.into(), timeout).unwrap();
@@ -529,7 +545,7 @@ pub fn reply_from_host_reaches_waiting_follower(version: OvnVersion) {
     let pod = rig.lab.pod_netns(Network(2));
     let socket = pod.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap().unwrap();
     socket.send_to(b"first", (address, DISCARD_PORT)).unwrap();
-    rig.wait_until_status("the request", |status| {
+    rig.wait_until_status("the follower's request to be pending", |status| {
         status["mirror"]["br-ex"]["unanswered"] == 1
     });
 

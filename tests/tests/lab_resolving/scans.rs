@@ -74,7 +74,7 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
     thread::scope(|scope| {
         let (_stop_on_drop, stopped) = channel();
         scope.spawn(move || control_plane::scan(lab, &stopped).unwrap());
-        rig.wait_until_status("a limit", |status| {
+        rig.wait_until_status("the scanning router to be limited", |status| {
             status["limited_routers"] == json!([Network(1).gateway_router()])
         });
         lab.sync_datapath().unwrap();
@@ -84,7 +84,9 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
             let request_count =
                 |status: &Value| status["mirror"]["br-ex"]["counters"]["questions"].as_u64();
             let earlier_count = request_count(&rig.status());
-            rig.wait_until_status("a request", |status| request_count(status) > earlier_count);
+            rig.wait_until_status("the scan's next request", |status| {
+                request_count(status) > earlier_count
+            });
             let host = Ipv4Addr::new(172, 18, 7, host_number).into();
             lab.add_external_host(host).unwrap();
             let answer = lab.ping(Network(2), host, PING).unwrap();
@@ -154,7 +156,7 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
         // Scan slowly. At 10,000 packets per second the lab's switch drops this pod's pings whether
         // or not there is a row.
         scope.spawn(move || control_plane::scan_at(lab, SLOW_SCAN_RATE, &stopped).unwrap());
-        rig.wait_until_status("a limit", |status| {
+        rig.wait_until_status("the scanning router to be limited", |status| {
             status["limited_routers"] == json!([Network(1).gateway_router()])
         });
         lab.sync_datapath().unwrap();
@@ -196,7 +198,7 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
     // not start a transaction.
     drop(agent);
     let observer = rig.agent(&[]);
-    eventually("the original policies", || {
+    eventually("the original policies to be restored", || {
         let current = policy_rows(lab);
         if current == before {
             Ok(())
@@ -210,7 +212,7 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
         .unwrap();
     let mut observer = rig.agent(&[]);
     let log = || lab.daemon_log(Daemon::Northbound).unwrap();
-    rig.wait_until_status("a search for limits", |status| {
+    rig.wait_until_status("the observer to look for leftover limits", |status| {
         let meter_monitor_request = r#""Meter":[{"#;
         status["settled"] == true && log().contains(meter_monitor_request)
     });

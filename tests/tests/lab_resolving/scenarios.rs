@@ -51,12 +51,19 @@ pub fn followers_only_learn_hosts_they_contact(version: OvnVersion) {
     rig.wait_for_bindings(second_host, &[0, 4]);
 
     // Each of the three pings caused one request, which the mirror answered with a row.
-    let mirror = rig.wait_for_status("three answers", |status| {
+    let mirror = rig.wait_for_status("the mirror to answer three requests", |status| {
         let mirror = &status["mirror"]["br-ex"];
-        (mirror["counters"]["answer"]["count"] == 3).then(|| mirror.clone())
+        let answered_requests = &mirror["counters"]["answer"]["count"];
+        if *answered_requests == 3 {
+            Some(mirror.clone())
+        } else {
+            None
+        }
     });
+    // Only the followers that requested an address receive its row.
     assert_eq!(mirror["recipients"], "askers", "{mirror}");
-    assert_eq!(mirror["counters"]["questions"], 3, "{mirror}");
+    let request_count = &mirror["counters"]["questions"];
+    assert_eq!(*request_count, 3, "{mirror}");
 
     rig.wait_for_bindings(second_host, &[0, 4]);
     let state_directory = rig.lab.state_directory().display().to_string();
@@ -116,10 +123,14 @@ pub fn resolution_recovers_after_learn_flows_are_restored(version: OvnVersion) {
                 .unwrap();
         }
         let reply = rig.lab.ping(Network(2), host, Duration::from_secs(1));
-        assert_eq!(reply.unwrap(), None, "no flow relays the reply");
+        assert_eq!(
+            reply.unwrap(),
+            None,
+            "the ping should fail while no flow relays the reply"
+        );
         signal(Signal::SIGCONT);
         // Every ping triggers a new request.
-        eventually("an answer", || {
+        eventually("a ping to succeed", || {
             rig.lab
                 .ping(Network(2), host, Duration::from_secs(1))
                 .unwrap()

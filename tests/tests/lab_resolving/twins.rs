@@ -16,7 +16,11 @@ use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, Summary, diagnos
 fn random_histories_show_no_regression() {
     let cases = [1, 3].map(Case::from_seed);
     let summary = assert_cases_pass(Release::LATEST, &[Mode::Auto, Mode::All], &cases);
-    assert_eq!(summary.outcomes.len(), 4, "two cases in two modes");
+    assert_eq!(
+        summary.outcomes.len(),
+        4,
+        "each of the two cases should run in both modes"
+    );
 }
 
 #[test]
@@ -235,6 +239,7 @@ fn diagnoses_match_ping_results() {
          ping a4 1,2; ping a4 3",
     ];
     let cases = cases.map(parse_case);
+    // The callback is empty, because only the final report is checked.
     let report = campaign.diagnose(Mode::Auto, &cases, |_, _| {}).unwrap();
     assert_eq!(report.false_diagnoses, []);
     // `answers` counts the runs of `why` by exit code.

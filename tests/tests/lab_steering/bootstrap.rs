@@ -37,7 +37,10 @@ fn reset_flows(rig: &Rig) {
 /// bridge has more than one flow.
 fn simulate_ovnkube_start(rig: &Rig) {
     let flows = rig.lab.flows("br-ex").unwrap();
-    assert!(flows.len() <= 1, "ovnkube-node would skip: {flows:?}");
+    assert!(
+        flows.len() <= 1,
+        "ovnkube-node would skip its bootstrap because of these flows: {flows:?}"
+    );
     let port = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
     let flows = format!(
         "cookie=0xdeff105,priority=10,in_port={port},dl_src={BRIDGE_MAC},actions=NORMAL\n\
@@ -85,7 +88,7 @@ fn agent_waits_for_ovnkube_after_reboot() {
     wait_for_steered_udns(&rig, &[1, 2]);
     rig.lab.set_flows(FlowSet::Base).unwrap();
     wait_for_steered_udns(&rig, &[1, 2]);
-    eventually("readiness", || {
+    eventually("the agent to become ready", || {
         let response = readiness();
         if response.contains(" 200 ") {
             Ok(())

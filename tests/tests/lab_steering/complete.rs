@@ -23,7 +23,7 @@ fn start_with_complete_flows(rig: &Rig, feature_gates: &[&str]) -> AgentProcess 
 }
 
 fn wait_for_complete_flows(rig: &Rig) {
-    rig.wait_for_bridge("the complete set in place", |bridge| {
+    rig.wait_for_bridge("the complete flow set to be installed", |bridge| {
         bridge["converged"] == true && bridge["watched"] == true && bridge["flows"] != 0
     });
 }
@@ -75,7 +75,7 @@ fn complete_set_is_withdrawn_when_manager_takes_over() {
     let agent = start_with_complete_flows(&rig, &STEER);
     let flows = rig.lab.manager_flows(0).unwrap();
     let manager = rig.lab.manager(flows, Duration::from_millis(500)).unwrap();
-    rig.wait_for_bridge("a managed bridge", |bridge| {
+    rig.wait_for_bridge("the agent to detect the manager", |bridge| {
         let Some(error) = bridge["last_error"].as_str() else {
             return false;
         };
@@ -90,7 +90,10 @@ fn complete_set_is_withdrawn_when_manager_takes_over() {
         }
     });
     let has_entry = rig.lab.has_static_fdb_entry().unwrap();
-    assert!(has_entry, "the manager writes the FDB entry too");
+    assert!(
+        has_entry,
+        "the FDB entry must remain, because the manager also writes it"
+    );
 
     let log = agent.log();
     assert!(log.contains("managed by OVN-Kubernetes"), "{log}");

@@ -54,7 +54,7 @@ fn repairs_continue_under_contention_and_steering_recovers() {
         scope.spawn(move || keep_deleting(&switch, &stopped));
         // Dropping the sender stops the thread, even if the test panics.
         let _stop_on_drop = stop;
-        wait_until(CONTENTION_TIMEOUT, "contention", || {
+        wait_until(CONTENTION_TIMEOUT, "the agent to report contention", || {
             let status = rig.status();
             if bridge(&status, "br-ex").is_some_and(|bridge| bridge["contended"] == true) {
                 Ok(())
@@ -66,7 +66,7 @@ fn repairs_continue_under_contention_and_steering_recovers() {
 
         // Flows can only be lost again if the agent keeps restoring them.
         let lost_so_far = bridge_counter(&rig, "flows_lost");
-        rig.wait_for_bridge("more losses", |bridge| {
+        rig.wait_for_bridge("more flows to be counted as lost", |bridge| {
             bridge["flows_lost"]
                 .as_u64()
                 .is_some_and(|count| count > lost_so_far)

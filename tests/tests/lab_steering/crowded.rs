@@ -75,6 +75,24 @@ fn receivers(lab: &Lab, trace: &Trace) -> Receivers {
     }
 }
 
+/// Waits until some frame exceeds the resubmit limit and some frame reaches both the host and the
+/// source. Returns the traces of all frames.
+fn wait_for_baseline_traces(lab: &Lab) -> Vec<Trace> {
+    eventually("OVN's flows for the localnet and the source", || {
+        let traces = traces(lab);
+        let exceeds_limit = traces.iter().any(|trace| trace.over_limit);
+        let reaches_both = traces
+            .iter()
+            .map(|trace| receivers(lab, trace))
+            .any(|reached| reached.host && reached.source);
+        if exceeds_limit && reaches_both {
+            Ok(traces)
+        } else {
+            Err(traces[UNTAGGED_ARP_REPLY].raw.clone())
+        }
+    })
+}
+
 #[test]
 fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
     let localnet_ports = 300;
@@ -89,23 +107,7 @@ fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
         rig.lab.sync().unwrap();
         for release in Release::ALL {
             rig.lab.set_release(release).unwrap();
-            let baseline_traces = eventually(
-                "a flood beyond the limit, and flows for the source's port",
-                || {
-                    let traces = traces(&rig.lab);
-                    let is_crowded = traces.iter().any(|trace| trace.over_limit);
-                    let reaches_both = traces
-                        .iter()
-                        .map(|trace| receivers(&rig.lab, trace))
-                        .any(|reached| reached.host && reached.source);
-
-                    if is_crowded && reaches_both {
-                        Ok(traces)
-                    } else {
-                        Err(traces[UNTAGGED_ARP_REPLY].raw.clone())
-                    }
-                },
-            );
+            let baseline_traces = wait_for_baseline_traces(&rig.lab);
             let mut agent = start_event_driven_agent(&rig);
             let assert_no_receiver_lost = |when: &str| {
                 for (index, trace) in traces(&rig.lab).iter().enumerate() {
@@ -115,13 +117,14 @@ fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
                     let lost_source = baseline.source && !with_agent.source;
                     assert!(
                         !lost_host && !lost_source,
-                        "{release}, {vlan:?}, {when}, frame {index}: {baseline:?}, {with_agent:?}"
+                        "{release}, VLAN {vlan:?}: frame {index} reached {with_agent:?} {when}, \
+                         but {baseline:?} without the agent"
                     );
                 }
             };
-            assert_no_receiver_lost("steering");
+            assert_no_receiver_lost("while the agent was steering");
             agent.terminate(TIMEOUT).unwrap();
-            assert_no_receiver_lost("stopped");
+            assert_no_receiver_lost("after the agent stopped");
             stdout(&mut rig.command(&["cleanup"]));
         }
     }

@@ -10,9 +10,11 @@ use crate::{
     },
 };
 
-/// Flows installed on top of `FLOWS`: the fallback flows and their overrides, the VLAN priority
-/// (PCP) flows, and the lease and its spacer.
-const FALLBACK_FLOWS: usize = 14;
+/// The number of supporting flows that the agent installs in addition to `FLOWS`:
+/// - the lease, a flow that expires unless the agent renews it, and the spacer flow renewed with it
+/// - the fallback flows, which deliver ARP/NDP after it expires, and the flows that override them
+/// - the flows that match on the VLAN priority (PCP)
+const SUPPORTING_FLOWS: usize = 14;
 
 /// Returns the dry run's report for br-ex.
 fn dry_run(rig: &Rig, gates: &[&str]) -> Value {
@@ -52,7 +54,7 @@ fn dry_run_lists_exactly_the_pending_changes() {
     assert_eq!(
         change_counts(&dry_run(&rig, &STEER)),
         ChangeCounts {
-            add_flows: FLOWS + FALLBACK_FLOWS,
+            add_flows: FLOWS + SUPPORTING_FLOWS,
             delete_flows: 0,
             no_flood: 2,
             static_fdb: 1
@@ -65,12 +67,13 @@ fn dry_run_lists_exactly_the_pending_changes() {
         change_counts(&dry_run(&rig, &STEER)),
         ChangeCounts::default()
     );
-    let steering_off = dry_run(&rig, &[]);
+    let no_gates = [];
+    let steering_off = dry_run(&rig, &no_gates);
     assert_eq!(
         change_counts(&steering_off),
         ChangeCounts {
             add_flows: 0,
-            delete_flows: FLOWS + FALLBACK_FLOWS,
+            delete_flows: FLOWS + SUPPORTING_FLOWS,
             no_flood: 2,
             static_fdb: 1
         },

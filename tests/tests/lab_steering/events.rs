@@ -55,7 +55,7 @@ fn flows_track_renumbered_ports() {
     }
 
     wait_for_steered_udns(&rig, &[1, 2]);
-    eventually("flows to the source's new number", || {
+    eventually("our flows to use the source's new port number", || {
         let ours = rig.our_flows();
         let to_source = ours.iter().filter(|flow| flow.contains("output:72"));
         if to_source.count() >= STEERING_FLOWS && ours.len() == flow_count {
@@ -102,11 +102,12 @@ fn secondary_localnet_is_steered_until_removed() {
 
     // Remove the localnet: first its port on br-int, then its logical switch.
     rig.lab.vsctl(["del-port", "br-int", "sec0"]).unwrap();
+    let network_label = serde_json::json!(["map", [["k8s.ovn.org/network", secondary.network()]]]);
     rig.lab
         .with_database(Daemon::Northbound, |northbound| {
             northbound.transact(vec![serde_json::json!({
                 "op": "delete", "table": "Logical_Switch",
-                "where": [["external_ids", "includes", ["map", [["k8s.ovn.org/network", secondary.network()]]]]],
+                "where": [["external_ids", "includes", network_label]],
             })])
         })
         .unwrap();
@@ -135,7 +136,7 @@ fn idle_agent_with_ordinary_flows_makes_no_changes() {
     let log = || rig.lab.daemon_log(Daemon::Vswitchd).unwrap_or_default();
     let log_offset = log().len();
     let checks = bridge_counter(&rig, "checks");
-    rig.wait_for_bridge("three checks", |bridge| {
+    rig.wait_for_bridge("three more periodic checks", |bridge| {
         bridge["checks"]
             .as_u64()
             .is_some_and(|count| count >= checks + 3)

@@ -13,7 +13,7 @@ fn agent_survives_bridge_deletion() {
     let rig = unmanaged_rig_with_udns(1);
     let mut agent = start_event_driven_agent(&rig);
     rig.lab.vsctl(["del-br", "br-ex"]).unwrap();
-    rig.wait_until_status("a node without the bridge", |status| {
+    rig.wait_until_status("the bridge to disappear from the status", |status| {
         status["settled"] == true && bridge(status, "br-ex").is_none()
     });
     assert_eq!(agent.try_wait().unwrap(), None, "{}", agent.log());
@@ -28,7 +28,7 @@ fn missing_management_socket_is_reported_and_retried() {
     let moved_socket = socket.with_extension("away");
     fs::rename(&socket, &moved_socket).unwrap();
     let _agent = rig.agent(&STEER);
-    let error = rig.wait_for_status("an error", |status| {
+    let error = rig.wait_for_status("the agent to report an error for br-ex", |status| {
         let bridge = bridge(status, "br-ex")?;
         if bridge["converged"] == false && bridge["watched"] == false {
             bridge["last_error"].as_str().map(str::to_owned)
@@ -58,7 +58,7 @@ fn second_agent_exits_and_reports_running_pid() {
     let stderr = String::from_utf8_lossy(&output.stderr);
     let holder = format!("pid {}", agent.pid());
     assert!(
-        stderr.contains(&holder) && stderr.contains("another agent runs on this node"),
+        stderr.contains(&holder) && stderr.contains("another agent is running on this node"),
         "{stderr}"
     );
 }
@@ -75,6 +75,9 @@ fn complete_set_is_rejected_on_managed_bridge() {
         "br-ex is managed by OVN-Kubernetes ({} flows with cookie 0xdeff105",
         theirs.count()
     );
-    assert!(stderr.contains(&expected), "{expected} in {stderr}");
+    assert!(
+        stderr.contains(&expected),
+        "expected {expected:?} in: {stderr}"
+    );
     assert_eq!(rig.our_flows(), Vec::<String>::new());
 }

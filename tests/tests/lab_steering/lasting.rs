@@ -1,5 +1,8 @@
 //! Tests lasting flows, which stay in place when ovnkube-node rewrites the bridge with
 //! `replace-flows`.
+//!
+//! A lease is a short-lived flow that the agent keeps renewing, along with a second flow called its
+//! spacer. If the steering lease expires, the lasting flows are removed.
 
 use std::{
     collections::BTreeSet,
@@ -65,9 +68,10 @@ fn leases_service_flows_and_redirects_survive_replace_flows() {
                 .unwrap()
         };
         replace_flows();
-        let failovers = eventually("the gateway's rows", || {
+        let failovers = eventually("the gateway's bindings to be inserted", || {
             lab.clear_mac_bindings()?;
-            Failovers::start(lab, None, &[(gateway, GATEWAY_MAC)])
+            let vlan = None;
+            Failovers::start(lab, vlan, &[(gateway, GATEWAY_MAC)])
         });
         let agent = start_event_driven_agent_with(&rig, &[LONG_GRACE]);
         let our_flows = || -> BTreeSet<String> {
@@ -106,13 +110,14 @@ fn leases_service_flows_and_redirects_survive_replace_flows() {
             });
             assert!(lost.is_empty(), "{lost:#?}");
         };
+        let no_moves = [];
         assert_flows_survive(
             &[
                 RESOLVER_LEASE_TABLE,
                 LEASE_SPACER_TABLE,
                 SERVICE_REQUEST_FLOW,
             ],
-            &[],
+            &no_moves,
         );
         // A redirect flow rewrites the old MAC until OVN catches up with a move. Stopping
         // ovn-controller keeps it in place.
@@ -187,7 +192,9 @@ fn agent_stands_down_when_ovnkube_enables_steering() {
     let rig = Rig::from_lab(Lab::builder().release(Release::V1_3).start().unwrap());
     let _agent = start_event_driven_agent(&rig);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
-    rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
+    rig.wait_for_bridge("the agent to leave steering to ovnkube-node", |bridge| {
+        bridge["standing_down"] == true
+    });
     let flows = rig.lab.flows(BRIDGE).unwrap();
     assert!(
         !flows.iter().any(|flow| flow.starts_with(COOKIE_PREFIX)),

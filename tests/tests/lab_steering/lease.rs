@@ -54,7 +54,8 @@ fn only_fallback_flows_remain_after_crash() {
     }
 }
 
-/// A stall makes all leases expire at once, which is the case the spacer flow exists to handle.
+/// A stall makes all leases expire at once. ovs-vswitchd has a fault when several flows expire
+/// together, which the agent avoids by renewing a second flow, the spacer, with the lease.
 #[test]
 fn flows_return_after_vswitchd_stall_and_are_not_counted_as_lost() {
     let rig = start_rig(Release::V1_3);
@@ -79,7 +80,7 @@ fn flows_return_after_vswitchd_stall_and_are_not_counted_as_lost() {
     agent
         .wait_for_log("the steering lease has expired", TIMEOUT)
         .unwrap();
-    eventually("our flows", || match rig.our_flows().len() {
+    eventually("our flows to be restored", || match rig.our_flows().len() {
         FLOWS_WITH_SERVICE => Ok(()),
         other => Err(other),
     });
@@ -108,7 +109,7 @@ fn expired_flows_are_not_restored_while_main_loop_is_stalled() {
     let remaining = rig.our_flows();
     nix::sys::ptrace::detach(main_thread, None).unwrap();
     assert_eq!(remaining, Vec::<String>::new());
-    eventually("our flows", || match rig.our_flows().len() {
+    eventually("our flows to be restored", || match rig.our_flows().len() {
         FLOWS_WITH_SERVICE => Ok(()),
         other => Err(other),
     });

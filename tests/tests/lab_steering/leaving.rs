@@ -84,7 +84,7 @@ fn wait_for_flows_to_expire(rig: &Rig) {
     wait_until(2 * TIMEOUT, "our flows to expire", || {
         let has_flows = has_cookie(rig, COOKIE) || has_cookie(rig, &OVERRIDE_COOKIE.to_string());
         if has_flows {
-            Err("some are left")
+            Err("some of our flows are still installed")
         } else {
             Ok(())
         }
@@ -182,15 +182,18 @@ fn no_flood_ownership_tracks_ovnkube_upgrade_and_rollback() {
     // belong to the agent.
     for (release, ovnkube_flag_count) in [(Release::Master, 2), (Release::V1_3, 0)] {
         rig.lab.set_release(release).unwrap();
-        eventually("fallback flows only for our own flags", || {
-            let has_fallback = has_cookie(&rig, &FALLBACK_COOKIE.to_string());
-            let agent_owns_flags = ovnkube_flag_count == 0;
-            if has_fallback == agent_owns_flags {
-                Ok(())
-            } else {
-                Err(release)
-            }
-        });
+        eventually(
+            "fallback flows to exist only if the agent owns the flags",
+            || {
+                let has_fallback = has_cookie(&rig, &FALLBACK_COOKIE.to_string());
+                let agent_owns_flags = ovnkube_flag_count == 0;
+                if has_fallback == agent_owns_flags {
+                    Ok(())
+                } else {
+                    Err(release)
+                }
+            },
+        );
         stdout(&mut rig.query(&["pause"]));
         assert_eq!(
             rig.lab.no_flood_ports().unwrap().len(),
@@ -235,9 +238,10 @@ fn no_flood_requires_lasting_flows_on_released_ovnkube() {
     let rig = start_rig(Lab::builder().release(Release::V1_3).manager(false));
     start_event_driven_agent(&rig).kill().unwrap();
     let _agent = start_event_driven_agent_with(&rig, &[ORDINARY_FLOWS]);
-    wait_for_steered_udns(&rig, &[]);
+    let udns_with_no_flood = [];
+    wait_for_steered_udns(&rig, &udns_with_no_flood);
     assert!(!has_cookie(&rig, &FALLBACK_COOKIE.to_string()));
-    assert_udns_work(&rig, "the start");
+    assert_udns_work(&rig, "starting with ordinary flows");
 }
 
 #[test]

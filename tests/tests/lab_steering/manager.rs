@@ -37,7 +37,7 @@ fn assert_flows_are_restored(min_flows: usize) {
     let manager_flows_before = foreign_flows(&rig.lab);
     assert!(
         manager_flows_before.len() >= min_flows,
-        "{}",
+        "the manager installed only {} flows",
         manager_flows_before.len()
     );
 
@@ -49,7 +49,7 @@ fn assert_flows_are_restored(min_flows: usize) {
     // Wait for each round separately. Replacing thousands of flows can take seconds on a busy
     // machine.
     for round in 1..=ROUNDS {
-        rig.wait_for_bridge("the next round", |bridge| {
+        rig.wait_for_bridge("the manager to delete our flows again", |bridge| {
             let Some(lost) = bridge["flows_lost"].as_u64() else {
                 return false;
             };
@@ -75,7 +75,8 @@ fn assert_flows_are_restored(min_flows: usize) {
 
 #[test]
 fn flows_are_restored_after_every_replacement() {
-    assert_flows_are_restored(130);
+    let min_flows = 130;
+    assert_flows_are_restored(min_flows);
 }
 
 #[test]
@@ -95,7 +96,7 @@ fn repair_does_not_trigger_reconcile_loop() {
     for round in 1..=ROUNDS {
         let before = bridge_counter(&rig, "checks");
         rig.lab.set_flows(FlowSet::Base).unwrap();
-        rig.wait_for_bridge("the comparison after the repair", |bridge| {
+        rig.wait_for_bridge("the agent to repair and recheck its flows", |bridge| {
             let repaired = bridge["flows_lost"] == round * flow_count
                 && bridge["flows_added"] == (round + 1) * flow_count;
             repaired

@@ -37,7 +37,7 @@ fn paused_agent_only_counts_frames_even_after_restart() {
     let count_before = packets(&rig, "arp-reply", "steer-arp");
     let reply = gateway_reply();
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
-    eventually("one more frame", || {
+    eventually("the reply to be counted", || {
         let count_after = packets(&rig, "arp-reply", "steer-arp");
         if count_after > count_before {
             Ok(())

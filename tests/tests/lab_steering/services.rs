@@ -33,6 +33,7 @@ const REQUEST_PRIORITY: u16 = 111;
 const ANNOUNCEMENT_PRIORITY: u16 = 112;
 /// The cookie on ovnkube-node's flows for the test service.
 const SERVICE_COOKIE: &str = "cookie=0x25223f00bbd09464";
+const NO_VLAN: Option<u16> = None;
 const ARP_REPLY: [u8; 2] = [0, 2];
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(SERVICE_IPV4), IpAddr::V6(SERVICE_IPV6)];
@@ -56,6 +57,15 @@ fn ofctl(lab: &Lab, command: &str, flows: &str) {
     for flow in flows.lines() {
         lab.ofctl_on("br-ex", &[command], &[flow]).unwrap();
     }
+}
+
+/// Installs ovnkube-node's flows for a dual-stack service on a node without a gateway VLAN.
+fn add_untagged_service(lab: &Lab, network: Network) {
+    ofctl(
+        lab,
+        "add-flow",
+        &ovnkube_service_flows(lab, network, NO_VLAN),
+    );
 }
 
 /// Returns our flows for service addresses.
@@ -175,11 +185,7 @@ fn flow_and_resubmit_counts_do_not_grow_with_networks() {
     let [cost_with_few, cost_with_many] = [5, many_udns].map(|udns| {
         let rig = Rig::new(Lab::builder().manager(false).udns(udns));
         // Put the service in a UDN so that its requests are delivered to the source.
-        ofctl(
-            &rig.lab,
-            "add-flow",
-            &ovnkube_service_flows(&rig.lab, Network(1), None),
-        );
+        add_untagged_service(&rig.lab, Network(1));
         let before = trace(&rig.lab, &requests()[BROADCAST_ARP]);
         assert!(before.br_int_copies >= 5, "{}", before.br_int_copies);
         // Without the agent, only the large lab exceeds the resubmit limit.
@@ -204,7 +210,7 @@ fn flow_and_resubmit_counts_do_not_grow_with_networks() {
 fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
     let rig = unmanaged_rig_with_udns(3);
     let lab = &rig.lab;
-    let flows = ovnkube_service_flows(lab, Network::DEFAULT, None);
+    let flows = ovnkube_service_flows(lab, Network::DEFAULT, NO_VLAN);
     replace_flows(lab, &flows);
     let dry_run = rig.json(&[&["agent", "--dry-run"], &STEER[..]].concat());
     assert_eq!(
@@ -231,11 +237,7 @@ fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
     // The agent must also notice changes that do not touch its own flows.
     ofctl(lab, "del-flows", &format!("{SERVICE_COOKIE}/-1,arp"));
     wait_for_service_flows(&rig, IPV6_ONLY);
-    ofctl(
-        lab,
-        "add-flow",
-        &ovnkube_service_flows(lab, Network(2), None),
-    );
+    add_untagged_service(lab, Network(2));
     wait_for_service_flows(&rig, DUAL_STACK);
     eventually("the source to get requests for a UDN's service", || {
         let router_copies = requests().map(|request| trace(lab, &request).br_int_copies);
@@ -263,11 +265,7 @@ fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
 fn diagnostics_agree_and_audit_reports_unsteered_service_flow() {
     let rig = unmanaged_rig_with_udns(3);
     let lab = &rig.lab;
-    ofctl(
-        lab,
-        "add-flow",
-        &ovnkube_service_flows(lab, Network::DEFAULT, None),
-    );
+    add_untagged_service(lab, Network::DEFAULT);
     let _agent = start_event_driven_agent(&rig);
     wait_for_service_flows(&rig, DUAL_STACK);
 
@@ -291,7 +289,7 @@ fn diagnostics_agree_and_audit_reports_unsteered_service_flow() {
 
     // Add an action that the agent does not recognise, so that it stops steering this address.
     let flow = lab
-        .service_flow(Network::DEFAULT, SERVICE_IPV4.into(), None)
+        .service_flow(Network::DEFAULT, SERVICE_IPV4.into(), NO_VLAN)
         .unwrap();
     ofctl(
         lab,
@@ -381,7 +379,7 @@ fn service_failover_reaches_followers_with_or_without_source_row() {
 
     for (address, networks) in cases {
         let flow = lab
-            .service_flow(Network::DEFAULT, address.into(), None)
+            .service_flow(Network::DEFAULT, address.into(), NO_VLAN)
             .unwrap();
         ofctl(lab, "add-flow", &flow);
         for network in networks {
@@ -424,11 +422,7 @@ fn service_request_from_new_mac_updates_bindings() {
             neighbor_solicitation(NEW_MAC, ipv6, SERVICE_IPV6),
         ),
     ];
-    ofctl(
-        lab,
-        "add-flow",
-        &ovnkube_service_flows(lab, Network::DEFAULT, None),
-    );
+    add_untagged_service(lab, Network::DEFAULT);
 
     for (host, _) in &cases {
         for network in lab.networks() {
@@ -456,13 +450,9 @@ fn service_request_from_new_mac_updates_bindings() {
 fn request_from_bond_reaches_host_but_not_routers() {
     let rig = unmanaged_rig_with_udns(2);
     let lab = &rig.lab;
-    lab.bond_uplink(BondOn::PhysicalBridge(None), FlowSet::Legacy)
+    lab.bond_uplink(BondOn::PhysicalBridge(NO_VLAN), FlowSet::Legacy)
         .unwrap();
-    ofctl(
-        lab,
-        "add-flow",
-        &ovnkube_service_flows(lab, Network::DEFAULT, None),
-    );
+    add_untagged_service(lab, Network::DEFAULT);
     let _agent = start_event_driven_agent(&rig);
     wait_for_service_flows(&rig, DUAL_STACK);
     for request in requests() {
@@ -478,7 +468,7 @@ fn addresses_over_limit_are_counted_and_logged() {
     let rig = unmanaged_rig_with_udns(2);
     let flow = rig
         .lab
-        .service_flow(Network::DEFAULT, SERVICE_IPV6.into(), None)
+        .service_flow(Network::DEFAULT, SERVICE_IPV6.into(), NO_VLAN)
         .unwrap();
     let flows = (0..MAX_SERVICE_ADDRESSES + 2)
         .map(|number| flow.replace("::50", &format!("::1:{number:x}")));

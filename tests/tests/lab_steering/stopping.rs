@@ -200,15 +200,18 @@ fn stop_during_startup_removes_leftover_flags_and_flows() {
     lab.signal_daemon(Daemon::Southbound, Signal::SIGSTOP)
         .unwrap();
     let mut agent = rig.agent(&STEER);
-    eventually("a starting agent", || {
-        let printed = rig.status_command().output().unwrap().stderr;
-        let printed = String::from_utf8(printed).unwrap();
-        if printed.contains("waiting for a database") {
-            Ok(())
-        } else {
-            Err(printed)
-        }
-    });
+    eventually(
+        "the agent to report that it is waiting for a database",
+        || {
+            let printed = rig.status_command().output().unwrap().stderr;
+            let printed = String::from_utf8(printed).unwrap();
+            if printed.contains("waiting for a database") {
+                Ok(())
+            } else {
+                Err(printed)
+            }
+        },
+    );
     agent.signal(Signal::SIGTERM).unwrap();
     agent.wait_for_log("finishing startup", TIMEOUT).unwrap();
     lab.signal_daemon(Daemon::Southbound, Signal::SIGCONT)

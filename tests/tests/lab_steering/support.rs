@@ -23,12 +23,15 @@ pub const ORDINARY_FLOWS: &str = "--no-lasting-flows";
 
 pub fn start_event_driven_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(&[&STEER[..], &["--check-interval", "600"], flags].concat());
-    rig.wait_until_status("a watched and settled bridge", |status| {
-        let Some(bridge) = bridge(status, "br-ex") else {
-            return false;
-        };
-        status["settled"] == true && bridge["watched"] == true && bridge["flows"] != 0
-    });
+    rig.wait_until_status(
+        "the agent to settle and monitor the flows on br-ex",
+        |status| {
+            let Some(bridge) = bridge(status, "br-ex") else {
+                return false;
+            };
+            status["settled"] == true && bridge["watched"] == true && bridge["flows"] != 0
+        },
+    );
     agent
 }
 

@@ -49,7 +49,7 @@ fn start_agent_on_own_sockets(rig: &Rig) -> AgentProcess {
 
 /// Waits until the agent has settled and steers for the UDNs with these IDs.
 fn wait_until_steering(rig: &Rig, udn_ids: &[u16]) {
-    rig.wait_until_status("steering", |status| {
+    rig.wait_until_status("the agent to start steering", |status| {
         status["settled"] == true && status["resolver"][BRIDGE]["lease"] == true
     });
     wait_for_steered_udns(rig, udn_ids);
@@ -83,14 +83,14 @@ fn udns_keep_working_when_agent_loses_southbound_or_lock() {
         let _agent = start_agent_on_own_sockets(&rig);
         rig.lab.close_second_socket(Daemon::Southbound).unwrap();
         assert_stops_steering(&rig, "no connection to the southbound database");
-        assert_udns_work(&rig, "the lost connection");
+        assert_udns_work(&rig, "losing the connection");
         rig.lab.open_second_socket(Daemon::Southbound).unwrap();
         wait_until_steering(&rig, &[1, 2]);
 
         // Another OVSDB client steals the lock that the agent needs for mirroring.
         let holder = LockHolder::start(&rig, "steal");
         assert_stops_steering(&rig, "holds its lock");
-        assert_udns_work(&rig, "the lost lock");
+        assert_udns_work(&rig, "losing the lock");
         // Pausing and resuming must not reinstall the flows while the lock is lost.
         let added = bridge_counter(&rig, "flows_added");
         assert!(rig.query(&["pause"]).status().unwrap().success());
@@ -129,8 +129,12 @@ fn northbound_outage_suspends_steering_only_for_new_router() {
     let mut rig = start_rig(Release::Master);
     let _agent = start_agent_on_own_sockets(&rig);
     rig.lab.close_second_socket(Daemon::Northbound).unwrap();
-    let status = rig.wait_for_status("the lost connection", |status| {
-        (status["databases"]["OVN_Northbound"]["connected"] == false).then(|| status.clone())
+    let status = rig.wait_for_status("the agent to notice the disconnect", |status| {
+        if status["databases"]["OVN_Northbound"]["connected"] == false {
+            Some(status.clone())
+        } else {
+            None
+        }
     });
     assert_eq!(status["suspended"], serde_json::json!({}));
 
@@ -169,7 +173,7 @@ fn missing_write_permission_suspends_steering_early() {
     command.envs(rig.lab.shell_environment());
     command.env("NEIGHSTEER_OVN_SB", format!("unix:{socket}"));
     let mut agent = rig.lab.start_agent(command).unwrap();
-    agent.wait_for_log("stops steering", DEADLINE).unwrap();
+    agent.wait_for_log("suspending steering", DEADLINE).unwrap();
     assert_stops_steering(&rig, "refuses its writes");
 }
 

@@ -53,7 +53,7 @@ fn reply(tag: Option<Tag>) -> Vec<u8> {
 /// Waits until every unicast steering flow matches on `vlan`, or ignores the VLAN if it is `None`.
 /// The agent must also have `flow_count` flows in total.
 fn wait_for_vlan(rig: &Rig, flow_count: usize, vlan: Option<u16>) {
-    eventually(format_args!("flows for {vlan:?}"), || {
+    eventually(format_args!("our flows to match VLAN {vlan:?}"), || {
         let ours = rig.our_flows();
         let wanted = vlan.map(|vlan| format!("dl_vlan={vlan}"));
         let steering: Vec<_> = ours
@@ -167,7 +167,10 @@ fn every_frame_is_counted_during_policy_swap() {
         attach_count(&agent) - initial_attach_count
     });
     println!("the policy was swapped {swap_count} times during {FRAMES} frames");
-    assert!(swap_count >= 2, "{swap_count}");
+    assert!(
+        swap_count >= 2,
+        "the policy was swapped only {swap_count} times"
+    );
 
     eventually("every frame to be counted", || {
         match total_replies() - before {

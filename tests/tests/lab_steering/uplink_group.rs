@@ -17,7 +17,7 @@ use crate::{
 };
 
 fn wait_for_source_name(rig: &Rig) -> String {
-    rig.wait_for_status("a group on the uplink's bridge", |status| {
+    rig.wait_for_status("the uplink bridge to be steered", |status| {
         let groups = status["groups"].as_array()?;
         let group = groups
             .iter()
@@ -67,7 +67,7 @@ fn source_is_stable_until_its_router_is_removed() {
     // our flows is missing.
     let gaps = GapMonitor::start(&rig.lab, UPLINK_BRIDGE).unwrap();
     rig.lab.remove_udn(2).unwrap();
-    eventually("flows to the next source", || {
+    eventually("our flows to output to the new source", || {
         check_steered_to(&rig, Network(3))
     });
     let report = gaps.finish().unwrap();
@@ -107,7 +107,7 @@ fn source_is_stable_until_its_router_is_removed() {
             &Network(3).patch_port(),
         ])
         .unwrap();
-    eventually("flows to the next source", || {
+    eventually("our flows to output to the new source", || {
         check_steered_to(&rig, Network(1))
     });
     assert!(gaps.finish().unwrap().replaced > 0);

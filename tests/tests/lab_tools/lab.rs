@@ -2,7 +2,7 @@
 //! up after itself.
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -22,13 +22,39 @@ const DEFAULT_FLOW_PRIORITY: u16 = 0;
 const ARP_REPLY: [u8; 2] = [0, 2];
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Identifies what a lab has created, so that a test can look for it after the lab is gone.
+#[derive(Debug)]
+struct LabResources {
+    id: String,
+    directory: PathBuf,
+    daemon_pids: Vec<u32>,
+}
+
+impl LabResources {
+    fn from_lab(lab: &Lab) -> Self {
+        Self {
+            id: lab.state().id.clone(),
+            directory: lab.directory().to_owned(),
+            daemon_pids: Daemon::ALL
+                .iter()
+                .map(|daemon| lab.pid(*daemon).unwrap())
+                .collect(),
+        }
+    }
+}
+
 /// Lists the processes, namespaces and directory that a lab has left on the machine.
-fn leftovers(lab_id: &str, directory: &Path, daemon_pids: &[u32]) -> Vec<String> {
+fn leftovers(resources: &LabResources) -> Vec<String> {
+    let LabResources {
+        id,
+        directory,
+        daemon_pids,
+    } = resources;
     let namespaces = Command::new("ip").args(["netns", "list"]).output().unwrap();
     let namespaces = String::from_utf8(namespaces.stdout).unwrap();
     let mut leftovers: Vec<String> = namespaces
         .lines()
-        .filter(|line| line.contains(lab_id))
+        .filter(|line| line.contains(id))
         .map(str::to_owned)
         .collect();
     // Treat zombies as exited.
@@ -47,13 +73,6 @@ fn leftovers(lab_id: &str, directory: &Path, daemon_pids: &[u32]) -> Vec<String>
     leftovers
 }
 
-fn daemon_pids(lab: &Lab) -> Vec<u32> {
-    Daemon::ALL
-        .iter()
-        .map(|daemon| lab.pid(*daemon).unwrap())
-        .collect()
-}
-
 #[test]
 fn pods_reach_gateway_over_ipv4_and_ipv6() {
     let lab = Lab::builder()
@@ -66,7 +85,7 @@ fn pods_reach_gateway_over_ipv4_and_ipv6() {
             let answer = lab.ping(network, address, TIMEOUT).unwrap();
             assert!(
                 answer.is_some(),
-                "no answer from {address} to the pod of {network:?}"
+                "the pod on {network:?} got no reply from {address}"
             );
         }
     }
@@ -137,7 +156,7 @@ fn manager_removes_foreign_flows() {
         "priority=7,actions=drop",
     ]);
     assert!(add.status().unwrap().success());
-    wait_until(TIMEOUT * 3, "the next replacement", || {
+    wait_until(TIMEOUT * 3, "the manager to remove the added flow", || {
         let now = lab.bridge_state().unwrap();
         if now == before {
             Ok(())
@@ -189,20 +208,15 @@ fn concurrent_labs_are_isolated_and_cleaned_up() {
     assert!(second.mac_bindings(GATEWAY_IPV4.into()).unwrap().is_empty());
 
     for lab in [first, second] {
-        let id = lab.state().id.clone();
-        let directory = lab.directory().to_owned();
-        let daemon_pids = daemon_pids(&lab);
+        let resources = LabResources::from_lab(&lab);
         drop(lab);
-        assert_eq!(
-            leftovers(&id, &directory, &daemon_pids),
-            Vec::<String>::new()
-        );
+        assert_eq!(leftovers(&resources), Vec::<String>::new());
     }
 }
 
 /// Runs `neighsteer-lab up` and sends it `signal` once ovs-vswitchd is running. Returns the exit
-/// status, the lab ID, the lab directory and the ovs-vswitchd PID.
-fn signal_while_starting(signal: Signal) -> (ExitStatus, String, PathBuf, u32) {
+/// status and the lab's resources, which list ovs-vswitchd as the only daemon.
+fn signal_while_starting(signal: Signal) -> (ExitStatus, LabResources) {
     let mut owner = Command::new(TOOL)
         .args(["up", "--udns", "1"])
         .stderr(Stdio::null())
@@ -210,44 +224,44 @@ fn signal_while_starting(signal: Signal) -> (ExitStatus, String, PathBuf, u32) {
         .spawn()
         .unwrap();
     let started = wait_until(TIMEOUT, "the lab to start ovs-vswitchd", || {
-        let (state, directory, _) = labs()
+        let lab = labs()
             .into_iter()
-            .find(|(state, ..)| state.owner.is_some_and(|(pid, _)| pid == owner.id()))
-            .ok_or("no directory")?;
-        let pid =
-            fs::read_to_string(directory.join("ovs-vswitchd.pid")).map_err(|_| "no PID file")?;
+            .find(|lab| lab.state.owner.is_some_and(|(pid, _)| pid == owner.id()))
+            .ok_or("the lab has no directory yet")?;
+        let pid = fs::read_to_string(lab.directory.join("ovs-vswitchd.pid"))
+            .map_err(|_| "no PID file")?;
         let pid: u32 = pid
             .trim()
             .parse()
             .map_err(|_| "the PID file is incomplete")?;
-        Ok::<_, &str>((state.id, directory, pid))
+        Ok::<_, &str>(LabResources {
+            id: lab.state.id,
+            directory: lab.directory,
+            daemon_pids: vec![pid],
+        })
     });
     kill(Pid::from_raw(owner.id().try_into().unwrap()), signal).unwrap();
     let status = owner.wait().unwrap();
-    let (id, directory, vswitchd_pid) = started.unwrap();
-    (status, id, directory, vswitchd_pid)
+    (status, started.unwrap())
 }
 
 #[test]
 fn down_removes_orphaned_lab() {
-    let (_, id, directory, vswitchd_pid) = signal_while_starting(Signal::SIGKILL);
-    assert!(directory.exists());
-    let down = Command::new(TOOL).args(["down", &id]).output().unwrap();
+    let (_, resources) = signal_while_starting(Signal::SIGKILL);
+    assert!(resources.directory.exists());
+    let down = Command::new(TOOL)
+        .args(["down", &resources.id])
+        .output()
+        .unwrap();
     assert!(down.status.success(), "{down:?}");
-    assert_eq!(
-        leftovers(&id, &directory, &[vswitchd_pid]),
-        Vec::<String>::new()
-    );
+    assert_eq!(leftovers(&resources), Vec::<String>::new());
 }
 
 #[test]
 fn lab_is_cleaned_up_on_sigint() {
-    let (status, id, directory, vswitchd_pid) = signal_while_starting(Signal::SIGINT);
+    let (status, resources) = signal_while_starting(Signal::SIGINT);
     assert_eq!(status.code(), Some(1));
-    assert_eq!(
-        leftovers(&id, &directory, &[vswitchd_pid]),
-        Vec::<String>::new()
-    );
+    assert_eq!(leftovers(&resources), Vec::<String>::new());
 }
 
 #[test]
@@ -261,20 +275,12 @@ fn assert_cleanup_on_panic(version: OvnVersion) {
     let (sender, receiver) = mpsc::channel();
     let owner = thread::spawn(move || {
         let lab = Lab::builder().version(version).udns(1).start().unwrap();
-        let lab_resources = (
-            lab.state().id.clone(),
-            lab.directory().to_owned(),
-            daemon_pids(&lab),
-        );
-        sender.send(lab_resources).unwrap();
+        sender.send(LabResources::from_lab(&lab)).unwrap();
         panic!("simulated test failure");
     });
     assert!(owner.join().is_err());
-    let (id, directory, daemon_pids) = receiver.recv().unwrap();
-    assert_eq!(
-        leftovers(&id, &directory, &daemon_pids),
-        Vec::<String>::new()
-    );
+    let resources = receiver.recv().unwrap();
+    assert_eq!(leftovers(&resources), Vec::<String>::new());
 }
 
 #[test]
@@ -343,8 +349,8 @@ fn only_default_router_and_host_answer_for_node_address() {
         let capture = lab.capture_outside().unwrap();
         let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
         lab.send_from_outside(&[request], Duration::ZERO).unwrap();
-        wait_until(TIMEOUT, "an answer", || match capture.count(is_reply) {
-            0 => Err("none"),
+        wait_until(TIMEOUT, "an ARP reply", || match capture.count(is_reply) {
+            0 => Err("no reply was captured"),
             _ => Ok(()),
         })
         .unwrap();

@@ -72,7 +72,7 @@ fn master_restores_cleared_no_flood_flag() {
     let lab = Lab::builder().udns(2).start().unwrap();
     let before = lab.no_flood_ports().unwrap();
     lab.set_no_flood(Network(2), false).unwrap();
-    wait_until(TIMEOUT, "the flag", || {
+    wait_until(TIMEOUT, "the no-flood flag to be restored", || {
         let now = lab.no_flood_ports().unwrap();
         if now == before {
             Ok(())

@@ -1,4 +1,6 @@
 //! Helpers that start a mock API server and a node feed, and wait for their state.
+//!
+//! The feed watches Node and `UplinkState` objects. Its inventory is the latest snapshot of them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,15 +22,18 @@ pub fn timeouts() -> Timeouts {
             first: Duration::from_millis(10),
             longest: Duration::from_millis(200),
         },
-        // Limits for a response to start, for its body to stall, and for a complete list.
+        // The time limit for a response to start.
         answer: Duration::from_secs(10),
+        // How long a response body may stall.
         pause: Duration::from_secs(10),
+        // The time limit for a complete list.
         whole: Duration::from_secs(300),
         watch: Duration::from_secs(290),
         // The retry interval while the server does not serve UplinkStates.
         absent: Duration::from_millis(50),
         // How long 429 and 503 responses are tolerated without a warning.
         busy: Duration::from_secs(60),
+        // The number of objects per page of a list.
         page: 100,
     }
 }
@@ -119,7 +124,7 @@ pub async fn wait_for_inventory(
     if timeout(DEADLINE, wait).await.is_err() {
         let inventory = feed.inventory();
         let status = feed.status();
-        panic!("wanted {what}, got {inventory:#?} {status:#?}");
+        panic!("timed out waiting for {what}; the state is {inventory:#?} {status:#?}");
     }
 }
 
@@ -157,7 +162,10 @@ pub async fn wait_until(
         }
     };
     if timeout(DEADLINE, poll).await.is_err() {
-        panic!("wanted {what}, got {}", describe_state());
+        panic!(
+            "timed out waiting for {what}; the state is {}",
+            describe_state()
+        );
     }
 }
 

@@ -123,11 +123,11 @@ async fn unresponsive_server_times_out() {
     let server = server_with_nodes(&["a"]).await;
     server.inject_fault(NODES, Verb::List, Fault::Silence);
     server.inject_fault(NODES, Verb::Watch, Fault::Silence);
-    let short = Duration::from_millis(300);
+    let response_timeout = Duration::from_millis(300);
     let mut feed = start_feed_with(
         &server,
         Timeouts {
-            answer: short,
+            answer: response_timeout,
             ..timeouts()
         },
     );
@@ -214,7 +214,7 @@ async fn token_is_reloaded_after_401() {
     // The server now requires a new token, but the token file still has the old one.
     server.rotate_token("second");
     server.drop_connections();
-    wait_for_status(&feed, "a refusal", |status| {
+    wait_for_status(&feed, "a 401 error", |status| {
         let error = status.last_error.as_deref();
         error.is_some_and(|error| error.contains("returned 401: Unauthorized"))
     })

@@ -40,17 +40,22 @@ fn node(number: usize, revision: u8) -> Value {
             json!({"names": [digest, format!("{name}:v1.2.3")], "sizeBytes": 123_456_789})
         })
         .collect();
-    let managed: Vec<Value> = (0..60)
+    let managed_fields: Vec<Value> = (0..60)
         .map(|field| json!({"f:metadata": {format!("f:annotation-{field}"): {"f:key": {}, ".": {}}}}))
         .collect();
     let address = format!("10.{}.{}.1", number / 250, number % 250);
+    let mac = format!(
+        "02:00:00:{revision:02x}:{:02x}:{:02x}",
+        number / 256,
+        number % 256
+    );
     let config = json!({"default": {
-        "mode": "shared", "mac-address": format!("02:00:00:{revision:02x}:{:02x}:{:02x}", number / 256, number % 256),
+        "mode": "shared", "mac-address": mac,
         "ip-addresses": [format!("{address}/8"), format!("fd00::{number:x}/64")],
     }});
     json!({
         "metadata": {
-            "name": format!("node-{number:03}.example"), "managedFields": managed,
+            "name": format!("node-{number:03}.example"), "managedFields": managed_fields,
             "annotations": {
                 "k8s.ovn.org/node-chassis-id": format!("{number:08}-0000-4000-8000-000000000000"),
                 "k8s.ovn.org/l3-gateway-config": config.to_string(),
@@ -177,6 +182,6 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
     child.wait().unwrap();
     assert!(
         after_list.max(after_update) < 8_000_000,
-        "{after_list}, then {after_update} bytes"
+        "memory grew by {after_list} bytes after listing and by {after_update} after the update"
     );
 }

@@ -114,6 +114,7 @@ fn repackaged_bundle_produces_same_output() {
 #[test]
 fn listed_bundle_paths_are_shell_quoted() {
     let directory = tempfile::tempdir().unwrap();
+    // Runs `script` with `argument` as its `$0`.
     let shell = |script: &str, argument: &Path| {
         let output = Command::new("sh")
             .args(["-c", script])
@@ -164,14 +165,8 @@ fn run_on_modified_bundle(line: &str, part: &str, from: &str, to: &str) -> Outpu
     assert!(text.contains(from), "{part:?}");
     fs::write(part, text.replace(from, to)).unwrap();
 
-    assert!(
-        tar(&["-czf"], &file)
-            .arg("-C..")
-            .arg("a")
-            .status()
-            .unwrap()
-            .success()
-    );
+    let repack_status = tar(&["-czf"], &file).args(["-C..", "a"]).status().unwrap();
+    assert!(repack_status.success());
     command(line, &file).output().unwrap()
 }
 
@@ -220,6 +215,7 @@ fn newer_or_damaged_bundle_is_rejected_with_reason() {
 #[test]
 fn audit_accepts_and_explains_host_reply_fan_out_from_0_1_0() {
     let last_flow = "cookie=0x0, priority=0, table=0, actions=NORMAL";
+    // This flow copies frames for the bridge's MAC to several ports.
     let fan_out = "cookie=0xdeff105, priority=10, table=0, dl_dst=02:42:ac:12:00:03, actions=output:4,output:2,output:3,NORMAL";
     let with_fan_out = format!("{last_flow}\nn_packets=0, n_bytes=0, {fan_out}");
     let output = run_on_modified_bundle("audit", "switch/br-ex.flows", last_flow, &with_fan_out);

@@ -63,7 +63,7 @@ fn manifests_contain_no_unknown_fields() {
             "ServiceAccount" => round_trip::<ServiceAccount>(&object),
             // Skip the Prometheus operator's custom resources.
             "PrometheusRule" | "ServiceMonitor" => continue,
-            other => panic!("{file}: {other}"),
+            other => panic!("{file} has an object of the unexpected kind {other}"),
         };
         assert_eq!(known_fields, object, "{file}");
         kinds.insert(kind.to_owned());

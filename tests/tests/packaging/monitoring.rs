@@ -46,7 +46,7 @@ fn rules_and_dashboard_query_only_metrics_that_exist() {
         {
             assert!(
                 exported_names.iter().any(|name| name == word),
-                "{word} in {query}"
+                "the agent does not export {word}, which is used in {query}"
             );
             checked += 1;
         }

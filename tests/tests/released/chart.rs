@@ -13,9 +13,15 @@ fn schema(name: &str) -> Value {
     serde_json::from_slice(&fs::read(format!("{CHART}/{name}")).unwrap()).unwrap()
 }
 
-/// Renders the DaemonSet with these values, and returns it with its warnings. Returns `None` if
-/// Helm is missing.
-fn render(values: &str, is_upgrade: bool) -> Option<(Value, String)> {
+/// The output of `helm template`.
+struct Rendered {
+    daemon_set: Value,
+    /// The `# WARNING` comments in the output, concatenated.
+    warnings: String,
+}
+
+/// Renders the DaemonSet with these values. Returns `None` if Helm is missing.
+fn render(values: &str, is_upgrade: bool) -> Option<Rendered> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, values).unwrap();
     let mut helm = Command::new("helm");
@@ -41,7 +47,10 @@ fn render(values: &str, is_upgrade: bool) -> Option<(Value, String)> {
     assert!(output.status.success(), "{values}: {output:?}");
     let text = String::from_utf8(output.stdout).unwrap();
     let warnings = text.lines().filter(|line| line.starts_with("# WARNING"));
-    Some((serde_saphyr::from_str(&text).unwrap(), warnings.collect()))
+    Some(Rendered {
+        daemon_set: serde_saphyr::from_str(&text).unwrap(),
+        warnings: warnings.collect(),
+    })
 }
 
 #[test]
@@ -59,7 +68,11 @@ fn released_values_take_effect_or_warn() {
     let cases = fixtures::read("accepted-values.yaml").concat();
     for case in serde_saphyr::from_str::<Vec<Case>>(&cases).unwrap() {
         let values = &case.values;
-        let Some((daemon_set, warnings)) = render(values, case.upgrade) else {
+        let Some(Rendered {
+            daemon_set,
+            warnings,
+        }) = render(values, case.upgrade)
+        else {
             return;
         };
         if case.warns.is_empty() {
@@ -119,11 +132,12 @@ fn schema_keeps_released_keys_types_and_choices() {
             .any(|suffix| path.ends_with(suffix))
     };
     for old in fixtures::read("values.schema.json") {
-        // A path is only lost if neither schema has it.
         let missing_from_known = missing_or_changed_paths(&read(&old), &known, is_type_or_enum);
         let mut missing = missing_or_changed_paths(&read(&old), &enforced, is_type_or_enum);
+        // A path is only lost if neither schema has it.
+        missing.retain(|key| missing_from_known.contains(key));
         // Dropping a `const` only allows more values, so it is not a breaking change.
-        missing.retain(|key| missing_from_known.contains(key) && !key.contains("Override.const"));
+        missing.retain(|key| !key.contains("Override.const"));
         assert_eq!(missing, Vec::<String>::new());
     }
 }

@@ -42,6 +42,16 @@ struct ShownSetting {
     warning_lines: usize,
 }
 
+/// How a setting is passed to the binary.
+#[derive(Clone, Copy)]
+enum Input<'a> {
+    Flag(&'a str),
+    /// The name of an environment variable.
+    Variable(&'a str),
+    /// The contents of a config file.
+    ConfigFile(&'a str),
+}
+
 fn released_flags() -> Vec<ReleasedFlag> {
     let parse_line = |line: String| {
         let mut words = line.split(' ').map(str::to_owned);
@@ -101,19 +111,27 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
             continue;
         }
 
-        // Runs `config show` with the setting given as a flag, a variable or a config file.
-        let show = |flag: Option<&str>, variable: Option<&str>, config: &str| {
+        let show = |input: Input<'_>| {
+            let config = match input {
+                Input::ConfigFile(text) => text,
+                Input::Flag(_) | Input::Variable(_) => "",
+            };
             fs::write(&file, config).unwrap();
             let mut command = neighsteer(["config", "show", "--output=json"]);
             command
                 .arg("--config")
                 .arg(&file)
-                .args(prerequisite_flags(name))
-                .args(flag);
-            let output = command
-                .envs(variable.map(|variable| (variable, value)))
-                .output()
-                .unwrap();
+                .args(prerequisite_flags(name));
+            match input {
+                Input::Flag(flag) => {
+                    command.arg(flag);
+                }
+                Input::Variable(variable) => {
+                    command.env(variable, value);
+                }
+                Input::ConfigFile(_) => {}
+            }
+            let output = command.output().unwrap();
             assert!(
                 output.status.success(),
                 "{name}={value}: {}",
@@ -148,8 +166,8 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
         };
         let variable = variable
             .unwrap_or_else(|| format!("NEIGHSTEER_{}", name.to_uppercase().replace('-', "_")));
-        assert_eq!(show(Some(&flag), None, ""), expected, "{flag}");
-        assert_eq!(show(None, Some(&variable), ""), expected, "{variable}");
+        assert_eq!(show(Input::Flag(&flag)), expected, "{flag}");
+        assert_eq!(show(Input::Variable(&variable)), expected, "{variable}");
         // TOML needs quotes around strings.
         let toml_value = if value.parse::<u64>().is_ok() || value == "true" {
             value.to_owned()
@@ -157,7 +175,7 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
             format!("'{value}'")
         };
         assert_eq!(
-            show(None, None, &format!("{name} = {toml_value}")),
+            show(Input::ConfigFile(&format!("{name} = {toml_value}"))),
             expected,
             "{name}"
         );
@@ -178,22 +196,20 @@ fn prerequisite_flags(name: &str) -> &'static [&'static str] {
     }
 }
 
+/// Returns the `--help` text of `command`, without the examples at its end.
+fn help_text(command: &str) -> String {
+    let arguments = command.split_terminator('/').chain(["--help"]);
+    let output = neighsteer(arguments)
+        .env("COLUMNS", "9999")
+        .output()
+        .unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    text.split("\nExamples:").next().unwrap().to_owned()
+}
+
 /// Generates the contents of `flags.txt` by parsing the binary's `--help` output.
 fn flags_from_help() -> Vec<String> {
-    let help = |command: &str| {
-        let arguments = command.split_terminator('/').chain(["--help"]);
-        let output = neighsteer(arguments)
-            .env("COLUMNS", "9999")
-            .output()
-            .unwrap();
-        String::from_utf8(output.stdout)
-            .unwrap()
-            .split("\nExamples:")
-            .next()
-            .unwrap()
-            .to_owned()
-    };
-    let overview = help("");
+    let overview = help_text("");
     let commands = overview
         .lines()
         .take_while(|line| *line != "Options:")
@@ -203,49 +219,8 @@ fn flags_from_help() -> Vec<String> {
     let mut flags = BTreeMap::<String, String>::new();
 
     for command in commands.map(|name| name.replace("config", "config/show")) {
-        for entry in help(&command).split("\n      --").skip(1) {
-            // Stop at the next flag with a short name, such as `-o, --output`, to avoid picking up
-            // its values.
-            let entry = entry.split("\n  -").next().unwrap();
-            // Also stop at the next section heading, which is unindented and ends with a colon.
-            let is_heading = |line: &str| line.ends_with(':') && !line.starts_with(' ');
-            let entry_lines = entry.lines().take_while(|line| !is_heading(line));
-            let lines: Vec<_> = entry_lines.map(str::trim).collect();
-            // Documented values are listed one per line, as in `- tc: …`.
-            let documented_values = lines
-                .iter()
-                .filter_map(|line| line.strip_prefix("- ")?.split(':').next())
-                .collect::<Vec<_>>()
-                .join("|");
-            let entry = lines.join(" ");
-
-            // Reads one of clap's annotations, such as `[env: NAME=]`.
-            let annotation = |name: &str| {
-                let (_, rest) = entry.split_once(&format!("[{name}: "))?;
-                rest.split([']', '=']).next()
-            };
-            let mut words = entry.split(' ');
-            let name = words.next().unwrap();
-            let word_after_name = words.next().unwrap_or_default();
-            // Drop an optional value, as in `name[=<VALUE>]`.
-            let name = name.split('[').next().unwrap();
-
-            let values = match word_after_name.strip_prefix('<') {
-                Some(placeholder) => {
-                    let choices = match annotation("possible values") {
-                        Some(choices) => choices,
-                        None if !documented_values.is_empty() => &documented_values,
-                        None => examples(placeholder.trim_end_matches('>')),
-                    };
-                    choices
-                        .split(['|', ','])
-                        .map(|choice| format!("={}", choice.trim()))
-                        .collect()
-                }
-                None => vec![String::new()],
-            };
-            for value in values {
-                let line = format!("--{name}{value} {}", annotation("env").unwrap_or("-"));
+        for entry in help_text(&command).split("\n      --").skip(1) {
+            for line in parse_flag_help(entry) {
                 *flags.entry(line).or_default() += &format!(" {command}");
             }
         }
@@ -254,6 +229,56 @@ fn flags_from_help() -> Vec<String> {
     flags
         .into_iter()
         .map(|(flag, commands)| flag + &commands)
+        .collect()
+}
+
+/// Parses the help text of one flag, which starts just after the `--`. Returns one
+/// `--flag=value VARIABLE` line for each possible or example value.
+fn parse_flag_help(entry: &str) -> Vec<String> {
+    // Stop at the next flag with a short name, such as `-o, --output`, to avoid picking up
+    // its values.
+    let entry = entry.split("\n  -").next().unwrap();
+    // Also stop at the next section heading, which is unindented and ends with a colon.
+    let is_heading = |line: &str| line.ends_with(':') && !line.starts_with(' ');
+    let entry_lines = entry.lines().take_while(|line| !is_heading(line));
+    let lines: Vec<_> = entry_lines.map(str::trim).collect();
+    // Documented values are listed one per line, as in `- tc: …`.
+    let documented_values = lines
+        .iter()
+        .filter_map(|line| line.strip_prefix("- ")?.split(':').next())
+        .collect::<Vec<_>>()
+        .join("|");
+    let entry = lines.join(" ");
+
+    // Reads one of clap's annotations, such as `[env: NAME=]`.
+    let annotation = |name: &str| {
+        let (_, rest) = entry.split_once(&format!("[{name}: "))?;
+        rest.split([']', '=']).next()
+    };
+    let mut words = entry.split(' ');
+    let name = words.next().unwrap();
+    let word_after_name = words.next().unwrap_or_default();
+    // Drop an optional value, as in `name[=<VALUE>]`.
+    let name = name.split('[').next().unwrap();
+
+    let value_suffixes: Vec<String> = match word_after_name.strip_prefix('<') {
+        Some(placeholder) => {
+            let choices = match annotation("possible values") {
+                Some(choices) => choices,
+                None if !documented_values.is_empty() => &documented_values,
+                None => examples(placeholder.trim_end_matches('>')),
+            };
+            choices
+                .split(['|', ','])
+                .map(|choice| format!("={}", choice.trim()))
+                .collect()
+        }
+        None => vec![String::new()],
+    };
+    let variable = annotation("env").unwrap_or("-");
+    value_suffixes
+        .iter()
+        .map(|suffix| format!("--{name}{suffix} {variable}"))
         .collect()
 }
 

@@ -7,6 +7,9 @@ use tokio_rustls::rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
 
 use crate::network::{MockNetwork, NO_ENV, SERVED, plugin};
 
+/// The mock network's log if no request was served.
+const NO_REQUESTS: &[&str] = &[];
+
 /// Starts a server with `ca.crt` and `ca.key`, and returns its port. `other.crt` is an unrelated
 /// certificate.
 fn start_tls_server() -> (MockNetwork, u16) {
@@ -64,7 +67,7 @@ fn kubeconfigs_from_0_1_0_connect_with_warning() {
 #[test]
 fn conflicting_settings_keep_0_1_0_precedence() {
     let (network, port) = start_tls_server();
-    let encode = |name: &str| {
+    let read_as_base64 = |name: &str| {
         let output = Command::new("base64")
             .arg("-w0")
             .arg(network.folder().join(name))
@@ -72,8 +75,8 @@ fn conflicting_settings_keep_0_1_0_precedence() {
         String::from_utf8(output.unwrap().stdout).unwrap()
     };
 
-    let certificate = encode("ca.crt");
-    let key = encode("ca.key");
+    let certificate = read_as_base64("ca.crt");
+    let key = read_as_base64("ca.key");
     let pem = fs::read_to_string(network.folder().join("ca.crt")).unwrap();
     network.write("bom.crt", &format!("\u{feff}{pem}"));
     network.write("indented.crt", &format!("\n{pem}").replace('\n', "\r\n  "));
@@ -83,7 +86,7 @@ fn conflicting_settings_keep_0_1_0_precedence() {
     let identity = format!("client-certificate-data: {certificate}, client-key-data: {key}");
     let server = format!("server: 'https://127.0.0.1:{port}'");
 
-    for (cluster, user, warning) in [
+    for (cluster_fields, user_fields, warning) in [
         (
             "insecure-skip-tls-verify: true, certificate-authority: other.crt",
             "",
@@ -108,8 +111,8 @@ fn conflicting_settings_keep_0_1_0_precedence() {
         (inline_ca, "password: invented", "token is used"),
     ] {
         network.write_config(
-            &format!("{server}, {cluster}"),
-            &format!("{identity}, {user}"),
+            &format!("{server}, {cluster_fields}"),
+            &format!("{identity}, {user_fields}"),
         );
         assert_requests_and_warning(&network, &[SERVED], warning);
     }
@@ -120,7 +123,7 @@ fn conflicting_settings_keep_0_1_0_precedence() {
     );
     assert_requests_and_warning(&network, &["login a:b"], "token is ignored");
     network.write_config(&format!("{server}, insecure-skip-tls-verify: 'false'"), "");
-    assert_requests_and_warning(&network, &[], "in quotes");
+    assert_requests_and_warning(&network, NO_REQUESTS, "in quotes");
 }
 
 #[test]
@@ -148,8 +151,8 @@ fn credentials_match_0_1_0_or_warning_explains_fix() {
         ),
         (
             "exec: {command: cat, args: [nothing]}",
-            &[],
-            "exec gave no token",
+            NO_REQUESTS,
+            "returned neither a token",
         ),
         ("username: a, password: ''", &["login a:"], "empty password"),
         // 0.1.0 and 0.2.0 disagree on these two cases. We keep the 0.2.0 behaviour.
@@ -160,7 +163,7 @@ fn credentials_match_0_1_0_or_warning_explains_fix() {
         ),
         (
             "exec: {command: cat, args: [login]}, client-certificate: ca.crt, client-key: ca.key",
-            &[],
+            NO_REQUESTS,
             "remove client-certificate",
         ),
     ] {
@@ -226,7 +229,7 @@ fn proxy_error_suggests_no_proxy_when_using_kubeconfig() {
     // NO_PROXY is compared with the server's address, as in 0.2.0. 0.1.0 used the proxy's address.
     let variables = [("HTTPS_PROXY", &*proxy), ("NO_PROXY", "127.0.0.1")];
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
-        let stderr = network.run(client, &variables, &[]);
+        let stderr = network.run(client, &variables, NO_REQUESTS);
         assert!(
             stderr.contains("add the API server to NO_PROXY"),
             "{stderr}"

@@ -45,25 +45,11 @@ struct Steps<'a> {
 
 impl<'a> Steps<'a> {
     fn new(rig: &'a Rig) -> Self {
-        let mut facts = BTreeMap::<String, Facts>::new();
-        if fixtures::recording_dir().is_none() {
-            let mut step = String::new();
-            for line in fixtures::read("output.txt")
-                .iter()
-                .flat_map(|text| text.lines())
-            {
-                match line.strip_prefix("  ") {
-                    Some(comment) if comment.starts_with('#') => {}
-                    Some(fact) => {
-                        facts
-                            .entry(step.clone())
-                            .or_default()
-                            .insert(fact.to_owned());
-                    }
-                    None => line.clone_into(&mut step),
-                }
-            }
-        }
+        let facts = if fixtures::recording_dir().is_some() {
+            BTreeMap::new()
+        } else {
+            read_released_facts()
+        };
         Self {
             rig,
             facts,
@@ -74,21 +60,7 @@ impl<'a> Steps<'a> {
     /// Polls `observe` until it returns every fact expected for `step`.
     fn expect_facts(&mut self, step: &str, observe: impl Fn() -> Facts) {
         if fixtures::recording_dir().is_some() {
-            // Skip non-empty objects and arrays, since their children imply that they exist.
-            let observed = observe();
-            let has_children = |fact: &String| {
-                let prefix = match fact.rsplit_once(' ') {
-                    Some((path, "object")) => format!("{path}."),
-                    Some((path, "array")) => format!("{path}[]"),
-                    _ => return false,
-                };
-                observed.iter().any(|other| other.starts_with(&prefix))
-            };
-            let facts = observed
-                .iter()
-                .filter(|fact| !has_children(fact))
-                .cloned()
-                .collect();
+            let facts = leaf_facts(&observe());
             self.facts.insert(step.to_owned(), facts);
             return;
         }
@@ -170,20 +142,57 @@ impl<'a> Steps<'a> {
     /// Writes the fixture when recording. Otherwise, asserts that every step ran and passed.
     fn finish(self) {
         if let Some(fixture_dir) = fixtures::recording_dir() {
-            let lines = self
-                .facts
-                .into_iter()
-                .filter(|(_, facts)| !facts.is_empty())
-                .flat_map(|(step, facts)| {
-                    [step]
-                        .into_iter()
-                        .chain(facts.into_iter().map(|fact| format!("  {fact}")))
-                });
+            let mut lines = Vec::new();
+            for (step, facts) in self.facts {
+                if !facts.is_empty() {
+                    lines.push(step);
+                    lines.extend(facts.iter().map(|fact| format!("  {fact}")));
+                }
+            }
             return fixtures::write_lines(&fixture_dir.join("output.txt"), lines);
         }
         assert!(self.failures.is_empty(), "{}", self.failures.join("\n"));
-        assert!(self.facts.is_empty(), "not run: {:?}", self.facts.keys());
+        assert!(
+            self.facts.is_empty(),
+            "these recorded steps were not run: {:?}",
+            self.facts.keys()
+        );
     }
+}
+
+/// Reads the expected facts of each step from every release's `output.txt`.
+fn read_released_facts() -> BTreeMap<String, Facts> {
+    let mut facts = BTreeMap::<String, Facts>::new();
+    let texts = fixtures::read("output.txt");
+    let mut step = "";
+    for line in texts.iter().flat_map(|text| text.lines()) {
+        match line.strip_prefix("  ") {
+            Some(comment) if comment.starts_with('#') => {}
+            Some(fact) => {
+                let step_facts = facts.entry(step.to_owned()).or_default();
+                step_facts.insert(fact.to_owned());
+            }
+            None => step = line,
+        }
+    }
+    facts
+}
+
+/// Leaves out non-empty objects and arrays, since their children imply that they exist.
+fn leaf_facts(facts: &Facts) -> Facts {
+    let has_children = |fact: &String| {
+        let prefix = match fact.rsplit_once(' ') {
+            Some((path, "object")) => format!("{path}."),
+            Some((path, "array")) => format!("{path}[]"),
+            _ => return false,
+        };
+        facts.iter().any(|other| other.starts_with(&prefix))
+    };
+    facts
+        .iter()
+        .filter(|fact| !has_children(fact))
+        .cloned()
+        .collect()
 }
 
 /// Returns the path and the type of each value in one or more JSON documents.
@@ -292,7 +301,8 @@ fn commands_and_routes_keep_released_output() {
         flags.extend(["--http", HTTP]);
     }
     let mut agent = rig.agent(&flags);
-    rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1, 2]);
+    let all_networks = [0, 1, 2];
+    rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &all_networks);
 
     let ping = || {
         lab.ping(Network(1), GATEWAY_IPV4.into(), PING)

@@ -149,7 +149,7 @@ fn released_maps_keep_their_layout_and_counters() {
         let attachment = attach(&rig);
         let before = reply_count();
         rig.lab.send_from_outside(&reply, Duration::ZERO).unwrap();
-        wait_until(TIMEOUT, "a counted frame", || {
+        wait_until(TIMEOUT, "the frame to be counted", || {
             if reply_count() > before {
                 Ok(())
             } else {

@@ -63,12 +63,13 @@ fn send_traffic(rig: &Rig) {
             rig.lab
                 .ping(Network(1), gateway, ROUND)
                 .unwrap()
-                .ok_or("lost")
+                .ok_or("the ping got no reply")
         });
     }
 }
 
-fn assert_no_incident(steers: bool, duration: Duration) {
+/// Sends traffic for `duration`, fails each bond member once, and checks that no incident opened.
+fn assert_no_incident(with_steering: bool, duration: Duration) {
     let rig = Rig::new(
         Lab::builder()
             .kernel_datapath()
@@ -77,12 +78,12 @@ fn assert_no_incident(steers: bool, duration: Duration) {
     );
     let lab = &rig.lab;
     lab.make_bare_metal(FlowSet::Legacy).unwrap();
-    let _agent = if steers {
+    let _agent = if with_steering {
         start_steering_agent(&rig, &[])
     } else {
         rig.agent(&[])
     };
-    eventually("the gateway's frames to be read", || {
+    eventually("the agent to see the gateway's frames", || {
         send_traffic(&rig);
         let neighbours = query(&rig, &["neighbors", &GATEWAY_IPV4.to_string()]);
         // A claim records a MAC that was seen using the address.
@@ -123,7 +124,7 @@ fn assert_no_incident(steers: bool, duration: Duration) {
     let incidents = query(&rig, &["incidents", "--all"]);
     // `over` lists closed incidents, and `left_out` counts omitted ones.
     let no_incidents = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
-    assert_eq!(incidents, no_incidents, "steers: {steers}");
+    assert_eq!(incidents, no_incidents, "steering enabled: {with_steering}");
     let neighbours = query(&rig, &["neighbors"]);
     assert!(
         neighbours
@@ -133,7 +134,7 @@ fn assert_no_incident(steers: bool, duration: Duration) {
             .all(|neighbour| neighbour["vlan"] == 0),
         "{neighbours}"
     );
-    if !steers {
+    if !with_steering {
         assert_second_nic_is_reported(&rig);
     }
 }
@@ -157,7 +158,7 @@ fn assert_second_nic_is_reported(rig: &Rig) {
             .unwrap()
             .clone();
         if open.is_empty() {
-            Err("none")
+            Err("no incident is open")
         } else {
             Ok(open)
         }
@@ -178,8 +179,8 @@ fn vlan_traffic_and_bond_failovers_raise_no_incident() {
     let duration =
         Duration::from_secs(seconds.map_or(DEFAULT_SECONDS, |text| text.parse().unwrap()));
     thread::scope(|scope| {
-        for steers in [false, true] {
-            scope.spawn(move || assert_no_incident(steers, duration));
+        for with_steering in [false, true] {
+            scope.spawn(move || assert_no_incident(with_steering, duration));
         }
     });
 }

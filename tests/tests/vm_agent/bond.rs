@@ -77,7 +77,7 @@ fn wait_for_bond(lab: &Lab, bond_ip: Ipv4Addr, macs: &[&str]) {
         if routers_agree && round_trip.is_some() {
             Ok(())
         } else {
-            Err(format!("{round_trip:?} {rows:?}"))
+            Err(format!("ping time: {round_trip:?}, rows: {rows:?}"))
         }
     });
 }
@@ -138,9 +138,9 @@ fn bond_failover_updates_all_routers_without_incident() {
             ip("bond", "neigh flush all");
             wait_for_bond(lab, bond_ip, &[FIRST_MAC, SECOND_MAC]);
         }
-        eventually("the bond's last request to be read", || {
+        eventually("the agent to see the bond's last request", || {
             let neighbours = query(&rig, &["neighbors", &bond_ip.to_string()]);
-            // A claim records a MAC that was seen using the address.
+            // A claim records a MAC seen using the address. `asked` counts its requests.
             let requests: u64 = neighbours[0]["claims"]
                 .as_array()
                 .into_iter()

@@ -62,7 +62,7 @@ fn status(lab: &Lab) -> Value {
 /// Retries a query subcommand until it prints valid JSON, and returns the result.
 fn query(rig: &Rig, command: &[&str]) -> Value {
     let mut command = rig.query(&[command, &["--output", "json"]].concat());
-    eventually("the agent's answer", || {
+    eventually("valid JSON from the agent", || {
         let output = command.output().unwrap();
         serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))
     })
@@ -91,7 +91,9 @@ fn wait_until_steered(lab: &Lab, frames: u64) {
         if packets == frames && flows == 1 {
             Ok(())
         } else {
-            Err(format!("{packets} of {frames} frames on {flows} flows"))
+            Err(format!(
+                "{packets} of {frames} frames were counted by {flows} flows"
+            ))
         }
     });
 }

@@ -44,7 +44,7 @@ fn steering_survives_failure_of_either_bond_member() {
         });
         let neighbour = IpAddr::from([172, 18, 5, host_number]);
         lab.add_external_host(neighbour).unwrap();
-        eventually("an echo reply, and a row on every router", || {
+        eventually("an echo reply, and a MAC binding on every router", || {
             let round_trip = lab
                 .ping(Network(1), neighbour, Duration::from_secs(5))
                 .unwrap();
@@ -52,7 +52,7 @@ fn steering_survives_failure_of_either_bond_member() {
             if round_trip.is_some() && rows.len() == lab.networks().count() {
                 Ok(())
             } else {
-                Err(format!("{round_trip:?} {rows:?}"))
+                Err(format!("ping time: {round_trip:?}, rows: {rows:?}"))
             }
         });
         eventually("the neighbour's reply to be counted", || {
@@ -75,10 +75,10 @@ fn steering_survives_failure_of_either_bond_member() {
         if packets >= 2 && flows == 1 {
             Ok(())
         } else {
-            Err(format!("{packets} packets on {flows} flows"))
+            Err(format!("{packets} packets matched {flows} flows"))
         }
     });
-    eventually("no open incident", || {
+    eventually("all incidents to close", || {
         let open = query(&rig, &["incidents"])["open"].clone();
         if open == json!([]) { Ok(()) } else { Err(open) }
     });

@@ -100,15 +100,19 @@ impl KernelBridge {
             .unwrap();
 
         let daemons = switch.daemons();
-        let sink = ["set", "interface", SINK, "type=internal"];
-        let add = ["add-port", INTEGRATION, SINK, "--"];
-        daemons.vsctl(&[&add[..], &sink].concat()).unwrap();
-        let pairs: Vec<_> = [SOURCE.to_owned()]
+        let make_internal = ["set", "interface", SINK, "type=internal"];
+        let add_sink = ["add-port", INTEGRATION, SINK, "--"];
+        daemons
+            .vsctl(&[&add_sink[..], &make_internal].concat())
+            .unwrap();
+        let patch_pairs: Vec<_> = [SOURCE.to_owned()]
             .into_iter()
             .chain((1..=config.followers).map(|number| format!("udn{number}")))
             .map(|router| (format!("patch-{router}"), format!("peer-{router}")))
             .collect();
-        switch.add_patches([BRIDGE, INTEGRATION], &pairs).unwrap();
+        switch
+            .add_patches([BRIDGE, INTEGRATION], &patch_pairs)
+            .unwrap();
         for interface in [BRIDGE, SINK] {
             ip(&["link", "set", interface, "up"]);
         }
@@ -267,6 +271,11 @@ impl KernelBridge {
         }
     }
 
+    /// Purges the kernel's flows, which brings the OpenFlow counters up to date.
+    pub async fn purge_kernel_flows(&mut self) {
+        self.inject(&[]).await;
+    }
+
     /// Like [`KernelBridge::inject`], but does not purge the kernel flows. Frames that match them
     /// only appear in the OpenFlow counters after the next [`KernelBridge::inject`].
     ///
@@ -330,7 +339,7 @@ impl KernelBridge {
                     Some(134) => Decision::SteerRa,
                     Some(135) => Decision::SteerNs,
                     Some(136) => Decision::SteerNa,
-                    Some(other) => panic!("ICMPv6 type {other} is steered"),
+                    Some(other) => panic!("ICMPv6 type {other} should not be steered"),
                 };
                 *steered.entry(decision).or_default() += installed.packets;
             }

@@ -119,7 +119,8 @@ async fn cache_miss_is_steered_by_vswitchd_parser() {
             steered_total += flows.len();
             if flows != expected_flows || counters != expected_counters {
                 mismatches.push(format!(
-                    "{}: {flows:?} {counters:?}, not {expected_flows:?} {expected_counters:?}",
+                    "{}: expected flows {expected_flows:?} and counters {expected_counters:?}, \
+                     but got {flows:?} and {counters:?}",
                     entry.name
                 ));
             }

@@ -22,7 +22,7 @@ pub const CONFIG: BridgeConfig = BridgeConfig {
     gateway_vlan: None,
 };
 
-/// Returns the frames that an external host sends to the shared MAC, each with its steering decision.
+/// Returns the frames that an external host sends to the shared MAC, each with its decision.
 pub fn unicast_frames() -> [(Decision, Vec<u8>); 5] {
     let ndp = |message: Ndp| {
         message
@@ -59,8 +59,8 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
         return;
     };
     bridge.attach(Hook::Tc);
-    // Injecting no frames just purges the kernel flows left over from the setup.
-    bridge.inject(&[]).await;
+    // Remove the flows left over from the setup.
+    bridge.purge_kernel_flows().await;
     let frame_count = FRAMES_PER_CASE as u64;
     let announcement = arp_announcement(HOST_MAC, HOST_IP);
     let frames = unicast_frames()
@@ -82,8 +82,8 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
                 "{decision}"
             );
         }
-        // Purge the kernel's flows, which brings the OpenFlow counters up to date.
-        bridge.inject(&[]).await;
+        // This brings the OpenFlow counters up to date.
+        bridge.purge_kernel_flows().await;
         let steered = counter_deltas(&steered_before, &bridge.steered_frames().await);
         match decision {
             Decision::Flood => assert_eq!(steered, BTreeMap::new()),

@@ -10,6 +10,9 @@ use crate::{
     },
 };
 
+const MAX_PACKED_MIB: u64 = MAX_PACKED_BYTES >> 20;
+const MAX_UNPACKED_MIB: u64 = MAX_UNPACKED_BYTES >> 20;
+
 /// Points the user to the subcommand for files that are not bundles.
 const CHECK_HINT: &str =
     "`kubectl neighsteer check --from` analyses a must-gather, a sosreport or OVN's database files";
@@ -17,7 +20,7 @@ const CHECK_HINT: &str =
 /// An error finding or reading a support bundle. Messages are meant to be printed after the file
 /// name.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "each variant has its message")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum Error {
     #[error(transparent)]
     Io(io::Error),
@@ -33,48 +36,56 @@ pub enum Error {
     /// A tar archive or its enclosing gzip stream is truncated in the middle of an entry or header.
     #[error("it is damaged or cut off; copy it again")]
     CutOff,
-    #[error("it lacks the end marker of a tar file, so it may be cut off; copy it again")]
+    #[error("it has no tar end marker, so it may be cut off; copy it again")]
     NoEndMarker,
     #[error("it looks like a bundle, but its {MANIFEST} is missing or damaged")]
     NoManifest,
-    #[error("it lacks a part that its manifest lists; copy it again")]
+    #[error("it is missing a file that its manifest lists; copy it again")]
     Incomplete,
     #[error("it is a link or a special file; pass the actual file or folder instead")]
     Link,
     #[error(
-        "it has no {MANIFEST} of a bundle, so `neighsteer bundle` did not write it. {CHECK_HINT}"
+        "it has no {MANIFEST} that describes a bundle, so it was not written by \
+         `neighsteer bundle`. {CHECK_HINT}"
     )]
     NoBundle,
     #[error("the archive has no entry {0}")]
     NoEntry(String),
-    #[error("it has no bundle: {} is damaged, or belongs to another program. {CHECK_HINT}", .0.display())]
-    OtherManifest(PathBuf),
-    #[error("it has more than {} MiB; pass it as a file", MAX_PACKED_BYTES >> 20)]
-    LongInput,
-    #[error("it is a zip file of more than {} MiB inside an archive; unpack the archive and pass the folder", MAX_PACKED_BYTES >> 20)]
-    LargeZip,
-    #[error("unpacked, it has more than {} MiB", MAX_UNPACKED_BYTES >> 20)]
-    LargeBundle,
-    #[error("unpacked, it has more than {} MiB and more than {MAX_RATIO} times its size", MAX_UNPACKED_BYTES >> 20)]
-    Expands,
     #[error(
-        "it has too many gzip members, zip entries or compressed blocks that are empty or nearly so"
+        "it has no bundle: {} is damaged or belongs to another program. {CHECK_HINT}",
+        .0.display()
     )]
+    OtherManifest(PathBuf),
+    #[error("the piped input is larger than {MAX_PACKED_MIB} MiB; pass it as a file")]
+    LongInput,
+    #[error(
+        "it is a zip file larger than {MAX_PACKED_MIB} MiB inside another archive; unpack the \
+         outer archive and pass the folder"
+    )]
+    LargeZip,
+    #[error("it is larger than {MAX_UNPACKED_MIB} MiB when unpacked")]
+    LargeBundle,
+    #[error(
+        "it expands to more than {MAX_UNPACKED_MIB} MiB and more than {MAX_RATIO} times its size"
+    )]
+    Expands,
+    #[error("it has too many empty or nearly empty gzip members, zip entries or compressed blocks")]
     EmptyStreams,
     #[error("it has more than {MAX_ENTRIES} entries")]
     ManyEntries,
     #[error("it has more than {MAX_BUNDLES} bundles")]
     ManyBundles,
-    #[error("it has two bundles under the same path; pack each into a folder of its own")]
+    #[error("it has two bundles with the same path; put each one in a separate folder")]
     SamePlace,
     #[error("it is nested in more than {MAX_LAYERS} layers of tar, gzip and zip")]
     Nested,
-    #[error("it has a path of more than {MAX_PATH_BYTES} bytes")]
+    #[error("it has a path longer than {MAX_PATH_BYTES} bytes")]
     LongPath,
     #[error("its entry {0} is not a regular file")]
     NoFile(String),
-    #[error("it has a second entry named {0}; pass the bundle of one node")]
+    #[error("it has a second entry named {0}; pass a single node's bundle")]
     Twice(String),
+    /// An error in a nested file or directory, with the path where it occurred.
     #[error("{}: {}", .0.display(), .1)]
     Inside(PathBuf, Box<Self>),
 }

@@ -78,17 +78,35 @@ struct PartList {
     parts: BTreeMap<String, IgnoredAny>,
 }
 
-/// A hash that stands in for a name or a manifest, which may be too large to keep for each bundle.
+/// Hashes a file name or manifest, so that it can be compared later without being kept in memory.
 pub(crate) fn fingerprint(value: impl Hash) -> u64 {
     static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     HASHER.hash_one(value)
 }
 
+/// An entry that could not be read.
+struct Failure {
+    /// Empty if the input itself failed.
+    entry_path: String,
+    error: Error,
+}
+
+impl Failure {
+    /// Whether the entry is corrupt and was probably a bundle.
+    fn is_corrupt_bundle(&self) -> bool {
+        let is_bundle = self.entry_path.is_empty()
+            || is_named_like_bundle(&self.entry_path)
+            || matches!(self.error, Error::NoManifest | Error::SamePlace);
+        is_bundle && self.error.is_corruption()
+    }
+}
+
+/// A visitor that finds bundles by their manifests.
 struct Searcher<'a> {
     input: &'a Input,
     bundles: Vec<BundleInfo>,
-    /// Failures and their paths, in traversal order.
-    failures: Vec<(String, Error)>,
+    /// Failures in traversal order.
+    failures: Vec<Failure>,
     /// Directories whose name or contents suggest a bundle, whether or not they have a manifest.
     candidates: BTreeSet<String>,
     /// The path of the most recently visited entry.
@@ -131,7 +149,10 @@ impl Searcher<'_> {
 
     fn add_failure(&mut self, entry_path: &str, error: Error) {
         if self.failures.len() < MAX_FAILURES {
-            self.failures.push((entry_path.to_owned(), error));
+            self.failures.push(Failure {
+                entry_path: entry_path.to_owned(),
+                error,
+            });
         }
     }
 
@@ -143,7 +164,10 @@ impl Searcher<'_> {
             if !is_usable {
                 return Err(error);
             }
-            self.failures.push((String::new(), error));
+            self.failures.push(Failure {
+                entry_path: String::new(),
+                error,
+            });
         }
         self.report_missing_manifests();
 
@@ -163,7 +187,7 @@ impl Searcher<'_> {
             .retain(|bundle| seen_manifests.insert(bundle.manifest_hash));
 
         let unreadable_bundles = self.unreadable_bundles();
-        let with_path = |(entry_path, error): (String, Error)| {
+        let with_path = |Failure { entry_path, error }| {
             Error::Inside(self.input.path(&entry_path), error.into())
         };
         let mut failures = self.failures.into_iter().map(with_path);
@@ -189,21 +213,18 @@ impl Searcher<'_> {
     /// Lists damaged archives and bundle directories that are not already reported as a damaged
     /// [`BundleInfo`].
     fn unreadable_bundles(&self) -> Vec<(PathBuf, String)> {
-        let is_unreadable_bundle = |(entry_path, error): &&(String, Error)| {
-            // The empty path is the input itself.
-            let is_bundle = entry_path.is_empty()
-                || is_named_like_bundle(entry_path)
-                || matches!(error, Error::NoManifest | Error::SamePlace);
-            let mut damaged = self.bundles.iter().filter(|bundle| bundle.is_damaged);
-            is_bundle
-                && error.is_corruption()
-                && !damaged.any(|bundle| is_within(&bundle.root_entry, entry_path))
-        };
         self.failures
             .iter()
-            .filter(is_unreadable_bundle)
-            .map(|(entry_path, error)| (self.input.path(entry_path), error.to_string()))
+            .filter(|failure| failure.is_corrupt_bundle())
+            .filter(|failure| !self.has_damaged_bundle_in(&failure.entry_path))
+            .map(|Failure { entry_path, error }| (self.input.path(entry_path), error.to_string()))
             .collect()
+    }
+
+    fn has_damaged_bundle_in(&self, entry_path: &str) -> bool {
+        self.bundles
+            .iter()
+            .any(|bundle| bundle.is_damaged && is_within(&bundle.root_entry, entry_path))
     }
 
     /// Records a failure for each candidate directory that yielded neither a bundle nor an error.
@@ -213,7 +234,7 @@ impl Searcher<'_> {
             !self
                 .failures
                 .iter()
-                .any(|(failed, _)| is_within(failed, entry_path))
+                .any(|failure| is_within(&failure.entry_path, entry_path))
         });
         // A bundle may have been extracted into a directory named after its archive.
         for bundle in &self.bundles {

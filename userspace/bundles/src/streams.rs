@@ -73,13 +73,13 @@ impl Quota {
     }
 }
 
-/// How many more bytes and compressed streams may be unpacked from one input: the guard against
-/// decompression bombs.
+/// Guards against decompression bombs by limiting the bytes and compressed streams that are
+/// unpacked from one input.
 #[derive(Debug)]
 pub(crate) struct Budget {
     /// Decompressed bytes, summed over all layers.
     pub(crate) bytes: Quota,
-    /// gzip members, zip files and zip entries.
+    /// The number of gzip members, xz streams, zip files and deflated zip entries.
     pub(crate) streams: Quota,
 }
 

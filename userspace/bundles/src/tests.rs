@@ -26,6 +26,12 @@ const TAR_END_MARKER: usize = 2 * TAR_BLOCK;
 const GZIP_HEADER: usize = 10;
 const GZIP_TRAILER: usize = 8;
 
+// Fields of a zip central directory record.
+const ZIP_FLAGS_OFFSET: usize = 8;
+const ZIP_FLAG_ENCRYPTED: u8 = 1;
+const ZIP_METHOD_OFFSET: usize = 10;
+const ZIP_METHOD_BZIP2: u8 = 12;
+
 fn manifest(node: &str) -> Vec<u8> {
     format!(r#"{{"format":1,"node":"{node}","at_ms":7}}"#).into_bytes()
 }
@@ -294,7 +300,7 @@ fn oversized_nested_zip_is_rejected() {
         archive_bytes.len().next_multiple_of(TAR_BLOCK) + TAR_END_MARKER,
         0,
     );
-    assert_rejected(archive_bytes, "a zip file of more than 64 MiB");
+    assert_rejected(archive_bytes, "a zip file larger than 64 MiB");
 }
 
 #[test]
@@ -483,10 +489,17 @@ fn truncated_archive_still_yields_earlier_bundle() {
 fn unreadable_entry_does_not_affect_sibling_bundle() {
     let long = "d/".repeat(600);
     let archive_bytes = zip(&[(&format!("{long}x"), b""), ("a.tgz", &bundle("a"))]);
-    assert!(search_failures(&Input::from_bytes(archive_bytes)).contains("a path of more than"));
-    // Patch the flags (offset 8) or compression method (offset 10) in the central directory record.
-    // Flag 1 means encrypted, and method 12 is bzip2.
-    for (offset, value, expected) in [(8, 1, "a password"), (10, 12, "another method")] {
+    assert!(search_failures(&Input::from_bytes(archive_bytes)).contains("a path longer than"));
+
+    // Make `notes.txt` unreadable by patching its record in the zip's central directory.
+    for (offset, value, expected) in [
+        (ZIP_FLAGS_OFFSET, ZIP_FLAG_ENCRYPTED, "a password"),
+        (
+            ZIP_METHOD_OFFSET,
+            ZIP_METHOD_BZIP2,
+            "a zip compression method",
+        ),
+    ] {
         let mut archive_bytes = zip(&[("notes.txt", b"notes"), ("a.tgz", &bundle("a"))]);
         let record = archive_bytes
             .windows(4)
@@ -511,7 +524,7 @@ fn unreadable_entry_does_not_affect_sibling_bundle() {
 
 #[test]
 fn excess_empty_streams_and_blocks_are_rejected() {
-    const EXPECTED: &str = "empty or nearly so";
+    const EXPECTED: &str = "empty or nearly empty";
     let empty = gzip(b"").repeat(100_000);
     let start = gzip(&header("a", EntryType::Regular, 1 << 20));
     let tiny = [start, gzip(b"a").repeat(100_000)].concat();

@@ -29,6 +29,7 @@ const BLOCK: usize = 512;
 /// Archivers on Windows write backslashes.
 const SEPARATORS: [char; 2] = ['/', '\\'];
 const ZIP_MAGIC: &[u8] = b"PK\x03\x04";
+/// The magic bytes and names of formats that are recognised but cannot be unpacked.
 const UNSUPPORTED: [(&[u8], &str); 4] = [
     (b"\x28\xb5\x2f\xfd", "zstd"),
     (b"BZh", "bzip2"),
@@ -105,8 +106,7 @@ struct Walk<'a> {
     root: PathBuf,
 }
 
-/// How many more layers of nesting, and how much memory, the archives inside the current archive
-/// may use.
+/// The nesting depth and memory that remain available to inner archives.
 #[derive(Clone, Copy)]
 struct NestingLimits {
     layers: usize,
@@ -258,7 +258,7 @@ impl Walk<'_> {
             // Tolerate text after the archive, such as a message from `oc debug`.
             Err(Error::Damaged) if marker_reader.has_only_text_after(entries_end) => Ok(()),
             Err(Error::Damaged) if stream.is_at_end() => Err(Error::CutOff),
-            // Nothing followed the last entry, although the walk did not stop early.
+            // The whole archive was read, and no end marker followed the last entry.
             Ok(()) if stream.position <= entries_end && !self.visitor.is_done() => {
                 Err(Error::NoEndMarker)
             }
@@ -328,12 +328,6 @@ impl Walk<'_> {
         file: impl Read + Seek,
         limits: NestingLimits,
     ) -> Result<(), Error> {
-        const FILE_TYPE_MASK: u32 = 0o170_000;
-        const UNSPECIFIED: u32 = 0;
-        const REGULAR: u32 = 0o100_000;
-        // `zip` uses this file type for data that it read from a pipe.
-        const FIFO: u32 = 0o010_000;
-
         let budget = self.budget;
         budget.streams.spend(1)?;
         let mut buffer = vec![0; rawzip::MAX_CENTRAL_DIRECTORY_RECORD_SIZE];
@@ -343,9 +337,7 @@ impl Walk<'_> {
             let name = String::from_utf8_lossy(record.file_path().as_bytes()).into_owned();
             let kind = if name.ends_with(SEPARATORS) {
                 EntryKind::Directory
-            } else if [UNSPECIFIED, REGULAR, FIFO]
-                .contains(&(record.mode().value() & FILE_TYPE_MASK))
-            {
+            } else if is_zip_file_mode(record.mode().value()) {
                 EntryKind::File(record.uncompressed_size_hint())
             } else {
                 EntryKind::Other
@@ -363,7 +355,7 @@ impl Walk<'_> {
                     CompressionMethod::DEFLATE => Box::new(budget.inflate(compressed)?),
                     _ => {
                         return Err(Error::Unsupported(
-                            "another method of zip compression (not deflate)",
+                            "a zip compression method other than deflate",
                         ));
                     }
                 };
@@ -400,6 +392,18 @@ impl Walk<'_> {
     }
 }
 
+/// Whether a zip entry with this Unix `mode` can be read as a regular file.
+fn is_zip_file_mode(mode: u32) -> bool {
+    const FILE_TYPE_MASK: u32 = 0o170_000;
+    const UNSPECIFIED: u32 = 0;
+    const REGULAR: u32 = 0o100_000;
+    // `zip` uses this file type for data that it read from a pipe.
+    const FIFO: u32 = 0o010_000;
+
+    [UNSPECIFIED, REGULAR, FIFO].contains(&(mode & FILE_TYPE_MASK))
+}
+
+/// Reads up to one tar block, which is enough to detect the format.
 fn read_head(stream: &mut dyn Read) -> Result<Vec<u8>, Error> {
     let mut head = Vec::with_capacity(BLOCK);
     stream.take(BLOCK as u64).read_to_end(&mut head)?;

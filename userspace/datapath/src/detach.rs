@@ -62,7 +62,12 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
         }
     }
     Pins::new(bpffs, interface).remove_empty_directories();
+    combine_results(results)
+}
 
+/// Returns the first error and logs the others. If there are none, returns whether any cleanup step
+/// removed something.
+fn combine_results(results: Vec<Result<bool, DatapathError>>) -> Result<bool, DatapathError> {
     let mut removed_any = false;
     let mut first_error = None;
     for result in results {
@@ -70,7 +75,7 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
             Ok(was_removed) => removed_any |= was_removed,
             Err(error) if first_error.is_none() => first_error = Some(error),
             Err(error) => {
-                tracing::warn!(%error, "another part of the attachment could not be removed")
+                tracing::warn!(%error, "another cleanup step also failed while detaching")
             }
         }
     }

@@ -55,8 +55,8 @@ pub enum DatapathError {
     },
     /// The process lacks permission to use BPF.
     #[error(
-        "this needs root, or the capabilities CAP_BPF, CAP_PERFMON and CAP_NET_ADMIN: they let it load BPF \
-         programs and attach them to interfaces"
+        "loading and attaching BPF programs needs root, or the capabilities CAP_BPF, CAP_PERFMON \
+         and CAP_NET_ADMIN"
     )]
     Permission,
     /// The kernel does not support BTF.
@@ -104,7 +104,7 @@ pub enum DatapathError {
     },
     /// The kernel does not support BPF links for XDP, so the attachment could not be pinned and was
     /// rolled back.
-    #[error("the kernel has no BPF links for XDP: the XDP program needs Linux 5.18 or newer")]
+    #[error("the kernel does not support BPF links for XDP: Linux 5.18 or newer is required")]
     NoLinks,
     /// Nothing is attached.
     #[error("nothing is attached to {interface}: {} is missing", path.display())]
@@ -115,7 +115,7 @@ pub enum DatapathError {
         path: PathBuf,
     },
     /// The pins were removed, but the program is still running.
-    #[error("{interface} still has the program: another process holds its link open")]
+    #[error("the program is still attached to {interface}: another process holds its link open")]
     Held {
         /// The interface.
         interface: String,

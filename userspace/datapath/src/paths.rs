@@ -20,6 +20,9 @@ use neighsteer_common::{
 
 use crate::{DatapathError, error::cannot, events::take, read};
 
+/// The flags argument of a plain BPF map lookup or update.
+const NO_FLAGS: u64 = 0;
+
 /// A report from the eBPF program. An unspecified neighbour address represents all off-link
 /// destinations in that family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,27 +89,15 @@ impl Paths {
         subnets: &[(IpAddr, u8)],
         with_neighbours: bool,
     ) -> Result<(), DatapathError> {
-        let subnet = |is_in_family: fn(&IpAddr) -> bool| {
-            let found = subnets.iter().find(|(ip, _)| is_in_family(ip));
-            // A family without a subnet gets `::/128`, so that no neighbour is on-link.
-            let (ip, prefix_len) = *found.unwrap_or(&(Ipv6Addr::UNSPECIFIED.into(), 128));
-            let address_bits: u8 = if ip.is_ipv4() { 32 } else { 128 };
-            let mask = u128::MAX.unbounded_shl(address_bits.saturating_sub(prefix_len).into());
-            Subnet {
-                node: abi::address(octets(ip)),
-                mask: abi::address(mask.to_be_bytes()),
-            }
-        };
         let scope = Scope {
             seed: self.seed,
             has_neighbours: with_neighbours.into(),
-            ipv4: subnet(IpAddr::is_ipv4),
-            ipv6: subnet(IpAddr::is_ipv6),
+            ipv4: subnet_for_family(subnets, IpAddr::is_ipv4),
+            ipv6: subnet_for_family(subnets, IpAddr::is_ipv6),
         };
         let index = 0;
-        let no_flags = 0;
         self.scope
-            .set(index, scope, no_flags)
+            .set(index, scope, NO_FLAGS)
             .map_err(cannot("write the node's subnets to the eBPF program"))
     }
 
@@ -126,7 +117,7 @@ impl Paths {
         for (&ip, &mac) in probed {
             if self.written.get(&ip) != Some(&mac) {
                 self.probed
-                    .insert(octets(ip), mac_to_u64(mac), 0)
+                    .insert(octets(ip), mac_to_u64(mac), NO_FLAGS)
                     .map_err(write_error())?;
                 self.written.insert(ip, mac);
             }
@@ -139,7 +130,8 @@ impl Paths {
     #[must_use]
     pub fn slot(&self, ip: IpAddr, mac: Mac) -> Option<PathSlot> {
         let key = PathKey::new(self.seed, abi::address(octets(ip)), mac_to_u64(mac));
-        self.sets.get(&key.set, 0).ok()?.find(key.id).copied()
+        let mut bucket = self.sets.get(&key.set, NO_FLAGS).ok()?;
+        bucket.find(key.id).copied()
     }
 
     /// Takes the oldest report. The descriptor becomes readable again only after this has returned
@@ -150,6 +142,24 @@ impl Paths {
                 return Some(report);
             }
         }
+    }
+}
+
+/// Converts the first subnet of an address family to the layout that the eBPF program uses.
+fn subnet_for_family(subnets: &[(IpAddr, u8)], is_in_family: fn(&IpAddr) -> bool) -> Subnet {
+    // A family without a subnet gets `::/128`, so that no neighbour is on-link.
+    let fallback = (IpAddr::V6(Ipv6Addr::UNSPECIFIED), 128);
+    let (ip, prefix_len) = subnets
+        .iter()
+        .find(|(ip, _)| is_in_family(ip))
+        .copied()
+        .unwrap_or(fallback);
+    let address_bits: u8 = if ip.is_ipv4() { 32 } else { 128 };
+    let host_bits = address_bits.saturating_sub(prefix_len);
+    let mask = u128::MAX.unbounded_shl(host_bits.into());
+    Subnet {
+        node: abi::address(octets(ip)),
+        mask: abi::address(mask.to_be_bytes()),
     }
 }
 

@@ -36,6 +36,9 @@ use super::{
 #[cfg(not(without_released))]
 pub use crate::released::read::*;
 
+/// The flags argument of a plain BPF map lookup.
+const NO_FLAGS: u64 = 0;
+
 /// One counter, summed over the CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Counter {
@@ -265,8 +268,9 @@ pub fn sent_requests(interface: &str, bpffs: &Path) -> Result<Vec<SentRequests>,
 
 /// The addresses with unanswered TCP SYNs or echo requests. Empty with XDP.
 ///
-/// Each comes with the time ([`now_ns`]) at which the MAC in [`abi::Attempts::answered_by`] went
-/// silent, if it has. That is the time of our first attempt after its last packet.
+/// Each entry is paired with the time at which the MAC in [`abi::Attempts::answered_by`] stopped
+/// responding, or `None` if it has not. This is when we sent the first SYN or echo request after
+/// that MAC's last packet, and is comparable with [`now_ns`].
 ///
 /// # Errors
 /// If nothing is attached, the attached program predates these maps, or they cannot be read.
@@ -286,7 +290,7 @@ pub fn unanswered_attempts(
             let replier_mac = attempts.answered_by;
             let has_replier = replier_mac != [0; 6];
             let silent_since_ns = silent
-                .get(&abi::silent_slot(replier_mac), 0)
+                .get(&abi::silent_slot(replier_mac), NO_FLAGS)
                 .ok()
                 .filter(|ns| *ns > 0 && has_replier);
             (attempts, silent_since_ns)
@@ -325,7 +329,7 @@ pub fn macs_that_replied(
                 proxied,
                 reserved: [0; 2],
             };
-            map.get(&key, 0)
+            map.get(&key, NO_FLAGS)
                 .is_ok_and(|counts| counts.last_answer_ns >= since_ns)
         })
     };
@@ -419,8 +423,8 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
                 Some(_) => State::Attached,
                 None => State::Stale,
             },
-            mode: running_program.map(|(mode, _)| mode),
-            program_id: running_program.map(|(_, program_id)| program_id),
+            mode: running_program.map(|program| program.mode),
+            program_id: running_program.map(|program| program.id),
             renamed: entry
                 .attached_to
                 .filter(|attached_to| *attached_to != entry.name),
@@ -430,9 +434,15 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
     Ok(attachments.collect())
 }
 
+#[derive(Clone, Copy)]
+struct RunningProgram {
+    mode: Mode,
+    id: u32,
+}
+
 /// The mode and ID of our program on the interface that a directory is named after; `None` if it
 /// does not run there.
-fn running_program(directory: &PinDirectory) -> Option<(Mode, u32)> {
+fn running_program(directory: &PinDirectory) -> Option<RunningProgram> {
     let interface_index = if_nametoindex(&*directory.name).ok()?;
     if let Some(link) = links::open_ingress(&directory.pins)
         && link.is_attached_to(interface_index)
@@ -444,8 +454,14 @@ fn running_program(directory: &PinDirectory) -> Option<(Mode, u32)> {
                 mode
             }
         };
-        return Some((mode, link.program_id));
+        return Some(RunningProgram {
+            mode,
+            id: link.program_id,
+        });
     }
     let program_id = filter::program_id(interface_index, TcAttachType::Ingress);
-    Some((Mode::Clsact, program_id.ok().flatten()?))
+    Some(RunningProgram {
+        mode: Mode::Clsact,
+        id: program_id.ok().flatten()?,
+    })
 }

@@ -53,7 +53,7 @@ pub(crate) fn explain(hook: Hook, release: &str, error: &io::Error, log: &str) -
 
     let (major, minor) = min_kernel(hook);
     if kernel_version(release).is_some_and(|version| version < (major, minor)) {
-        format!("{hook} needs Linux {major}.{minor} or newer, and this is {release} ({reason})")
+        format!("{hook} needs Linux {major}.{minor} or newer, but this is {release} ({reason})")
     } else {
         format!("Linux {release} rejected it for {hook}: {reason}")
     }
@@ -73,12 +73,12 @@ mod tests {
         let message_for = |hook, release, log| explain(hook, release, &Errno::EINVAL.into(), log);
         assert_eq!(
             message_for(Hook::Tc, "5.10.0-32-amd64", &log),
-            "tc needs Linux 5.11 or newer, and this is 5.10.0-32-amd64 (invalid func unknown#160)"
+            "tc needs Linux 5.11 or newer, but this is 5.10.0-32-amd64 (invalid func unknown#160)"
         );
         // Kernels before 5.18 reject the multi-buffer flag without running the verifier.
         assert_eq!(
             message_for(Hook::Xdp, "5.15.0", ""),
-            "XDP needs Linux 5.18 or newer, and this is 5.15.0 (Invalid argument (os error 22))"
+            "XDP needs Linux 5.18 or newer, but this is 5.15.0 (Invalid argument (os error 22))"
         );
         assert_eq!(
             message_for(Hook::Tc, "5.15.0", &log),

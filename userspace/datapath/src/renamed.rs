@@ -57,7 +57,10 @@ fn lock_file(bpffs: &Path) -> Option<File> {
     while directory.try_lock().is_err() {
         // With the default mount mode, any user can open a bpffs and hold its lock indefinitely.
         if Instant::now() > deadline {
-            tracing::warn!(bpffs = %bpffs.display(), "another process holds the bpffs lock; continuing without it");
+            tracing::warn!(
+                bpffs = %bpffs.display(),
+                "another process holds the bpffs lock; continuing without it"
+            );
             return None;
         }
         thread::sleep(LOCK_POLL_INTERVAL);
@@ -78,13 +81,19 @@ pub(super) fn move_pins_to_current_names(
     let _lock = lock(bpffs);
     let version = pins::current_version();
     let directories = owners::list_directories(bpffs, &version).map_err(cannot_list(bpffs))?;
+    let moves = plan_moves(bpffs, &version, directories);
+    apply_moves(moves, interface_to_attach)
+}
+
+/// Plans one move for each renamed interface. Any further directory that belongs to the same
+/// interface is a duplicate, and is removed immediately.
+fn plan_moves(bpffs: &Path, version: &str, directories: Vec<owners::PinDirectory>) -> Vec<PinMove> {
     let has_current_name = |entry: &owners::PinDirectory| {
         !entry.is_temporary && entry.attached_to.as_ref() == Some(&entry.name)
     };
     let (up_to_date, misnamed): (Vec<_>, Vec<_>) =
         directories.into_iter().partition(has_current_name);
 
-    // Plan one move for each interface. Any further directory of that interface is a duplicate.
     let mut interfaces_with_pins: BTreeSet<_> =
         up_to_date.into_iter().map(|entry| entry.name).collect();
     let mut moves = Vec::new();
@@ -92,10 +101,14 @@ pub(super) fn move_pins_to_current_names(
         let Some(interface) = entry.attached_to else {
             continue;
         };
-        tracing::info!(%interface, former = entry.name, "a program is attached under a former name");
+        tracing::info!(
+            %interface,
+            former = entry.name,
+            "the interface was renamed after the program was attached"
+        );
         let is_first_directory = interfaces_with_pins.insert(interface.clone());
         if is_first_directory {
-            let temporary = Pins::temporary_for_rename(bpffs, &version, &entry.name);
+            let temporary = Pins::temporary_for_rename(bpffs, version, &entry.name);
             moves.push(PinMove {
                 from: entry.pins,
                 temporary,
@@ -107,7 +120,11 @@ pub(super) fn move_pins_to_current_names(
             tracing::warn!(%error, %interface, "cannot remove a duplicate program");
         }
     }
+    moves
+}
 
+/// Attempts every move. Returns an error only for `interface_to_attach`, and logs the others.
+fn apply_moves(mut moves: Vec<PinMove>, interface_to_attach: &str) -> Result<(), DatapathError> {
     let destinations: BTreeSet<_> = moves
         .iter()
         .map(|pin_move| pin_move.to.directory().to_owned())
@@ -123,29 +140,17 @@ pub(super) fn move_pins_to_current_names(
 
     // Renames may form a cycle, so first move aside any directory that is the destination of
     // another move.
-    for PinMove {
-        from,
-        temporary,
-        interface,
-        ..
-    } in &mut moves
-    {
-        if destinations.contains(from.directory()) {
-            match move_pins(from, temporary) {
-                Ok(_) => from.clone_from(temporary),
-                Err(error) => record_error(error, interface),
+    for pin_move in &mut moves {
+        if destinations.contains(pin_move.from.directory()) {
+            match move_pins(&pin_move.from, &pin_move.temporary) {
+                Ok(_) => pin_move.from.clone_from(&pin_move.temporary),
+                Err(error) => record_error(error, &pin_move.interface),
             }
         }
     }
-    for PinMove {
-        from,
-        to,
-        interface,
-        ..
-    } in &moves
-    {
-        if let Err(error) = move_pins(from, to) {
-            record_error(error, interface);
+    for pin_move in &moves {
+        if let Err(error) = move_pins(&pin_move.from, &pin_move.to) {
+            record_error(error, &pin_move.interface);
         }
     }
     result
@@ -164,7 +169,8 @@ fn move_pins(from: &Pins, to: &Pins) -> Result<bool, DatapathError> {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(cannot(format!(
-            "move the pins {} to {} to match their interface's new name (detach both, and attach again)",
+            "move the pins {} to {} to match their interface's new name (detach both, and \
+             attach again)",
             source.display(),
             destination.display()
         ))(error)),
@@ -189,7 +195,7 @@ mod tests {
             });
             assert!(receiver.recv_timeout(LOCK_TIMEOUT * 3 / 2).is_err());
         });
-        // The second thread outwaited the timeout, and still got the file lock.
+        // The second thread waited longer than the timeout, and still got the file lock.
         assert_eq!(receiver.try_recv(), Ok(true));
     }
 }

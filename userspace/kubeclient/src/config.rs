@@ -36,43 +36,14 @@ pub fn merge(files: impl IntoIterator<Item = Kubeconfig>) -> Result<Kubeconfig, 
 /// # Errors
 /// If the context does not resolve to a server or its settings are invalid.
 pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
-    let name = kubeconfig
-        .current_context
-        .filter(|name| !name.is_empty())
-        .ok_or(KubeconfigError::CurrentContextNotSet)?;
-    let context = kubeconfig
-        .contexts
-        .into_iter()
-        .find(|entry| entry.name == name)
-        .and_then(|entry| entry.context)
-        .ok_or(KubeconfigError::LoadContext(name))?;
-    let mut cluster = kubeconfig
-        .clusters
-        .into_iter()
-        .find(|entry| entry.name == context.cluster)
-        .and_then(|entry| entry.cluster)
-        .ok_or(KubeconfigError::LoadClusterOfContext(context.cluster))?;
-    let mut user = kubeconfig
-        .auth_infos
-        .into_iter()
-        .find(|entry| Some(&entry.name) == context.user.as_ref())
-        .and_then(|entry| entry.auth_info)
-        .unwrap_or_default();
-
+    let CurrentContext {
+        mut cluster,
+        mut user,
+        namespace,
+    } = current_context(kubeconfig)?;
     normalize(&mut cluster, &mut user);
     warn_about_conflicts(&cluster, &user, warn);
-    // kubectl prefers `tokenFile` and only uses `token` as a fallback.
-    let token_file = user
-        .token_file
-        .as_ref()
-        .and_then(|path| fs::metadata(path).ok());
-    let has_usable_token_file = token_file.is_some_and(|file| file.is_file() && file.len() > 0);
-    if has_usable_token_file && user.token.is_some() {
-        user.token = None;
-        warn(
-            "the kubeconfig has token and tokenFile, and tokenFile is used: to use token, remove tokenFile",
-        );
-    }
+    prefer_token_file(&mut user, warn);
 
     // This conversion is meant for credential plugins, but it also loads the CA for us.
     let exec_cluster = ExecAuthCluster::try_from(&cluster)?;
@@ -92,7 +63,10 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     // Like kubectl, never send credentials over plain HTTP.
     if !has_tls {
         if has_credentials(&user) || user.exec.is_some() {
-            warn("the kubeconfig's server has no TLS, so it gets no credentials: use an https URL");
+            warn(
+                "no credentials are sent because the server in the kubeconfig does not use TLS: \
+                 use an https URL",
+            );
         }
         user = AuthInfo::default();
     }
@@ -103,7 +77,7 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     let proxy = cluster.proxy_url.map(|url| url.parse()).transpose();
     let mut config = Config::new(server.parse().map_err(KubeconfigError::ParseClusterUrl)?);
     config.proxy_url = proxy.map_err(KubeconfigError::ParseProxyUrl)?;
-    if let Some(namespace) = context.namespace.filter(|name| !name.is_empty()) {
+    if let Some(namespace) = namespace.filter(|name| !name.is_empty()) {
         config.default_namespace = namespace;
     }
     config.root_cert = ca_certificates;
@@ -113,52 +87,107 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     Ok(config)
 }
 
+/// The settings that a kubeconfig's current context refers to.
+struct CurrentContext {
+    cluster: Cluster,
+    user: AuthInfo,
+    namespace: Option<String>,
+}
+
+/// Looks up the current context. A missing user is treated as a user without credentials.
+fn current_context(kubeconfig: Kubeconfig) -> Result<CurrentContext, Error> {
+    let name = kubeconfig
+        .current_context
+        .filter(|name| !name.is_empty())
+        .ok_or(KubeconfigError::CurrentContextNotSet)?;
+    let context = kubeconfig
+        .contexts
+        .into_iter()
+        .find(|entry| entry.name == name)
+        .and_then(|entry| entry.context)
+        .ok_or(KubeconfigError::LoadContext(name))?;
+    let cluster = kubeconfig
+        .clusters
+        .into_iter()
+        .find(|entry| entry.name == context.cluster)
+        .and_then(|entry| entry.cluster)
+        .ok_or(KubeconfigError::LoadClusterOfContext(context.cluster))?;
+    let user = kubeconfig
+        .auth_infos
+        .into_iter()
+        .find(|entry| Some(&entry.name) == context.user.as_ref())
+        .and_then(|entry| entry.auth_info)
+        .unwrap_or_default();
+    Ok(CurrentContext {
+        cluster,
+        user,
+        namespace: context.namespace,
+    })
+}
+
+/// Unsets `token` if `tokenFile` is usable, because kubectl only uses `token` as a fallback.
+fn prefer_token_file(user: &mut AuthInfo, warn: Warn) {
+    let Some(path) = &user.token_file else { return };
+    let is_usable = fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() > 0);
+    if is_usable && user.token.is_some() {
+        user.token = None;
+        warn(
+            "the kubeconfig sets both token and tokenFile, so only the file is used: remove \
+             tokenFile to use the inline token",
+        );
+    }
+}
+
 /// Warns about conflicting settings. kubectl rejects these, whereas kube ignores one of the two.
 fn warn_about_conflicts(cluster: &Cluster, user: &AuthInfo, warn: Warn) {
     let has_ca_file = cluster.certificate_authority.is_some();
     let has_ca_data = cluster.certificate_authority_data.is_some();
     let has_username = user.username.is_some();
     let has_password = user.password.is_some();
-    for (applies, warning) in [
-        (
-            cluster.insecure_skip_tls_verify == Some(true) && (has_ca_file || has_ca_data),
-            "the kubeconfig has insecure-skip-tls-verify and certificate-authority, and the \
+    if cluster.insecure_skip_tls_verify == Some(true) && (has_ca_file || has_ca_data) {
+        warn(
+            "the kubeconfig sets both insecure-skip-tls-verify and certificate-authority, so the \
              server is not verified: remove insecure-skip-tls-verify",
-        ),
-        (
-            has_ca_file && has_ca_data,
-            "the kubeconfig has certificate-authority and certificate-authority-data, and the \
-             data is used: remove one",
-        ),
-        (
-            user.client_certificate.is_some() && user.client_certificate_data.is_some(),
-            "the kubeconfig has client-certificate and client-certificate-data, and the data is \
-             used: remove one",
-        ),
-        (
-            user.client_key.is_some() && user.client_key_data.is_some(),
-            "the kubeconfig has client-key and client-key-data, and the data is used: remove one",
-        ),
-        (
-            user.token.is_some() && has_username && has_password,
-            "the kubeconfig has token, username and password, and token is ignored: remove \
-             token, or the other two",
-        ),
-        (
-            user.token.is_some() && has_username != has_password,
-            "the kubeconfig has token with username or password, and token is used: remove the other",
-        ),
-        (
-            user.password
-                .as_ref()
-                .is_some_and(|secret| secret.expose_secret().is_empty()),
-            "the kubeconfig has username and an empty password, and both are sent: to send \
-             neither, remove username",
-        ),
-    ] {
-        if applies {
-            warn(warning);
+        );
+    }
+    if has_ca_file && has_ca_data {
+        warn(
+            "the kubeconfig sets both certificate-authority and certificate-authority-data, so \
+             the file is ignored: remove one of them",
+        );
+    }
+    if user.client_certificate.is_some() && user.client_certificate_data.is_some() {
+        warn(
+            "the kubeconfig sets both client-certificate and client-certificate-data, so the \
+             file is ignored: remove one of them",
+        );
+    }
+    if user.client_key.is_some() && user.client_key_data.is_some() {
+        warn(
+            "the kubeconfig sets both client-key and client-key-data, so the file is ignored: \
+             remove one of them",
+        );
+    }
+    if user.token.is_some() {
+        if has_username && has_password {
+            warn(
+                "the kubeconfig sets a username and password, so its token is ignored: remove \
+                 either the token or the username and password",
+            );
+        } else if has_username || has_password {
+            warn(
+                "the kubeconfig combines token with username or password, but only the token is \
+                 used: remove the username or password",
+            );
         }
+    }
+    if let Some(password) = &user.password
+        && password.expose_secret().is_empty()
+    {
+        warn(
+            "the username in the kubeconfig is sent with an empty password: remove the username \
+             if this is not intended",
+        );
     }
 }
 
@@ -168,9 +197,10 @@ fn decode_certificates(pem: &[u8], warn: Warn) -> Vec<Vec<u8>> {
     let pem = String::from_utf8_lossy(pem);
     // Parse each block separately so that a missing END marker does not swallow the next one.
     let parts = pem.split("-----BEGIN CERTIFICATE-----");
-    parts
-        .clone()
-        .zip(parts.skip(1))
+    let preceding_texts = parts.clone();
+    let blocks = parts.skip(1);
+    preceding_texts
+        .zip(blocks)
         .filter_map(|(before, block)| decode_block(before, block, warn))
         .collect()
 }
@@ -189,11 +219,11 @@ fn decode_block(before: &str, block: &str, warn: Warn) -> Option<Vec<u8>> {
         .decode(lines.flat_map(str::split_whitespace).collect::<String>())
         .ok()?;
     if base64.contains(':') {
-        warn("certificate-authority has a header line after a BEGIN CERTIFICATE: remove that line");
+        warn("certificate-authority has a header line after BEGIN CERTIFICATE: remove that line");
     }
     if !prefix.is_empty() {
         warn(
-            "certificate-authority has a byte order mark or other text before a BEGIN \
+            "certificate-authority has a byte order mark or other text before BEGIN \
              CERTIFICATE: remove that text",
         );
     }
@@ -275,7 +305,8 @@ mod tests {
                  clusters: [{{name: a, cluster: {{server: '{scheme}127.0.0.1:6443'}}}}]\n\
                  users: [{{name: a, user: {{token: secret}}}}]\n"
             );
-            let config = config(Kubeconfig::from_yaml(&text).unwrap(), |_| {}).unwrap();
+            let ignore_warnings: Warn = |_| {};
+            let config = config(Kubeconfig::from_yaml(&text).unwrap(), ignore_warnings).unwrap();
             assert_eq!(config.auth_info.token.is_some(), has_token, "{scheme}");
         }
     }

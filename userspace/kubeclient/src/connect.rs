@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use tower::Service as _;
 
 use crate::{
-    proxy::Proxy,
+    proxy::{Login, Proxy},
     tls::{Tls, TlsRefusal},
     warning::Warn,
 };
@@ -37,7 +37,8 @@ const KEEPALIVE_RETRIES: u32 = 3;
 /// How long a pod waits for the proxy before it also tries a direct connection.
 const PROXY_HEAD_START: Duration = Duration::from_secs(2);
 
-pub(crate) const PROXY_BYPASSED_WARNING: &str = "the proxy in HTTPS_PROXY does not reach the API server, so this pod connects directly: add the API server to NO_PROXY";
+pub(crate) const PROXY_BYPASSED_WARNING: &str = "cannot reach the API server through the proxy in \
+    HTTPS_PROXY, so this pod is connecting directly: add the API server to NO_PROXY";
 
 trait Io: Read + Write + Send + Unpin {}
 
@@ -103,7 +104,10 @@ impl Connector {
             // The proxy is slow, so race it against a direct connection.
             Err(_) => tokio::select! {
                 result = &mut via_proxy => result,
-                result = &mut direct => return if result.is_ok() { result } else { via_proxy.await },
+                result = &mut direct => return match result {
+                    Ok(stream) => Ok(stream),
+                    Err(_) => via_proxy.await,
+                },
             },
         };
         match proxy_result {
@@ -139,7 +143,7 @@ impl Connector {
             Some(refusal) => refusal.to_string(),
             None => causes.last().unwrap_or(error).to_string(),
         };
-        io::Error::other(format!("{what} fails: {cause}{}", self.proxy_hint))
+        io::Error::other(format!("{what} failed: {cause}{}", self.proxy_hint))
     }
 
     async fn open_proxy_stream(&self, proxy: &Proxy, server: Uri) -> io::Result<Stream> {
@@ -155,11 +159,11 @@ impl Connector {
         let connected = ExistingConnection(Some(io));
         if proxy.is_socks() {
             let mut socks = SocksV5::new(proxy.url.clone(), connected);
-            if let Some((user, password)) = proxy.login.clone() {
+            if let Some(Login { user, password }) = proxy.login.clone() {
                 socks = socks.with_auth(user, password);
             }
             return socks
-                .call(with_port(server))
+                .call(with_explicit_http_port(server))
                 .await
                 .map_err(io::Error::other);
         }
@@ -194,7 +198,7 @@ async fn connect_tcp(peer: Uri) -> io::Result<Stream> {
 
 /// Makes port 80 explicit in `http` URLs, because hyper's SOCKS client defaults to 443 for every
 /// scheme.
-fn with_port(server: Uri) -> Uri {
+fn with_explicit_http_port(server: Uri) -> Uri {
     if server.port().is_some() || server.scheme_str() == Some("https") {
         return server;
     }

@@ -63,20 +63,23 @@ impl CredentialPlugin {
         if has_credentials(user) {
             if has_certificate(user) {
                 warn(
-                    "the kubeconfig has exec and client-certificate, and exec is ignored: to use \
-                     exec, remove client-certificate",
+                    "the kubeconfig sets both exec and client-certificate, so exec is ignored: \
+                     remove client-certificate to use the credential plugin",
                 );
             }
             return Ok(None);
         }
         if user.username.is_some() {
-            warn("the kubeconfig has exec and username, and exec is used: remove username");
+            warn(
+                "the kubeconfig sets both exec and username, but only exec is used: remove the \
+                 username",
+            );
         }
         if exec.interactive_mode == Some(ExecInteractiveMode::Always) && !io::stdin().is_terminal()
         {
             warn(
-                "the kubeconfig has interactiveMode: Always, but the credential plugin runs \
-                 without a terminal: use IfAvailable",
+                "the kubeconfig sets interactiveMode to Always, but the credential plugin runs \
+                 without a terminal: use IfAvailable instead",
             );
         }
 
@@ -84,7 +87,8 @@ impl CredentialPlugin {
         let token = status.token()?;
         if token.header.is_none() && status.certificate_and_key().is_none() {
             warn(
-                "the kubeconfig's exec gave no token and no certificate, so the server gets no credentials",
+                "the kubeconfig's credential plugin returned neither a token nor a certificate, \
+                 so no credentials are sent",
             );
         }
         let token = Mutex::new(token);
@@ -158,6 +162,17 @@ fn non_empty(text: Option<&str>) -> Option<&str> {
     text.map(str::trim).filter(|text| !text.is_empty())
 }
 
+/// Builds the error for a plugin that could not be started, including its install hint, if any.
+fn start_error(exec: &ExecConfig, program: &str, error: &io::Error) -> AuthError {
+    // Report only the first word, in case secret arguments were put in `command` by mistake.
+    let name = program.split_whitespace().next().unwrap_or_default();
+    let message = match non_empty(exec.install_hint.as_deref()) {
+        Some(hint) => format!("{name}: {error}. {hint}"),
+        None => format!("{name}: {error}"),
+    };
+    AuthError::AuthExecStart(io::Error::new(error.kind(), message))
+}
+
 /// Runs the plugin and parses the credentials that it prints.
 fn run(exec: &ExecConfig) -> Result<Status, AuthError> {
     let program = exec.command.as_deref().ok_or(AuthError::MissingCommand)?;
@@ -185,13 +200,9 @@ fn run(exec: &ExecConfig) -> Result<Status, AuthError> {
     // A plugin prints its login instructions to stderr.
     command.stderr(Stdio::inherit());
 
-    let output = command.output().map_err(|error| {
-        // Report only the first word, in case secret arguments were put in `command` by mistake.
-        let name = program.split_whitespace().next().unwrap_or_default();
-        let hint = non_empty(exec.install_hint.as_deref()).map(|hint| format!(". {hint}"));
-        let text = format!("{name}: {error}{}", hint.unwrap_or_default());
-        AuthError::AuthExecStart(io::Error::new(error.kind(), text))
-    })?;
+    let output = command
+        .output()
+        .map_err(|error| start_error(exec, program, &error))?;
     if !output.status.success() {
         // Omit the command line, which may contain secrets.
         let cmd = String::new();

@@ -52,26 +52,8 @@ use self::{
 pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
     // kube sets this file only for a pod's service account.
     let is_in_pod = config.root_cert_file.is_some();
-    let env_var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let proxy = match &config.proxy_url {
-        Some(url) => Some(Proxy::new(url)?),
-        None => match Proxy::from_environment(&config.cluster_url, env_var) {
-            Err(_) if is_in_pod => {
-                warn(PROXY_BYPASSED_WARNING);
-                None
-            }
-            result => result?,
-        },
-    };
-    let has_https_proxy = env_var("HTTPS_PROXY").or(env_var("https_proxy")).is_some();
-    let proxy_hint = match (&proxy, &config.proxy_url) {
-        // The proxy comes from the environment, not from the kubeconfig.
-        (Some(_), None) => "; to connect directly, add the API server to NO_PROXY",
-        (None, _) if has_https_proxy && !is_in_pod => {
-            "; HTTPS_PROXY does not apply to this server: to use a proxy, set proxy-url in the kubeconfig"
-        }
-        _ => "",
-    };
+    let proxy = select_proxy(&config, is_in_pod, warn)?;
+    let proxy_hint = proxy_hint(&config, proxy.as_ref(), is_in_pod);
 
     let plugin = CredentialPlugin::start(&mut config.auth_info, warn);
     let plugin = Arc::new(plugin.map_err(|error| Error::Credentials(error.into()))?);
@@ -121,4 +103,38 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
         .layer(config.extra_headers_layer()?)
         .service(authenticated_http);
     Ok(Client::new(service, config.default_namespace))
+}
+
+/// Returns the proxy from the kubeconfig, falling back to the environment. In a pod, an unsupported
+/// proxy in the environment is skipped with a warning.
+fn select_proxy(config: &Config, is_in_pod: bool, warn: Warn) -> Result<Option<Proxy>, Error> {
+    if let Some(url) = &config.proxy_url {
+        return Proxy::new(url).map(Some);
+    }
+    match Proxy::from_environment(&config.cluster_url, env_var) {
+        Err(_) if is_in_pod => {
+            warn(PROXY_BYPASSED_WARNING);
+            Ok(None)
+        }
+        result => result,
+    }
+}
+
+/// Returns the advice about proxies to append to connection errors, which may be empty.
+fn proxy_hint(config: &Config, proxy: Option<&Proxy>, is_in_pod: bool) -> &'static str {
+    let has_https_proxy = env_var("HTTPS_PROXY").or(env_var("https_proxy")).is_some();
+    let is_from_environment = proxy.is_some() && config.proxy_url.is_none();
+    if is_from_environment {
+        "; to connect directly, add the API server to NO_PROXY"
+    } else if proxy.is_none() && has_https_proxy && !is_in_pod {
+        "; HTTPS_PROXY does not apply to this server: to use a proxy, set proxy-url in the \
+         kubeconfig"
+    } else {
+        ""
+    }
+}
+
+/// Reads an environment variable, treating an empty value as unset.
+fn env_var(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }

@@ -39,22 +39,25 @@ fn warn_about_incompatibilities(document: &Value, warn: Warn) {
         entries("clusters").filter_map(|named| named.pointer("/cluster/insecure-skip-tls-verify"));
     if skip_verify_values.any(Value::is_string) {
         warn(
-            "the kubeconfig has insecure-skip-tls-verify in quotes, which is read as a boolean: \
+            "the kubeconfig has insecure-skip-tls-verify in quotes, but it is read as a boolean: \
              remove the quotes",
         );
     }
     for (list, warning) in [
         (
             "clusters",
-            "the kubeconfig has two clusters with the same name, and the first is used: remove one",
+            "the kubeconfig has two clusters with the same name, so only the first is used: \
+             remove one of them",
         ),
         (
             "contexts",
-            "the kubeconfig has two contexts with the same name, and the first is used: remove one",
+            "the kubeconfig has two contexts with the same name, so only the first is used: \
+             remove one of them",
         ),
         (
             "users",
-            "the kubeconfig has two users with the same name, and the first is used: remove one",
+            "the kubeconfig has two users with the same name, so only the first is used: \
+             remove one of them",
         ),
     ] {
         let mut seen = BTreeSet::new();

@@ -13,8 +13,14 @@ use crate::error::Error;
 pub(crate) struct Proxy {
     /// The proxy URL, with an explicit port and without credentials.
     pub(crate) url: Uri,
-    /// The proxy username and password.
-    pub(crate) login: Option<(String, String)>,
+    pub(crate) login: Option<Login>,
+}
+
+/// The credentials from a proxy URL, percent-decoded.
+#[derive(Clone)]
+pub(crate) struct Login {
+    pub(crate) user: String,
+    pub(crate) password: String,
 }
 
 impl Proxy {
@@ -32,7 +38,10 @@ impl Proxy {
         let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let login = authority.as_str().rsplit_once('@').map(|(login, _)| {
             let (user, password) = login.split_once(':').unwrap_or((login, ""));
-            (decode(user), decode(password))
+            Login {
+                user: decode(user),
+                password: decode(password),
+            }
         });
         let url = format!("{scheme}://{host}:{port}")
             .parse()
@@ -96,7 +105,7 @@ impl Proxy {
 
     /// The value of `Proxy-Authorization`.
     pub(crate) fn authorization(&self) -> Option<HeaderValue> {
-        let (user, password) = self.login.as_ref()?;
+        let Login { user, password } = self.login.as_ref()?;
         let login = STANDARD.encode(format!("{user}:{password}"));
         let mut value = HeaderValue::try_from(format!("Basic {login}")).ok()?;
         value.set_sensitive(true);

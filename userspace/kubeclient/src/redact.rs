@@ -51,7 +51,7 @@ pub fn describe(error: &KubeconfigError) -> String {
             "its current-context is not among its contexts".to_owned()
         }
         KubeconfigError::LoadClusterOfContext(_) => {
-            "the context's cluster is not among its clusters".to_owned()
+            "the context refers to a cluster that is not defined".to_owned()
         }
         KubeconfigError::LoadCertificateAuthority(error) => {
             describe_load("certificate-authority", error)
@@ -86,6 +86,6 @@ fn describe_auth(error: &AuthError) -> String {
             out.status
         ),
         AuthError::MissingCommand | AuthError::ExecMissingClusterInfo => error.to_string(),
-        _ => "the credential plugin or auth provider gave no usable credentials".to_owned(),
+        _ => "the credential plugin or auth provider returned no usable credentials".to_owned(),
     }
 }

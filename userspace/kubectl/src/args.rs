@@ -109,7 +109,7 @@ pub(crate) enum Command {
         #[arg(long)]
         all_nodes: bool,
     },
-    /// End a pause
+    /// Resume paused agents
     Resume {
         /// Resume every node, which is the default
         #[arg(long)]
@@ -123,7 +123,7 @@ pub(crate) enum Command {
     },
     /// Show the plugin's version; `status` shows the agents' versions
     Version {
-        /// Accepted as in kubectl
+        /// Ignored; accepted for compatibility with kubectl
         #[arg(long = "client", hide = true)]
         _client: bool,
     },
@@ -131,7 +131,7 @@ pub(crate) enum Command {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BridgeArgs {
-    /// Only this bridge
+    /// Check only this bridge
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
 }
@@ -166,7 +166,7 @@ pub(crate) struct Why {
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Agents")]
 pub(crate) struct Selection {
-    /// The agents' namespace, or for `why` the pod's
+    /// The agents' namespace (with `why`, the pod's)
     #[arg(short, long, global = true, value_parser = parse_name)]
     pub(crate) namespace: Option<String>,
     /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, the context's
@@ -182,17 +182,17 @@ pub(crate) struct Selection {
         default_value = "k8s-app=neighsteer"
     )]
     pub(crate) selector: String,
-    /// Only these nodes. Repeatable
+    /// Query only these nodes. Repeatable
     #[arg(long = "node", global = true, value_name = "NAME", value_delimiter = ',', value_parser = parse_name)]
     pub(crate) nodes: Vec<String>,
-    /// Only nodes with these labels
+    /// Query only nodes with these labels
     #[arg(long, global = true, value_name = "SELECTOR")]
     pub(crate) node_selector: Option<String>,
     /// How many nodes are queried at a time
     #[arg(long, global = true, hide_short_help = true, value_name = "NODES", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=512))]
     pub(crate) parallel: u16,
     /// The timeout for one node, such as 500ms, 20s or 2m [default: 15s for status, incidents and
-    /// neighbours, else 1m]
+    /// neighbours, otherwise 1m]
     #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) request_timeout: Option<Duration>,
     /// The deadline for all nodes [default: --request-timeout for each round of --parallel nodes,

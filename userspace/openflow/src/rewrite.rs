@@ -165,8 +165,11 @@ impl RewriteTable {
     }
 
     fn record_deletions(&mut self, message: &Message) {
-        let is_ours = |event: &FlowEvent| matches!(event, FlowEvent::Deleted(flow) if flow.cookie == self.cookie);
-        self.has_deletion |= flow_events(message).iter().any(is_ours);
+        let is_our_deletion = |event: &FlowEvent| match event {
+            FlowEvent::Deleted(flow) => flow.cookie == self.cookie,
+            _ => false,
+        };
+        self.has_deletion |= flow_events(message).iter().any(is_our_deletion);
     }
 }
 

@@ -324,7 +324,7 @@ impl Switch {
         }
         match session.send_and_wait(Request::Barrier).await? {
             Some(Rejection { error, .. }) => {
-                Err(session.rejection_error("to delete a meter", &error))
+                Err(session.rejection_error("the request to delete a meter", &error))
             }
             None => Ok(()),
         }
@@ -406,8 +406,8 @@ impl Switch {
         let parts = session.send_and_collect(Request::Ports).await?;
         let blocked = ports_by_number(&parts)
             .into_iter()
-            .filter_map(|(ofport, (.., config))| {
-                let (_, action) = FLAGS.into_iter().find(|(flag, _)| config & flag != 0)?;
+            .filter_map(|(ofport, port)| {
+                let (_, action) = FLAGS.into_iter().find(|(flag, _)| port.flags & flag != 0)?;
                 Some((ofport, action))
             });
         Ok(blocked.collect())
@@ -439,11 +439,11 @@ impl Switch {
                     let bridge = bridge.to_owned();
                     first_error.get_or_insert(SwitchError::NoSuchPort { bridge, ofport });
                 }
-                Some((port, ..)) if port.no_flood == on => {}
-                Some((_, mac, _)) => {
+                Some(port) if port.description.no_flood == on => {}
+                Some(port) => {
                     let xid = session.send(Request::NoFlood {
                         ofport,
-                        mac: *mac,
+                        mac: port.mac,
                         on,
                     })?;
                     sent_by_xid.insert(xid, ofport);
@@ -478,9 +478,16 @@ pub(crate) fn delete_lasting_requests(flow: &Flow) -> Vec<Request<'_>> {
         .collect()
 }
 
-/// Indexes the ports in a multipart reply by number. Each entry holds the description, MAC and
-/// `OFPPC_*` flags.
-fn ports_by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac, u32)> {
+/// A port as listed in a multipart reply.
+struct ListedPort<'a> {
+    description: &'a PortDescription,
+    mac: Mac,
+    /// The port's `OFPPC_*` flags.
+    flags: u32,
+}
+
+/// Indexes the ports in a multipart reply by number.
+fn ports_by_number(parts: &[Message]) -> BTreeMap<OfPort, ListedPort<'_>> {
     parts
         .iter()
         .filter_map(|part| match part {
@@ -488,9 +495,13 @@ fn ports_by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac
             _ => None,
         })
         .flatten()
-        .map(|entry| {
-            let (port, ..) = entry;
-            (port.ofport, entry)
+        .map(|(description, mac, flags)| {
+            let port = ListedPort {
+                description,
+                mac: *mac,
+                flags: *flags,
+            };
+            (description.ofport, port)
         })
         .collect()
 }
@@ -499,6 +510,6 @@ fn ports_by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac
 pub(crate) fn ports(parts: &[Message]) -> Vec<PortDescription> {
     ports_by_number(parts)
         .into_values()
-        .map(|(port, ..)| port.clone())
+        .map(|port| port.description.clone())
         .collect()
 }

@@ -114,7 +114,7 @@ impl Switch {
         session.send(Request::ChooseEvents(Events::Frames))?;
         session.send(Request::EnableEvents)?;
         if let Some(Rejection { error, .. }) = session.send_and_wait(Request::Barrier).await? {
-            return Err(session.rejection_error("to send frames", &error));
+            return Err(session.rejection_error("the subscription to packet-ins", &error));
         }
         Ok(Watch::new(session, |message| match message {
             Message::Frame(frame) => Some(vec![frame]),

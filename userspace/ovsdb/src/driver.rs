@@ -114,14 +114,7 @@ impl Driver {
                         shared.on_partial_snapshot(changes);
                         // The list may include socket paths that have never existed. Don't let
                         // their errors mask the error from the remote we were actually using.
-                        let is_socket_missing = matches!(
-                            error,
-                            SessionError::Connect(ConnectError::SocketMissing { .. })
-                        );
-                        let was_using_other_remote = shared
-                            .last_remote()
-                            .is_some_and(|last| last != *remote && remotes.contains(&last));
-                        if is_socket_missing && was_using_other_remote {
+                        if is_missing_unused_socket(&error, remote, &remotes, shared) {
                             continue;
                         }
                         Arc::new(error)
@@ -152,6 +145,24 @@ impl Driver {
             }
         }
     }
+}
+
+/// Whether `remote` failed because its socket does not exist, and the last connection was to
+/// another of the `remotes`.
+fn is_missing_unused_socket(
+    error: &SessionError,
+    remote: &Remote,
+    remotes: &[Remote],
+    shared: &SharedState,
+) -> bool {
+    let is_socket_missing = matches!(
+        error,
+        SessionError::Connect(ConnectError::SocketMissing { .. })
+    );
+    let was_using_other_remote = shared
+        .last_remote()
+        .is_some_and(|last| last != *remote && remotes.contains(&last));
+    is_socket_missing && was_using_other_remote
 }
 
 /// Fails each transaction with `NotConnected`. Returns when every handle has been dropped.

@@ -23,7 +23,7 @@ pub enum SessionError {
     #[error(transparent)]
     Unfit(#[from] UnfitServer),
     /// The server closed the connection.
-    #[error("the server closed the connection{}", if *.partial == 0 { String::new() } else { format!(" {partial} bytes into a message") })]
+    #[error("the server closed the connection{}", partial_message_note(*.partial))]
     Closed {
         /// The length of the partially received message, in bytes.
         partial: usize,
@@ -56,7 +56,7 @@ pub enum SessionError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     /// A received message is not valid JSON-RPC.
-    #[error("a message is malformed")]
+    #[error("the server sent a malformed message")]
     Message(#[source] serde_json::Error),
     /// The server sends requests faster than it reads the replies.
     #[error("the server is not reading our replies ({bytes} bytes are queued)")]
@@ -93,6 +93,15 @@ pub enum SessionError {
     /// The caller replaced the list of servers.
     #[error("the database's remotes have changed")]
     RemotesChanged,
+}
+
+/// Says how far into a message the connection was closed. Empty if it was closed between messages.
+fn partial_message_note(received_bytes: usize) -> String {
+    if received_bytes == 0 {
+        String::new()
+    } else {
+        format!(" {received_bytes} bytes into a message")
+    }
 }
 
 impl SessionError {
@@ -134,8 +143,8 @@ pub enum UnfitServer {
     },
     /// The cluster member's log is behind an index that this client has already seen.
     #[error(
-        "{remote} is behind: database {database} has log index {index} there, but its cluster \
-         has reached {newest}"
+        "{remote} is behind: its copy of database {database} is at log index {index}, but the \
+         cluster has reached {newest}"
     )]
     Behind {
         /// The server.

@@ -57,7 +57,7 @@ pub enum ConnectError {
     #[error("no remote was given")]
     NoRemote,
     /// The Unix socket does not exist.
-    #[error("socket missing: {}: is ovsdb-server running?", path.display())]
+    #[error("socket {} does not exist: is ovsdb-server running?", path.display())]
     SocketMissing {
         /// The socket's path.
         path: PathBuf,
@@ -84,7 +84,7 @@ pub enum ConnectError {
         remote: Remote,
     },
     /// The TLS handshake failed, or a key or certificate file cannot be used.
-    #[error("no TLS connection to {remote}")]
+    #[error("cannot establish a TLS connection to {remote}")]
     Tls {
         /// The server.
         remote: Remote,
@@ -218,27 +218,8 @@ impl FromStr for Remote {
             _ => return Err(error(BAD_SCHEME)),
         };
 
-        let invalid = || error("has an invalid host or port");
-        let (host, port) = if let Some(rest) = rest.strip_prefix('[') {
-            let (host, port) = rest.split_once(']').ok_or_else(invalid)?;
-            host.parse::<std::net::Ipv6Addr>().map_err(|_| invalid())?;
-            match port {
-                "" => (host, None),
-                port => (host, Some(port.strip_prefix(':').ok_or_else(invalid)?)),
-            }
-        } else {
-            match rest.split_once(':') {
-                None => (rest, None),
-                Some((host, port)) => (host, Some(port)),
-            }
-        };
-        let port = match port {
-            Some(port) => port.parse().map_err(|_| invalid())?,
-            None => DEFAULT_PORT,
-        };
-        if host.is_empty() || port == 0 {
-            return Err(invalid());
-        }
+        let (host, port) =
+            parse_host_and_port(rest).ok_or_else(|| error("has an invalid host or port"))?;
         let host = host.to_owned();
         Ok(if scheme == "ssl" {
             Self::Ssl { host, port }
@@ -246,6 +227,28 @@ impl FromStr for Remote {
             Self::Tcp { host, port }
         })
     }
+}
+
+/// Parses `HOST` or `HOST:PORT`. An IPv6 address must be enclosed in brackets.
+fn parse_host_and_port(text: &str) -> Option<(&str, u16)> {
+    let (host, port) = if let Some(bracketed) = text.strip_prefix('[') {
+        let (host, suffix) = bracketed.split_once(']')?;
+        host.parse::<std::net::Ipv6Addr>().ok()?;
+        let port = if suffix.is_empty() {
+            DEFAULT_PORT
+        } else {
+            suffix.strip_prefix(':')?.parse::<u16>().ok()?
+        };
+        (host, port)
+    } else if let Some((host, port)) = text.split_once(':') {
+        (host, port.parse::<u16>().ok()?)
+    } else {
+        (text, DEFAULT_PORT)
+    };
+    if host.is_empty() || port == 0 {
+        return None;
+    }
+    Some((host, port))
 }
 
 impl fmt::Display for Remote {

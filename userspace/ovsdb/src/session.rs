@@ -41,6 +41,22 @@ struct PendingConditions {
     sent_at: Instant,
 }
 
+/// When a pending request times out. Earlier deadlines sort first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Deadline {
+    at: Instant,
+    timeout: Duration,
+}
+
+impl Deadline {
+    fn new(sent_at: Instant, timeout: Duration) -> Self {
+        Self {
+            at: sent_at + timeout,
+            timeout,
+        }
+    }
+}
+
 /// The state of one established OVSDB connection, including its pending requests.
 pub(crate) struct Session<'a> {
     connection: Connection,
@@ -125,8 +141,8 @@ impl<'a> Session<'a> {
                     Some(transaction) => self.send_transaction(transaction),
                     None => return Ok(()),
                 },
-                () = sleep_until_deadline(next_deadline.map(|(deadline, _)| deadline)) => {
-                    let after = next_deadline.map_or(Duration::ZERO, |(_, timeout)| timeout);
+                () = sleep_until_deadline(next_deadline.map(|deadline| deadline.at)) => {
+                    let after = next_deadline.map_or(Duration::ZERO, |deadline| deadline.timeout);
                     return Err(SessionError::Unanswered { after });
                 }
                 () = self.shared.wait_for_wanted_change() => self.reconcile()?,
@@ -146,15 +162,15 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Returns the earliest deadline among the pending requests, along with that request's timeout.
-    fn next_deadline(&self) -> Option<(Instant, Duration)> {
+    /// Returns the earliest deadline among the pending requests.
+    fn next_deadline(&self) -> Option<Deadline> {
         // Allow twice the caller's timeout. By then the caller has stopped waiting and the
         // transaction is just occupying a slot in `in_flight`.
         let timeout = self.options.transact_timeout.saturating_mul(2);
         let transactions = self
             .in_flight
             .values()
-            .map(|(_, sent_at)| (*sent_at, timeout));
+            .map(|(_, sent_at)| Deadline::new(*sent_at, timeout));
         let conditions_sent_at = self
             .pending_conditions
             .as_ref()
@@ -163,11 +179,8 @@ impl<'a> Session<'a> {
             .locks
             .pending_send_times()
             .chain(conditions_sent_at)
-            .map(|sent_at| (sent_at, self.options.snapshot_timeout));
-        transactions
-            .chain(lock_and_condition_requests)
-            .map(|(sent_at, timeout)| (sent_at + timeout, timeout))
-            .min()
+            .map(|sent_at| Deadline::new(sent_at, self.options.snapshot_timeout));
+        transactions.chain(lock_and_condition_requests).min()
     }
 
     fn send_transaction(&mut self, mut transaction: Transaction) {
@@ -225,7 +238,7 @@ impl<'a> Session<'a> {
         match reply {
             Ok(LockReply { locked: true }) => self.shared.set_lock_state(name, LockState::Held),
             Ok(LockReply { locked: false }) => self.shared.set_lock_state(name, LockState::Waiting),
-            Err(error) => tracing::warn!(lock = name, error, "lock not granted"),
+            Err(error) => tracing::warn!(lock = name, error, "the lock request failed"),
         }
     }
 

@@ -49,7 +49,7 @@ pub(crate) fn installed_engines() -> Result<Vec<String>, String> {
     engines.retain(|engine| probe(engine, "--version").is_ok());
     if engines.is_empty() {
         return Err(format!(
-            "missing: {names}, which this command uses on systems other than Debian"
+            "this command needs {names} on systems other than Debian"
         ));
     }
     Ok(engines)
@@ -57,8 +57,7 @@ pub(crate) fn installed_engines() -> Result<Vec<String>, String> {
 
 fn working_engine() -> Result<String, String> {
     let mut error =
-        "missing: a working podman or docker, which this command uses on systems other than Debian"
-            .to_owned();
+        "this command needs a working podman or docker on systems other than Debian".to_owned();
     for engine in installed_engines()? {
         match probe(&engine, "ps") {
             Ok(()) => return Ok(engine),
@@ -72,14 +71,14 @@ fn working_engine() -> Result<String, String> {
 pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
     let engine = working_engine()?;
     let (repo, target) =
-        repo_and_target_dirs().ok_or("cannot find the clone: run `cargo xtask` in it")?;
+        repo_and_target_dirs().ok_or("cannot find the repository: run `cargo xtask` inside it")?;
     let kind = if is_privileged { "privileged " } else { "" };
-    eprintln!("… this is not Debian with apt, so the command runs in a {kind}{engine} container");
+    eprintln!("… using a {kind}{engine} container, because this host lacks Debian's apt");
     build(&engine, &repo)?;
 
     let mut run = Command::new(engine);
     run.args(["run", "--rm", "--network=host", "--pids-limit=-1"]);
-    // Relabelling the clone for SELinux would change the user's files.
+    // Relabelling the repository for SELinux would change the user's files.
     run.arg("--security-opt=label=disable");
     // `rpm --root` and the image check both call chroot.
     run.arg(if is_privileged {

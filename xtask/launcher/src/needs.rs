@@ -77,11 +77,10 @@ impl Prerequisites {
     }
 }
 
-/// Whether a `--tier` option selects a tier that needs root.
+/// Whether a `--tier` option selects a tier (a group of tests) that needs root.
 fn has_root_tier(words: &[&str]) -> bool {
-    words
-        .iter()
-        .zip(words.iter().skip(1))
+    let adjacent_words = words.iter().zip(words.iter().skip(1));
+    adjacent_words
         .filter(|(option, _)| **option == "--tier")
         .flat_map(|(_, list)| list.split(','))
         .any(|tier| ["kernel", "smoke", "lab", "newest"].contains(&tier))

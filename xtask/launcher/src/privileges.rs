@@ -64,7 +64,10 @@ impl MissingPrivilege {
             }
         };
         let name = self.name();
-        format!("missing: {name}, to create network namespaces and load eBPF programs. {advice}")
+        format!(
+            "this command needs {name} to create network namespaces and load eBPF programs. \
+             {advice}"
+        )
     }
 }
 

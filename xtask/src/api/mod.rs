@@ -39,7 +39,7 @@ const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-
 /// Compares each library crate against the last release.
 ///
 /// # Errors
-/// Fails on a breaking change, or unless every crate compiles both with and without its `released`
+/// Fails on a breaking change, or if a crate does not compile with or without its `released`
 /// module.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     check_without_released(workspace)?;
@@ -78,7 +78,7 @@ fn is_compatible(
     current: &Path,
 ) -> anyhow::Result<bool> {
     if !current.exists() {
-        eprintln!("the crate {name} is gone");
+        eprintln!("the crate {name} was removed");
         return Ok(false);
     }
     let old_json = files::read(old)?;
@@ -89,7 +89,7 @@ fn is_compatible(
     let removed = exports::removed(&old_json, &new_json)
         .with_context(|| format!("cannot read the rustdoc JSON for {name}"))?;
     for export in &removed {
-        eprintln!("gone: {export}");
+        eprintln!("removed from the public API: {export}");
     }
 
     // SemVer allows breaking changes in 0.x minor releases, but we only allow additions and

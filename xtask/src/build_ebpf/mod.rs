@@ -118,8 +118,8 @@ fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
         Ok(toolchain) => toolchain,
         Err(error) => {
             eprintln!(
-                "the committed eBPF objects are up to date according to the stamp; their bytes \
-                 are not compared: {error:#}"
+                "the committed eBPF objects are up to date according to the stamp, but they \
+                 could not be rebuilt for comparison: {error:#}"
             );
             return Ok(ExitCode::SUCCESS);
         }

@@ -1,5 +1,5 @@
 //! Chart checks for cases the committed manifests don't cover: use as a subchart, invalid values,
-//! and values that no profile sets.
+//! and values that no profile sets. A profile is the set of values behind one committed manifest.
 
 use std::path::Path;
 
@@ -116,7 +116,7 @@ pub(super) fn rejects_invalid_values(helm: &Helm, chart: &Path) -> anyhow::Resul
         .chain([(missing_segmentation, "needs enable-network-segmentation")]);
     for (values, expected_error) in cases {
         match helm.render(chart, &[Values::Json(values.clone())]) {
-            Ok(_) => bail!("the chart accepts {values}"),
+            Ok(_) => bail!("the chart should have rejected {values}"),
             Err(error) if error.to_string().contains(expected_error) => {}
             Err(error) => return Err(error),
         }

@@ -58,7 +58,10 @@ impl Chart<'_> {
         let manifest = self
             .helm
             .render_matching(self.path, &input, "/daemonset.yaml")?;
-        let last = manifest.rsplit("\n---\n").next().context("no DaemonSet")?;
+        let last = manifest
+            .rsplit("\n---\n")
+            .next()
+            .context("the chart rendered no DaemonSet")?;
         let daemon_set: Value = serde_saphyr::from_str(last)?;
         for (field, wanted) in fields {
             let found = daemon_set
@@ -66,7 +69,7 @@ impl Chart<'_> {
                 .unwrap_or(&Value::Null);
             ensure!(
                 found == wanted,
-                "with {values}, {field} is {found}, not {wanted}"
+                "with {values}, expected {field} to be {wanted}, but got {found}"
             );
         }
         Ok(())
@@ -93,7 +96,8 @@ impl Chart<'_> {
             "tolerations": [{ "key": "edge", "operator": "Exists" }],
             "affinity": { "nodeAffinity": { required: { "nodeSelectorTerms": [zone("a"), zone("b")] } } },
         });
-        // The user's second term, in which the chart's own expressions come first.
+        // Points to the second node selector term. The chart puts its own expressions before the
+        // user's.
         let term =
             format!("spec/affinity/nodeAffinity/{required}/nodeSelectorTerms/1/matchExpressions");
         let pod = [
@@ -285,7 +289,7 @@ impl Chart<'_> {
         ensure!(
             // The setting `disable-udn-arp-ndp-flood` enables steering.
             !off.contains("flood = true"),
-            "an agent steers with steer=false"
+            "steering is still enabled with steer=false"
         );
         let remove = json!({ "neighsteer": { "remove": true } });
         for (values, setting) in [
@@ -301,7 +305,10 @@ impl Chart<'_> {
             let found = ["heal = true", "heal = false"]
                 .into_iter()
                 .find(|line| rendered.contains(line));
-            ensure!(found == setting, "{values} renders the setting {found:?}");
+            ensure!(
+                found == setting,
+                "with {values}, expected the setting {setting:?}, but got {found:?}"
+            );
         }
         Ok(())
     }
@@ -368,7 +375,7 @@ impl Chart<'_> {
         let steer_command = "helm upgrade neighsteer deploy/helm/neighsteer --namespace ovn-kubernetes --reuse-values --set steer=true";
         ensure!(
             readme.contains(steer_command),
-            "the README lacks `{steer_command}`"
+            "the README does not mention `{steer_command}`"
         );
         for (values, text) in [
             (json!({}), steer_command),
@@ -405,7 +412,7 @@ impl Chart<'_> {
             let notes = self.helm.render_matching(copy, &input, "/notes.yaml")?;
             ensure!(
                 notes.contains(text),
-                "with {values}, the notes lack `{text}`"
+                "with {values}, the install notes do not mention `{text}`"
             );
         }
         Ok(())

@@ -26,7 +26,7 @@ pub(super) fn expect_warning(chart: &Chart, values: &Value, text: &str) -> anyho
     let found = warnings(chart, values)?;
     ensure!(
         matches!(found.as_slice(), [warning] if warning.contains(text)),
-        "with {values}, the warnings are {found:?}, not one with `{text}`"
+        "with {values}, expected one warning containing `{text}`, but got {found:?}"
     );
     Ok(())
 }
@@ -35,7 +35,7 @@ pub(super) fn expect_no_warning(chart: &Chart, values: &Value) -> anyhow::Result
     let found = warnings(chart, values)?;
     ensure!(
         found.is_empty(),
-        "with {values}, the chart warns: {found:?}"
+        "with {values}, expected no warnings, but got {found:?}"
     );
     Ok(())
 }

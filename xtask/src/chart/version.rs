@@ -43,7 +43,8 @@ pub(super) fn check(repo_root: &Path) -> anyhow::Result<()> {
         let text = files::read(&repo_root.join(name))?;
         ensure!(
             text == with_version(&text, VERSION),
-            "{name} mentions a version other than {VERSION}: run `cargo xtask chart`, and commit what it writes"
+            "{name} mentions a version other than {VERSION}: run `cargo xtask chart` \
+             and commit the result"
         );
     }
     Ok(())

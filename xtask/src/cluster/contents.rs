@@ -66,7 +66,7 @@ pub(super) fn write_images(
     options: &ClusterOptions,
     dir: &Path,
 ) -> anyhow::Result<()> {
-    let step = progress::step("making the images");
+    let step = progress::step("building the container images");
     let images = dir.join("images");
     let scratch = dir.join("image");
     files::remove_dir(&images)?;

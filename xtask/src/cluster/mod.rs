@@ -23,8 +23,8 @@ const STATE_FILE: &str = "cluster.json";
 /// The subcommands of `cluster`.
 #[derive(clap::Subcommand)]
 pub(crate) enum Subcommand {
-    /// Bring up a cluster that stays until `down`. Its nodes have the image; the chart is not
-    /// installed
+    /// Start a cluster and leave it running until `down`. The agent's image is loaded on its nodes,
+    /// but the chart is not installed
     Up(ClusterOptions),
     /// Bring up a cluster, run the manual's commands on it, and take it down
     Test {
@@ -62,7 +62,7 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
         Subcommand::Up(options) | Subcommand::Test { options, .. } => {
             ensure!(
                 !is_up,
-                "a cluster is up; `cargo xtask cluster down` stops it"
+                "a cluster is already running; stop it with `cargo xtask cluster down`"
             );
             contents::write_programs(workspace, options, &dir)?;
             trees::ensure_ovn(workspace, &options.ovn)?;
@@ -93,7 +93,7 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
         Subcommand::Shell { command: words } => {
             ensure!(
                 is_up,
-                "no cluster is up; `cargo xtask cluster up` starts one"
+                "no cluster is running; start one with `cargo xtask cluster up`"
             );
             command.args(["shell", "--"]).args(words);
         }
@@ -101,7 +101,7 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
             command.arg("down");
         }
         Subcommand::Down => {
-            eprintln!("no cluster is up");
+            eprintln!("no cluster is running");
             return Ok(ExitCode::SUCCESS);
         }
     }

@@ -109,7 +109,7 @@ impl OutputParser {
 pub(crate) fn report_totals(sum: Counts) -> ExitCode {
     let skipped_in_ci = sum.skipped > 0 && env::var_os("CI").is_some_and(|value| value == "true");
     if skipped_in_ci {
-        println!("\nunder CI=true a skipped test is a failure");
+        println!("\nskipped tests count as failures when CI=true");
     }
     println!("\n{sum}");
     if sum.failed > 0 || skipped_in_ci {

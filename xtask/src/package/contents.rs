@@ -33,7 +33,7 @@ pub(super) fn write(
     // Drop the header, which explains a manual installation.
     let (_, unit) = unit
         .split_once("\n[Unit]")
-        .context("a unit without [Unit]")?;
+        .context("neighsteer.service has no [Unit] section")?;
     let unit = format!("[Unit]{}", unit.replace("/usr/local/bin/", "/usr/bin/"));
     write("usr/lib/systemd/system/neighsteer.service", &unit)?;
     write(

@@ -111,7 +111,7 @@ fn owning_package(file: &Path) -> anyhow::Result<String> {
         .with_context(|| {
             let file = file.display();
             format!(
-                "no Debian package owns {file}, so the image's SBOM cannot name it: build on Debian"
+                "no Debian package owns {file}, so the image's SBOM cannot list it: build on Debian"
             )
         })
 }

@@ -223,7 +223,7 @@ fn check_agent_starts(root: &Path) -> anyhow::Result<()> {
         }
     }
     eprintln!(
-        "warning: the agent was not started in its image: that check needs chroot or a user namespace"
+        "warning: cannot test that the agent starts in its image without chroot or a user namespace"
     );
     Ok(())
 }

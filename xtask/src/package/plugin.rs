@@ -109,24 +109,7 @@ pub(crate) fn write(
     profile: &str,
     targets: &[String],
 ) -> anyhow::Result<Vec<PathBuf>> {
-    let mut builds = vec![PluginBuild {
-        platform: Platform::host()?,
-        target: None,
-        prebuilt: None,
-    }];
-    for target in targets {
-        let (target, prebuilt) = split_target(target);
-        // krew allows one archive per platform, so an explicit target (e.g. a static build)
-        // replaces the host build.
-        let platform = Platform::from_target(target)?;
-        builds.retain(|build| build.platform != platform);
-        builds.push(PluginBuild {
-            platform,
-            target: Some(target),
-            prebuilt,
-        });
-    }
-
+    let builds = plan_builds(targets)?;
     let template = files::read(&workspace.root.join("deploy/krew/neighsteer.yaml"))?;
     let (_header, template) = template
         .split_once('\n')
@@ -181,6 +164,28 @@ pub(crate) fn write(
     files::write(&file, manifest)?;
     artifacts.push(file);
     Ok(artifacts)
+}
+
+/// Returns one build for each platform among the host and `targets`.
+fn plan_builds(targets: &[String]) -> anyhow::Result<Vec<PluginBuild<'_>>> {
+    let mut builds = vec![PluginBuild {
+        platform: Platform::host()?,
+        target: None,
+        prebuilt: None,
+    }];
+    for target in targets {
+        let (target, prebuilt) = split_target(target);
+        // krew allows one archive per platform, so an explicit target (e.g. a static build)
+        // replaces the host build.
+        let platform = Platform::from_target(target)?;
+        builds.retain(|build| build.platform != platform);
+        builds.push(PluginBuild {
+            platform,
+            target: Some(target),
+            prebuilt,
+        });
+    }
+    Ok(builds)
 }
 
 /// Builds the plugin and returns the output directory.

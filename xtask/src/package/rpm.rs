@@ -27,7 +27,7 @@ pub(super) fn write(
         trees::EXTRA_TOOLS.ensure(workspace)?;
         workspace.target.join("trees/others/wrappers")
     } else {
-        // An empty directory leaves bare program names, which are looked up in `PATH`.
+        // Joining to an empty path gives bare program names, which are looked up in `PATH`.
         PathBuf::new()
     };
     let output_dir = workspace.target.join("package");
@@ -93,7 +93,7 @@ fn check_installation(rpm: &Path, package: &Path, root: &Path) -> anyhow::Result
     run(&["--install", "--noscripts", "--ignorearch", &package])?;
     run(&["--verify", "neighsteer"])?;
     let program = root.join("usr/bin/neighsteer");
-    ensure!(program.exists(), "{package} has no agent");
+    ensure!(program.exists(), "{package} did not install the agent");
     run(&["--erase", "--noscripts", "neighsteer"])?;
     ensure!(
         !program.exists(),

@@ -146,7 +146,7 @@ impl Suite {
     pub(super) fn resolve_metapackage(&self, package: &str) -> anyhow::Result<String> {
         let output = exec::capture(self.command("apt-cache").args(["depends", package]))?;
         let dependency = first_dependency(&output)
-            .with_context(|| format!("{package} depends on nothing:\n{output}"))?;
+            .with_context(|| format!("{package} has no dependencies:\n{output}"))?;
         // The signed kernel image can be published hours after the unsigned one.
         let unsigned = format!("{dependency}-unsigned");
         for candidate in [dependency, &unsigned] {
@@ -243,22 +243,29 @@ fn index_uris() -> anyhow::Result<String> {
 fn archives(index_uris: &str, kind: ArchiveKind) -> Vec<String> {
     let mut archives = Vec::new();
     for line in index_uris.lines() {
-        let archive = line.strip_prefix('\'').and_then(|uri| {
-            let (archive, subpath) = uri.split_once("/dists/")?;
-            let (release, file) = subpath.split_once('/')?;
-            let kind_matches = match kind {
-                ArchiveKind::Main => !release.ends_with("-security"),
-                ArchiveKind::Security => release.ends_with("-security"),
-            };
-            (kind_matches && file.starts_with("main/binary-")).then(|| archive.to_owned())
-        });
-        if let Some(archive) = archive
+        if let Some(archive) = parse_archive_url(line, kind)
             && !archives.contains(&archive)
         {
             archives.push(archive);
         }
     }
     archives
+}
+
+/// Returns the archive's URL if `line` names a package index in an archive of this kind.
+fn parse_archive_url(line: &str, kind: ArchiveKind) -> Option<String> {
+    let uri = line.strip_prefix('\'')?;
+    let (archive, subpath) = uri.split_once("/dists/")?;
+    let (release, file) = subpath.split_once('/')?;
+    let kind_matches = match kind {
+        ArchiveKind::Main => !release.ends_with("-security"),
+        ArchiveKind::Security => release.ends_with("-security"),
+    };
+    if kind_matches && file.starts_with("main/binary-") {
+        Some(archive.to_owned())
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]

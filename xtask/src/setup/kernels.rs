@@ -149,7 +149,7 @@ fn fetch_and_unpack(
     let module_dirs: Vec<_> = files::list(&unpacked.join("lib/modules")).collect();
     let [modules] = module_dirs.as_slice() else {
         bail!(
-            "{image_package} has the modules of {} kernels",
+            "expected modules for one kernel in {image_package}, but found {} kernels",
             module_dirs.len()
         );
     };

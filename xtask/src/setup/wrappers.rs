@@ -73,7 +73,7 @@ pub(super) fn write(tree: &Path, patterns: &[&str]) -> anyhow::Result<()> {
     }
     ensure!(
         unmatched_patterns.is_empty(),
-        "the packages have no {}",
+        "these programs were not found in the packages: {}",
         unmatched_patterns.join(", ")
     );
     // Some packages ship many programs that we never run.
@@ -111,18 +111,10 @@ fn script(
     let variables = exported_variables(name);
     let arguments = extra_arguments(name);
     let command = if header.starts_with(b"\x7fELF") {
+        // Statically linked binaries don't reference a loader.
+        let is_dynamic = || header.windows(8).any(|word| word == b"ld-linux");
         match loader {
-            // Statically linked binaries don't reference a loader.
-            Some(loader) if header.windows(8).any(|word| word == b"ld-linux") => {
-                let path: Vec<_> = library_dirs
-                    .iter()
-                    .map(|dir| format!("$tree/{dir}"))
-                    .collect();
-                format!(
-                    "\"$tree/{loader}\" --argv0 \"$0\" --library-path \"{}\" \"$tree/{program}\"",
-                    path.join(":")
-                )
-            }
+            Some(loader) if is_dynamic() => loader_command(loader, library_dirs, program),
             _ => format!("\"$tree/{program}\""),
         }
     } else {
@@ -137,6 +129,18 @@ fn script(
     Some(format!(
         "#!/bin/sh\ntree=${{0%/*/*}}\n{variables}exec {command}{arguments} \"$@\"\n"
     ))
+}
+
+/// Returns the shell command that runs `program` with the tree's loader and libraries.
+fn loader_command(loader: &str, library_dirs: &[String], program: &str) -> String {
+    let path: Vec<_> = library_dirs
+        .iter()
+        .map(|dir| format!("$tree/{dir}"))
+        .collect();
+    format!(
+        "\"$tree/{loader}\" --argv0 \"$0\" --library-path \"{}\" \"$tree/{program}\"",
+        path.join(":")
+    )
 }
 
 /// Returns the shell line that points a program to its data files in the tree.

@@ -1,4 +1,4 @@
-//! `cargo xtask test`: runs the selected tiers, and prints one summary.
+//! `cargo xtask test`: runs the selected tiers (groups of tests), and prints one summary.
 
 mod downloads;
 mod plan;
@@ -67,7 +67,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         Some(seed) => seed,
         None => seed::from_env()?,
     };
-    println!("property tests have the seed {seed}; `--seed {seed}` repeats their cases");
+    println!("property tests use seed {seed}; pass `--seed {seed}` to repeat the same cases");
     let missing_privileges = env::var(MISSING_PRIVILEGES).ok();
     let Selection {
         mut tiers,

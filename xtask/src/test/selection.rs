@@ -1,4 +1,4 @@
-//! Selects the tiers to run, and explains what is left out.
+//! Selects the tiers (groups of tests) to run, and explains what is left out.
 
 use clap::ValueEnum as _;
 
@@ -36,20 +36,20 @@ impl Selection {
         let mut skip_notices = Vec::new();
         if let Some(missing) = missing_privileges {
             skip_notices.push(format!(
-                "not run: the tiers kernel, smoke and lab, which need {missing}"
+                "skipping the kernel, smoke and lab tiers, which need {missing}"
             ));
         } else if has_filter {
             tiers.extend([Tier::Kernel, Tier::Lab]);
         } else {
             tiers.extend([Tier::Kernel, Tier::Smoke]);
             skip_notices.push(
-                "not run: the lab tests beyond one for each feature; --tier lab runs them"
+                "skipping all but one lab test per feature; use --tier lab to run them all"
                     .to_owned(),
             );
         }
         skip_notices.push(
-            "not run: the newest OVN, other kernels in virtual machines, and arm64; \
-             --all-tiers runs everything"
+            "skipping tests on the newest OVN, other kernels in virtual machines, and arm64; \
+             use --all-tiers to run everything"
                 .to_owned(),
         );
         Self {

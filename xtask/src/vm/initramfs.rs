@@ -88,7 +88,10 @@ fn pack(archive: &Path, staging_dir: &Path, busybox: &Path) -> anyhow::Result<()
         .stdout(Stdio::piped())
         .spawn()
         .context("cannot run find")?;
-    let names = find.stdout.take().context("find has no output")?;
+    let names = find
+        .stdout
+        .take()
+        .context("cannot read the output of find")?;
     let cpio_status = Command::new(busybox)
         .args(["cpio", "-o", "-H", "newc"])
         .current_dir(staging_dir)

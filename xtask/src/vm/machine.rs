@@ -206,7 +206,7 @@ impl Machine {
             results.parser.counts.failed += 1;
             let log = fs::read(&self.log).unwrap_or_default();
             println!(
-                "{name}: the VM exited with {status} before its tests finished; the end of {}:{}",
+                "{name}: the VM exited with {status} before its tests finished; {} ends with:{}",
                 self.log.display(),
                 exec::tail(&String::from_utf8_lossy(&log), TAIL_LINES)
             );

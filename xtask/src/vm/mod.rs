@@ -48,10 +48,10 @@ pub(crate) enum Subcommand {
     },
     /// Run `cargo xtask twins` on the kernel datapath with the newest OVN
     Twins {
-        /// The kernel
+        /// The kernel to boot
         #[arg(long, value_enum, default_value = "6.12")]
         kernel: Kernel,
-        /// Options of `cargo xtask twins`; without any, it plays 20 seeds
+        /// Options to pass to `cargo xtask twins`, which runs 20 seeds by default
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<String>,
     },

@@ -38,28 +38,35 @@ fn lookup(text: &str, name: &str, separator: char) -> String {
     value.trim().trim_matches('"').to_owned()
 }
 
+/// The time that all CPUs together have spent since boot, in clock ticks.
+struct CpuTicks {
+    total: f64,
+    /// Includes the time spent waiting for I/O.
+    idle: f64,
+}
+
+fn read_cpu_ticks() -> anyhow::Result<CpuTicks> {
+    let text = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
+    let summary_line = text.lines().next().unwrap_or_default();
+    // After the label, the columns are user, nice, system, idle, iowait, etc. See proc(5).
+    let columns: Vec<f64> = summary_line
+        .split_whitespace()
+        .skip(1)
+        .filter_map(|ticks| ticks.parse().ok())
+        .collect();
+    Ok(CpuTicks {
+        total: columns.iter().sum(),
+        idle: columns.iter().skip(3).take(2).sum(),
+    })
+}
+
 /// Samples CPU utilisation for one second and returns it as a percentage.
 fn cpu_busy_percent() -> anyhow::Result<f64> {
-    let read_ticks = || -> anyhow::Result<[f64; 2]> {
-        let text = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
-        // The columns are user, nice, system, idle, iowait, etc. See proc(5).
-        let times: Vec<f64> = text
-            .lines()
-            .next()
-            .unwrap_or_default()
-            .split_whitespace()
-            .skip(1)
-            .filter_map(|ticks| ticks.parse().ok())
-            .collect();
-        let total = times.iter().sum();
-        let idle_and_iowait = times.iter().skip(3).take(2).sum();
-        Ok([total, idle_and_iowait])
-    };
-    let [total, idle] = read_ticks()?;
+    let before = read_cpu_ticks()?;
     // Sampling window.
     thread::sleep(Duration::from_secs(1));
-    let [total_now, idle_now] = read_ticks()?;
-    let busy = 1.0 - (idle_now - idle) / (total_now - total).max(1.0);
+    let after = read_cpu_ticks()?;
+    let busy = 1.0 - (after.idle - before.idle) / (after.total - before.total).max(1.0);
     Ok((busy * 100.0).round())
 }
 

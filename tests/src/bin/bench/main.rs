@@ -67,8 +67,8 @@ struct Args {
     /// Read an earlier run from this file instead of measuring
     #[arg(long, value_name = "FILE", conflicts_with_all = ["names", "only", "networks", "ovn", "ovnkube"])]
     from: Option<PathBuf>,
-    /// Keep the scenarios of this earlier run that the new run lacks; the report names their
-    /// version
+    /// Take any scenarios that the new run lacks from this earlier run; the report shows which
+    /// version they were measured with
     #[arg(long, value_name = "FILE")]
     keep: Option<PathBuf>,
 }

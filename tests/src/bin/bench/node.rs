@@ -106,8 +106,8 @@ pub(crate) fn under_load<T>(
         drop(stop);
         let load_result = load_thread
             .join()
-            .map_err(|_| anyhow!("the load panicked"))?;
-        load_result.context("the load failed")?;
+            .map_err(|_| anyhow!("the load generator panicked"))?;
+        load_result.context("the load generator failed")?;
         result
     })
 }
@@ -189,7 +189,7 @@ pub(crate) fn mirror_status(lab: &Lab) -> anyhow::Result<MirrorStatus> {
 
 /// Waits until every router has a MAC binding for `host`.
 pub(crate) fn wait_for_copies(lab: &Lab, host: IpAddr) -> anyhow::Result<()> {
-    wait_until(TIMEOUT, "a neighbour's copies", || {
+    wait_until(TIMEOUT, "every router to have a row for the host", || {
         // Retry only while rows are missing. A database error ends the wait, hence the `??`.
         match lab.mac_bindings(host) {
             Ok(rows) if rows.len() < lab.networks().count() => Err(rows.len()),
@@ -219,13 +219,18 @@ pub(crate) fn wait_until_settled(
     wait_until(TIMEOUT, "the agent to converge", || {
         let mut status = status(lab).map_err(|error| format!("{error:#}"))?;
         let ready = status.settled && status.mirror_lock.as_deref() == Some("held");
-        let mirror = status.mirror.remove(BRIDGE).ok_or("no mirror")?;
+        let mirror = status
+            .mirror
+            .remove(BRIDGE)
+            .ok_or("the agent is not mirroring")?;
         let is_idle = mirror.in_flight == 0 && mirror.queued.values().all(|count| *count == 0);
         let has_converged = ready && mirror.synced && is_idle;
         if has_converged && predicate(&mirror) {
             Ok(())
         } else {
-            Err(format!("settled with the lock: {ready}; {mirror:?}"))
+            Err(format!(
+                "the agent is settled and holds the mirror lock: {ready}; mirror status: {mirror:?}"
+            ))
         }
     })?;
     Ok(())

@@ -108,10 +108,10 @@ impl Reference {
     pub(crate) fn settle(&mut self) -> anyhow::Result<()> {
         wait_until(
             TIMEOUT,
-            "the reference mirror to have written all rows",
+            "the reference mirror to write all rows",
             || match self.status().map_err(|error| format!("{error:#}"))? {
                 status if status.is_idle => Ok(()),
-                status => Err(format!("{} rows so far", status.written)),
+                status => Err(format!("{} rows have been written so far", status.written)),
             },
         )?;
         Ok(())

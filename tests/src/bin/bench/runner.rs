@@ -51,7 +51,7 @@ struct Step<'a> {
 
 struct Runner<'a> {
     plan: &'a Plan,
-    /// The shared lab. A step with its own lab first sets this to `None`, which stops the daemons.
+    /// The shared lab, if one is running.
     lab: Option<Lab>,
     /// The results so far.
     run: Run,
@@ -116,7 +116,7 @@ pub(crate) fn run(
         runner.run.seconds = start.elapsed().as_secs();
         save(&runner.run);
     }
-    runner.lab = None;
+    runner.stop_shared_lab();
     progress.end();
     Ok(runner.run.with_ratios())
 }
@@ -130,12 +130,10 @@ fn is_interrupted() -> bool {
 
 /// Returns one step per scenario and size, in execution order.
 fn steps(plan: &Plan) -> Vec<Step<'_>> {
-    let programs: Measure<'_> =
-        Box::new(|runner| programs::measure(runner.plan, &mut runner.run.figures));
     let mut steps = vec![Step {
         scenario: "programs",
         label: "tc and XDP".to_owned(),
-        measure: programs,
+        measure: Box::new(|runner| programs::measure(runner.plan, &mut runner.run.figures)),
     }];
 
     for &udns in &plan.udn_counts {
@@ -152,72 +150,78 @@ fn steps(plan: &Plan) -> Vec<Step<'_>> {
         }
     }
 
-    let measure: Measure<'_> = Box::new(|runner| {
-        runner.lab = None;
-        let cases = rest::start_cases(runner.plan)?;
-        if let Some(case) = cases.first() {
-            runner.record_versions(&case.lab)?;
-        }
-        rest::measure(&cases, runner.plan, &mut runner.run.figures)
-    });
     steps.push(Step {
         scenario: "rest",
         label: format!("labs: {}", plan.idle_labs.len()),
-        measure,
-    });
-
-    let measure: Measure<'_> = Box::new(|runner| {
-        runner.lab = None;
-        let lab = busy::start_lab(runner.plan)?;
-        runner.record_versions(&lab)?;
-        busy::measure(&lab, &mut runner.run.figures)
+        measure: Box::new(run_rest_scenario),
     });
     steps.push(Step {
         scenario: "busy",
         label: "live datapath flows".to_owned(),
-        measure,
+        measure: Box::new(run_busy_scenario),
     });
 
     let ovn = plan.ovn;
-    for &ClusterSize {
-        followers,
-        other_nodes,
-    } in &plan.cluster_sizes
-    {
-        let measure: Measure<'_> = Box::new(move |runner| {
-            // Stop the previous lab, whose daemons would compete with the next one.
-            runner.lab = None;
-            let lab = nodes::start_lab(ovn, runner.plan.ovnkube, followers)?;
-            runner.record_versions(&lab)?;
-
-            nodes::measure(&lab, ovn, other_nodes, &mut runner.run.figures)
-        });
-        let label = format!("OVN {ovn}, followers × nodes: {followers} × {other_nodes}");
+    for &size in &plan.cluster_sizes {
+        let ClusterSize {
+            followers,
+            other_nodes,
+        } = size;
         steps.push(Step {
             scenario: "nodes",
-            label,
-            measure,
+            label: format!("OVN {ovn}, followers × nodes: {followers} × {other_nodes}"),
+            measure: Box::new(move |runner| run_nodes_scenario(runner, size)),
         });
     }
 
-    let measure: Measure<'_> = Box::new(|runner| {
-        runner.lab = None;
-        let lab = Lab::builder()
-            .version(runner.plan.ovn)
-            .release(runner.plan.ovnkube)
-            .start()?;
-        runner.record_versions(&lab)?;
-        zone::measure(lab, runner.plan, &mut runner.run.figures)
-    });
     steps.push(Step {
         scenario: "zone",
         label: format!("networks and nodes: {}", plan.zone_size),
-        measure,
+        measure: Box::new(run_zone_scenario),
     });
     steps
 }
 
+fn run_rest_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
+    runner.stop_shared_lab();
+    let cases = rest::start_cases(runner.plan)?;
+    if let Some(case) = cases.first() {
+        runner.record_versions(&case.lab)?;
+    }
+    rest::measure(&cases, runner.plan, &mut runner.run.figures)
+}
+
+fn run_busy_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
+    runner.stop_shared_lab();
+    let lab = busy::start_lab(runner.plan)?;
+    runner.record_versions(&lab)?;
+    busy::measure(&lab, &mut runner.run.figures)
+}
+
+fn run_nodes_scenario(runner: &mut Runner<'_>, size: ClusterSize) -> anyhow::Result<()> {
+    runner.stop_shared_lab();
+    let ovn = runner.plan.ovn;
+    let lab = nodes::start_lab(ovn, runner.plan.ovnkube, size.followers)?;
+    runner.record_versions(&lab)?;
+    nodes::measure(&lab, ovn, size.other_nodes, &mut runner.run.figures)
+}
+
+fn run_zone_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
+    runner.stop_shared_lab();
+    let lab = Lab::builder()
+        .version(runner.plan.ovn)
+        .release(runner.plan.ovnkube)
+        .start()?;
+    runner.record_versions(&lab)?;
+    zone::measure(lab, runner.plan, &mut runner.run.figures)
+}
+
 impl Runner<'_> {
+    /// Stops the shared lab's daemons, so that they do not compete with those of another lab.
+    fn stop_shared_lab(&mut self) {
+        self.lab = None;
+    }
+
     /// Runs a scenario, reusing the previous lab if its size matches and starting a new one
     /// otherwise.
     fn run_on_shared_lab(&mut self, udns: u16, measure: LabScenario) -> anyhow::Result<()> {

@@ -34,25 +34,28 @@ pub(super) fn compare_offline_with_live(context: &StepContext) -> Result<()> {
     let last_node = context.cluster.last_node()?;
     with_duplicate_address(context, "case", |announce| {
         // Retry, since a row may change between collecting the bundle and querying the live node.
-        retry_until("the same answers from bundles and nodes", || {
-            announce()?;
-            let incidents = context.run_plugin("incidents")?.expect_exit(EXIT_FAULT)?;
-            incidents.expect_output(&[&DUPLICATE_IP.to_string()])?;
-            context.cluster.user.run("rm -rf ~/case")?;
-            context.run_plugin("bundle ~/case")?.expect_exit(EXIT_OK)?;
-            for node in &context.cluster.nodes {
+        retry_until(
+            "the bundles and the live nodes to give the same output",
+            || {
                 announce()?;
-                for (command, code) in [
-                    ("incidents", EXIT_FAULT),
-                    ("topology", EXIT_OK),
-                    ("audit", EXIT_OK),
-                    ("bindings --all", EXIT_OK),
-                ] {
-                    compare(context, node, command, code)?;
+                let incidents = context.run_plugin("incidents")?.expect_exit(EXIT_FAULT)?;
+                incidents.expect_output(&[&DUPLICATE_IP.to_string()])?;
+                context.cluster.user.run("rm -rf ~/case")?;
+                context.run_plugin("bundle ~/case")?.expect_exit(EXIT_OK)?;
+                for node in &context.cluster.nodes {
+                    announce()?;
+                    for (command, code) in [
+                        ("incidents", EXIT_FAULT),
+                        ("topology", EXIT_OK),
+                        ("audit", EXIT_OK),
+                        ("bindings --all", EXIT_OK),
+                    ] {
+                        compare(context, node, command, code)?;
+                    }
                 }
-            }
-            compare(context, last_node, &why_command, EXIT_OK)
-        })
+                compare(context, last_node, &why_command, EXIT_OK)
+            },
+        )
     })
 }
 
@@ -68,7 +71,7 @@ fn compare(context: &StepContext, node: &Node, command: &str, code: i32) -> Resu
     let recorded = comparable_json(context.cluster.user.run_unchecked(&line)?)?;
     ensure!(
         live == recorded,
-        "`{command}` on {name}: {live}\nfrom its bundle: {recorded}"
+        "`{command}` differs between {name} and its bundle\nlive: {live}\nbundle: {recorded}"
     );
     Ok(())
 }
@@ -78,6 +81,7 @@ fn compare(context: &StepContext, node: &Node, command: &str, code: i32) -> Resu
 fn normalise(output: Value) -> Value {
     match output {
         Value::Object(fields) => {
+            // The `wire` part of `why` is the probe, which a bundle cannot send.
             let is_wire = fields.get("part").is_some_and(|part| part == "wire");
             let may_differ =
                 |name: &str| VOLATILE_FIELDS.contains(&name) || (is_wire && name == "advice");

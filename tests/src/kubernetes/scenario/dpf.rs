@@ -33,7 +33,9 @@ pub(super) fn install(context: &StepContext) -> Result<()> {
     let user = &context.cluster.user;
 
     // The first YAML document requests credentials. Create them as DPF would.
-    let (request_yaml, service_yaml) = SERVICE.split_once("\n---\n").context("no DPUService")?;
+    let (request_yaml, service_yaml) = SERVICE
+        .split_once("\n---\n")
+        .context("service.yaml has no DPUService document")?;
     let request: Value = serde_saphyr::from_str(request_yaml)?;
     let account = &request["spec"]["serviceAccount"]["name"];
     let secret = &request["spec"]["secret"]["name"];
@@ -73,13 +75,13 @@ pub(super) fn install(context: &StepContext) -> Result<()> {
 
     user.run(&format!("{} --values ~/dpf.json", docs::INSTALL))?;
     context.run_documented(docs::WAIT_FOR_ROLLOUT)?;
-    retry_until("the agent to read the hosts' Nodes", || {
+    retry_until("the agent to read the host cluster's Nodes", || {
         let status = context.run_on_node(node, "status --output json")?.json()?;
         let has_all_nodes =
             status["nodes"]["source"]["nodes"]["known"] == context.cluster.nodes.len();
         ensure!(
             status["mode"] == "dpu" && status["node"] == host_name.as_str() && has_all_nodes,
-            "{status}"
+            "the agent reports the wrong mode, node name or node count: {status}"
         );
         Ok(())
     })?;

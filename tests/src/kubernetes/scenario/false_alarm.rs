@@ -40,7 +40,10 @@ pub(super) fn ensure_only_finding(status: &Value, incidents: &Value) -> Result<(
         .is_some_and(|nodes| nodes.values().all(is_healthy_old_agent));
     let all_responded =
         status["unanswered"] == serde_json::json!({}) && is_empty(&status["without_agent"]);
-    ensure!(are_healthy && all_responded, "{status}");
+    ensure!(
+        are_healthy && all_responded,
+        "expected a healthy {AFFECTED_VERSION} agent to respond on every node: {status}"
+    );
     let is_false_alarm = |incident: &Value| {
         incident["subject"]
             .as_str()
@@ -49,7 +52,7 @@ pub(super) fn ensure_only_finding(status: &Value, incidents: &Value) -> Result<(
     let open = incidents["open"].as_array();
     ensure!(
         open.is_some_and(|open| !open.is_empty() && open.iter().all(is_false_alarm)),
-        "{incidents}"
+        "expected the known false alarm and no other open incident: {incidents}"
     );
     Ok(())
 }

@@ -47,7 +47,7 @@ pub(super) fn duplicate_address(context: &StepContext) -> Result<()> {
     let nodes = &context.cluster.nodes;
     let names = json!(nodes.iter().map(|node| &node.name).collect::<Vec<_>>());
     with_duplicate_address(context, "dup", |announce| {
-        retry_until("one incident on all nodes", || {
+        retry_until("a single incident that lists every node", || {
             announce()?;
             let incident = only_incident(context)?;
             ensure!(incident["cause"] == "address-disputed", "{incident}");

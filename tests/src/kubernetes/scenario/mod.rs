@@ -37,7 +37,7 @@ struct Step {
 /// The steps in order. Each starts from the state that the previous one left.
 const STEPS: [Step; 28] = [
     Step {
-        name: "audit runs once from the image, and gives a verdict",
+        name: "a one-off `audit` from the image gives a verdict",
         run: one_off::audit,
         on_failure: OnFailure::Continue,
     },
@@ -47,8 +47,7 @@ const STEPS: [Step; 28] = [
         on_failure: OnFailure::Stop,
     },
     Step {
-        // "Room" is headroom below the resubmit limit of Open vSwitch.
-        name: "check finds room on every node",
+        name: "`check` finds every node below the resubmit limit",
         run: rollout::check,
         on_failure: OnFailure::Continue,
     },
@@ -63,7 +62,7 @@ const STEPS: [Step; 28] = [
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "why finds a pod's node",
+        name: "`why` finds the node that a pod runs on",
         run: faults::why,
         on_failure: OnFailure::Continue,
     },
@@ -73,7 +72,7 @@ const STEPS: [Step; 28] = [
         on_failure: OnFailure::Continue,
     },
     Step {
-        name: "a duplicate address is one incident",
+        name: "a duplicate address is reported as a single incident",
         run: faults::duplicate_address,
         on_failure: OnFailure::Continue,
     },
@@ -93,12 +92,12 @@ const STEPS: [Step; 28] = [
         on_failure: OnFailure::Continue,
     },
     Step {
-        name: "a tag that does not exist leaves the agents running",
+        name: "upgrading to a missing image tag leaves the old agents running",
         run: upgrades::to_a_missing_tag,
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "a failing agent leaves them running",
+        name: "upgrading to a failing agent leaves the old agents running",
         run: upgrades::to_a_failing_agent,
         on_failure: OnFailure::Stop,
     },
@@ -123,58 +122,58 @@ const STEPS: [Step; 28] = [
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "removal leaves nothing",
+        name: "removal leaves nothing behind",
         run: rollout::remove,
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "a minute after a plain uninstall, flows and flags are as before",
+        name: "flows and port flags are restored within a minute of a plain uninstall",
         run: rollout::uninstall,
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "0.1.0-alpha.2 steers, and the plugin reads it",
+        name: "0.1.0-alpha.2 steers, and the current plugin works with it",
         run: rollout::install_alpha,
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "it is upgraded",
+        name: "0.1.0-alpha.2 can be upgraded",
         run: rollout::upgrade,
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "it is rolled back",
+        name: "the upgrade can be rolled back to 0.1.0-alpha.2",
         run: rollout::roll_back,
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "after another upgrade, removal leaves nothing",
+        name: "after another upgrade, removal leaves nothing behind",
         run: rollout::upgrade_and_remove,
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "0.1.0 is upgraded with the values that it ignored, and rolled back",
+        name: "0.1.0 can be upgraded and rolled back with Helm values that its chart ignored",
         run: upgrades::from_0_1_0_and_back,
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "0.2.0 is upgraded, and rolled back",
+        name: "0.2.0 can be upgraded and rolled back",
         run: upgrades::from_0_2_0_and_back,
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "0.3.0 is upgraded, and rolled back",
+        name: "0.3.0 can be upgraded and rolled back",
         run: upgrades::from_0_3_0_and_back,
         on_failure: OnFailure::Stop,
     },
     Step {
-        name: "0.4.0 is upgraded, and rolled back",
+        name: "0.4.0 can be upgraded and rolled back",
         run: upgrades::from_0_4_0_and_back,
         on_failure: OnFailure::Stop,
     },
     Step {
         // DPF (DOCA Platform Framework) runs the agent on a DPU, on behalf of a host.
-        name: "with DPF's values, an agent has its host's name and the hosts' credentials",
+        name: "under DPF, the agent uses its host's node name and the host cluster's credentials",
         run: dpf::install,
         on_failure: OnFailure::Stop,
     },
@@ -236,7 +235,7 @@ pub(super) fn run_steps(
     let passed = results.iter().filter(|result| result.is_ok()).count();
     ensure!(
         passed == steps.len(),
-        "{passed} of {} steps passed; {} has all commands and their output",
+        "{passed} of {} steps passed; see {} for all commands and their output",
         steps.len(),
         folder.join(TRANSCRIPT).display()
     );

@@ -95,7 +95,11 @@ pub(super) fn remove(context: &StepContext) -> Result<()> {
             .lines()
             .filter(|name| name.contains("neighsteer"))
             .collect();
-        ensure!(leftovers.is_empty(), "{}", leftovers.join(", "));
+        ensure!(
+            leftovers.is_empty(),
+            "these objects still exist: {}",
+            leftovers.join(", ")
+        );
         Ok(())
     })?;
     let any_added_line = |_: &str| true;
@@ -148,7 +152,7 @@ pub(super) fn install_release(context: &StepContext, image: &str, options: &str)
 
 /// Installs the alpha release, and checks that the current plugin works with its agents.
 pub(super) fn install_alpha(context: &StepContext) -> Result<()> {
-    install_release(context, ALPHA_IMAGE, "")?;
+    install_release(context, ALPHA_IMAGE, /* options */ "")?;
     context.expect_agents(Mode::Steer, ALPHA_IMAGE)?;
     context
         .run_plugin("check")?
@@ -203,7 +207,11 @@ fn expect_steering_count(context: &StepContext, steering: usize) -> Result<()> {
             let has_line = status
                 .lines()
                 .any(|line| line.starts_with(&node.name) && line.contains(mode));
-            ensure!(has_line, "no line has {} as {mode}:\n{status}", node.name);
+            ensure!(
+                has_line,
+                "the status does not show {} as {mode}:\n{status}",
+                node.name
+            );
         }
         // The only tolerated fault is the known false alarm of an older release.
         if output.code == Some(EXIT_FAULT) {
@@ -228,11 +236,13 @@ fn expect_steering_count(context: &StepContext, steering: usize) -> Result<()> {
 /// Checks that the nodes are unchanged, ignoring the eBPF program and state file that an observer
 /// adds.
 fn ensure_bridges_unchanged(context: &StepContext) -> Result<()> {
-    ensure_unchanged(context, |line| {
-        !["pin ", "state ", "filter "]
+    let observer_prefixes = ["pin ", "state ", "filter "];
+    let is_from_observer = |line: &str| {
+        observer_prefixes
             .iter()
-            .any(|kind| line.starts_with(kind))
-    })
+            .any(|prefix| line.starts_with(prefix))
+    };
+    ensure_unchanged(context, |line| !is_from_observer(line))
 }
 
 /// Compares each node's inventory with the initial one. Any lost line is an error; an added line is

@@ -99,7 +99,7 @@ impl StepContext<'_> {
                 && status["steering"][0]["converged"] == true
                 && status["datapath"][0]["mode"].is_string()
                 && status["nodes"]["source"]["nodes"]["known"] == self.cluster.nodes.len();
-            ensure!(is_ready, "{status}");
+            ensure!(is_ready, "the agent is not ready: {status}");
 
             let our_cookie = format!("cookie={COOKIE}");
             let has_flows = node

@@ -41,20 +41,21 @@ pub(super) fn to_another_build(context: &StepContext) -> Result<()> {
         context.run_documented(docs::WAIT_FOR_ROLLOUT)?;
         // The rollout is reported as complete while the last old pod is still terminating.
         for node in &context.cluster.nodes {
-            retry_until("a node's new agent to run alone", || {
+            retry_until("the new agent to be the only one on its node", || {
                 context.run_on_node(node, "status")?.expect_exit(0)
             })?;
         }
         drop(stop);
         let retries = client_thread
             .join()
-            .map_err(|_| anyhow!("the pod's thread has panicked"))?;
+            .map_err(|_| anyhow!("the client thread panicked"))?;
         anyhow::Ok(retries?)
     })?;
     let total = neighbours.connections();
     ensure!(
         total > 0 && retries.is_empty(),
-        "of {total} connections, these waited for a retry: {retries:?}"
+        "expected connections without retries; {total} were made, \
+         and these were retried: {retries:?}"
     );
     context.expect_agents(Mode::Steer, "neighsteer:next")
 }
@@ -173,7 +174,7 @@ pub(super) fn from_0_1_0_and_back(context: &StepContext) -> Result<()> {
 
 pub(super) fn from_0_2_0_and_back(context: &StepContext) -> Result<()> {
     let image = "neighsteer:0.2.0-15b93395";
-    rollout::install_release(context, image, "")?;
+    rollout::install_release(context, image, /* options */ "")?;
     context.expect_agents(Mode::Steer, image)?;
     // `--reuse-values` carries over the old chart's priority class, which allows preemption.
     full_node::upgrade(context)?;
@@ -193,7 +194,7 @@ pub(super) fn from_0_2_0_and_back(context: &StepContext) -> Result<()> {
 
 pub(super) fn from_0_3_0_and_back(context: &StepContext) -> Result<()> {
     let image = "neighsteer:0.3.0-cc9940c3";
-    rollout::install_release(context, image, "")?;
+    rollout::install_release(context, image, /* options */ "")?;
     context.expect_agents(Mode::Steer, image)?;
     rollout::upgrade(context)?;
     expect_shared_lookup(context, Flows::Present)?;
@@ -207,11 +208,11 @@ pub(super) fn from_0_3_0_and_back(context: &StepContext) -> Result<()> {
 
 pub(super) fn from_0_4_0_and_back(context: &StepContext) -> Result<()> {
     let image = "neighsteer:0.4.0-ca3b8118";
-    rollout::install_release(context, image, "")?;
+    rollout::install_release(context, image, /* options */ "")?;
     context.expect_agents(Mode::Steer, image)?;
     rollout::upgrade(context)?;
     // The reused values don't configure healing, so it is enabled along with steering by default.
-    retry_until("every agent to heal", || {
+    retry_until("healing to become active on every node", || {
         for node in &context.cluster.nodes {
             let pod = context.pod(node)?;
             let name = pod["metadata"]["name"].as_str().unwrap_or_default();

@@ -94,36 +94,28 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
         tracker.record(step, without, with);
         for (address, probes) in tracker.allowed_node_probes(step, with) {
             let count = counts.entry(Some(address)).or_default();
-            *count.allowances.entry(Limit::NodeProbes).or_default() += probes;
+            count.allow(Limit::NodeProbes, probes);
         }
         if history.has_timers() {
             for address in tracker.addresses_with_staggered_rows() {
                 let count = counts.entry(Some(address)).or_default();
-                *count.allowances.entry(Limit::StaggeredRows).or_default() +=
-                    with.requests_for(Some(address));
+                count.allow(Limit::StaggeredRows, with.requests_for(Some(address)));
             }
         }
 
         let Some(address) = step.address() else {
             continue;
         };
-        let replied_only_without_agent = without.has_replied && !with.has_replied;
-        if matches!(step, Step::Send(..)) && replied_only_without_agent {
-            verdict.add(Difference {
-                kind: Kind::Reach,
-                address: Some(address),
-                step: index,
-                text: format!(
-                    "step {}, `{step}`: the node replied only without the agent",
-                    index + 1
-                ),
-            });
-        }
+        verdict.check_node_reply(index, step, without, with);
         let count = counts.entry(Some(address)).or_default();
-        *count.allowances.entry(Limit::OldMacProbes).or_default() +=
-            tracker.allowed_old_mac_probes(step, address, with);
-        *count.allowances.entry(Limit::HealingProbes).or_default() +=
-            tracker.allowed_healing_probes(step, address, with);
+        count.allow(
+            Limit::OldMacProbes,
+            tracker.allowed_old_mac_probes(step, address, with),
+        );
+        count.allow(
+            Limit::HealingProbes,
+            tracker.allowed_healing_probes(step, address, with),
+        );
 
         // Handle the source last, because its control run depends on what the followers did.
         for &network in with.echoes.keys().rev() {
@@ -155,12 +147,14 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
                 // Until a router has a row, every ping triggers one ARP request or NS.
                 let sent = with.echoes_of(network).count();
                 let requests = sent.min(with.requests_for(Some(address)));
-                *count.allowances.entry(limit).or_default() += requests;
+                count.allow(limit, requests);
                 if regression.is_some() {
                     verdict.limits.insert(limit);
                 }
             } else if let Some(text) = regression {
-                needs_control |= network == SOURCE && control.affects(history, index);
+                if network == SOURCE && control.affects(history, index) {
+                    needs_control = true;
+                }
                 verdict.add(Difference {
                     kind: Kind::Reach,
                     address: Some(address),
@@ -189,6 +183,13 @@ struct RequestCounts {
     allowances: BTreeMap<Limit, usize>,
 }
 
+impl RequestCounts {
+    /// Records that `limit` can explain this many more requests.
+    fn allow(&mut self, limit: Limit, requests: usize) {
+        *self.allowances.entry(limit).or_default() += requests;
+    }
+}
+
 impl Verdict {
     /// Records only the first difference per address, since later ones are usually knock-on
     /// effects.
@@ -199,6 +200,28 @@ impl Verdict {
             .any(|other| other.address == difference.address)
         {
             self.differences.push(difference);
+        }
+    }
+
+    /// Records a difference if the node replied to a host's frame only without the agent.
+    fn check_node_reply(
+        &mut self,
+        index: usize,
+        step: &Step,
+        without: &Observation,
+        with: &Observation,
+    ) {
+        let replied_only_without_agent = without.has_replied && !with.has_replied;
+        if matches!(step, Step::Send(..)) && replied_only_without_agent {
+            self.add(Difference {
+                kind: Kind::Reach,
+                address: step.address(),
+                step: index,
+                text: format!(
+                    "step {}, `{step}`: the node replied only without the agent",
+                    index + 1
+                ),
+            });
         }
     }
 
@@ -259,31 +282,58 @@ fn describe_regression(
     pings: &PingComparison<'_>,
     outage: Duration,
 ) -> Option<String> {
-    let without = pings.without;
-    let with = pings.with;
-    let network = pings.network;
-    let allowed_delay = NOTICEABLE_DELAY + with.stall.min(MAX_STALL);
+    let allowed_delay = NOTICEABLE_DELAY + pings.with.stall.min(MAX_STALL);
     if matches!(step, Step::Talk(..)) {
-        let count_lost_or_late = |observation: &Observation, max_delay: Duration| {
-            observation
-                .echoes_of(network)
-                .filter(|echo| echo.sent >= outage)
-                .filter(|echo| {
-                    echo.answered
-                        .is_none_or(|time| time > echo.sent + max_delay)
-                })
-                .count()
-        };
-        let baseline = count_lost_or_late(without, NOTICEABLE_DELAY);
-        let actual = count_lost_or_late(with, allowed_delay);
-        if actual <= baseline + TALK_TOLERANCE {
-            return None;
-        }
-        return Some(format!(
-            "had {actual} echoes lost or late, versus {baseline} without the agent"
-        ));
+        describe_stream_regression(pings, outage, allowed_delay)
+    } else {
+        describe_first_reply_regression(pings, outage, allowed_delay)
     }
+}
 
+/// Compares how many pings of a steady stream were lost or late in each lab.
+fn describe_stream_regression(
+    pings: &PingComparison<'_>,
+    outage: Duration,
+    allowed_delay: Duration,
+) -> Option<String> {
+    let PingComparison {
+        network,
+        without,
+        with,
+        ..
+    } = *pings;
+    let count_lost_or_late = |observation: &Observation, max_delay: Duration| {
+        observation
+            .echoes_of(network)
+            .filter(|echo| echo.sent >= outage)
+            .filter(|echo| {
+                echo.answered
+                    .is_none_or(|time| time > echo.sent + max_delay)
+            })
+            .count()
+    };
+    let baseline = count_lost_or_late(without, NOTICEABLE_DELAY);
+    let actual = count_lost_or_late(with, allowed_delay);
+    if actual <= baseline + TALK_TOLERANCE {
+        return None;
+    }
+    Some(format!(
+        "had {actual} echoes lost or late, versus {baseline} without the agent"
+    ))
+}
+
+/// Compares how long each connection waited for its first reply in each lab.
+fn describe_first_reply_regression(
+    pings: &PingComparison<'_>,
+    outage: Duration,
+    allowed_delay: Duration,
+) -> Option<String> {
+    let PingComparison {
+        network,
+        without,
+        with,
+        ..
+    } = *pings;
     // Only attempts sent after the excused outage have to succeed.
     let first_required_try_at = (0..TRIES)
         .map(|nth| RETRY * nth)

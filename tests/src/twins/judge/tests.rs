@@ -3,6 +3,9 @@
 //! Histories use the syntax in `text.rs`. For example, `move a4 h2; ping a4 1` moves the IPv4
 //! address `a4` to host 2 and then pings it from network 1. Pairs such as `[H2, H1]` give the value
 //! without the agent and then with it. A *pool* is several connections opened at once.
+//!
+//! The *source* is the default network's router, a *follower* is a UDN's router, and a *row* is a
+//! router's MAC binding. A difference is *excused* if a known limitation (`Limit`) explains it.
 
 use super::*;
 use crate::twins::history::Host;
@@ -122,7 +125,7 @@ impl Twins {
         })
     }
 
-    /// Lets followers (the UDNs' routers) use the rows of the source (the default network's router).
+    /// Lets the followers use the source's rows in the lab with the agent.
     fn shared_lookup(self) -> Self {
         self.update_last_step([false, true], |observation, is_active| {
             observation.shared_lookup = is_active

@@ -60,9 +60,14 @@ impl Workdir {
         fs::write(path, content).unwrap();
     }
 
+    /// Copies a node's two databases into `dir` as `a_nbdb` and `a_sbdb`.
+    fn copy_databases(&self, pod: &str, dir: &str) {
+        self.copy_edited_databases(pod, dir, &[]);
+    }
+
     /// Copies a node's two databases into `dir`, applying the `(old, new)` replacements in
     /// `changes`.
-    fn copy_databases(&self, pod: &str, dir: &str, changes: &[(&str, &str)]) {
+    fn copy_edited_databases(&self, pod: &str, dir: &str, changes: &[(&str, &str)]) {
         for database in ["nb", "sb"] {
             let mut file = self.read_database(pod, database);
             for (old, new) in changes {
@@ -209,12 +214,12 @@ fn unreadable_file_is_reported_without_blocking_other_nodes() {
         "b9q4d_sbdb is cut off: its last record is dropped",
         "7xk2p_nbdb: it is empty",
         "7xk2p_sbdb: it is a clustered database",
-        "m5t8w_sbdb: its record 2 is damaged",
+        "m5t8w_sbdb: record 2 is damaged",
     ];
     workdir.check_from(".").expect(EXIT_FAULT, &expected);
     workdir
         .check_from(&format!("{WORKER_1}_sbdb"))
-        .expect(EXIT_ERROR, &["clustered", "no node can be judged"]);
+        .expect(EXIT_ERROR, &["clustered", "no node can be assessed"]);
     // Empty inputs that are passed explicitly are reported too.
     fs::create_dir(workdir.dir.path().join("folder")).unwrap();
     workdir.write("file", "");
@@ -294,7 +299,7 @@ fn sosreport_logs_and_flows_are_used() {
     );
     let expected = [
         "worker-3 br-ex 101 steered - - -",
-        "worker-3: 1 line \"over 4096 resubmit actions\" for ARP or NDP in sos.tar.xz/sosreport/var/log/",
+        "worker-3: 1 line with \"over 4096 resubmit actions\" for ARP or NDP in sos.tar.xz/sosreport/var/log/",
         "the lines may be older than the verdict",
         "for other frames",
     ];
@@ -336,7 +341,7 @@ fn journal_lines_are_attributed_by_hostname() {
             .concat(),
     );
     let expected = [
-        "worker-3: 2 lines \"over 4096",
+        "worker-3: 2 lines with \"over 4096",
         "in other logs:\n master-0: 1 line",
         "up to Jan 01 09:00:00",
     ];

@@ -19,7 +19,7 @@ const UNKNOWN_ROW: &str = "worker-1 br-ex 5 unknown";
 fn router_count_mismatch_is_an_error() {
     let workdir = Workdir::new();
     // Disguise worker-1 as worker-3, then swap in worker-3's real southbound database.
-    workdir.copy_databases(
+    workdir.copy_edited_databases(
         WORKER_1,
         "n",
         &[("worker-1", "worker-3"), ("08bebfc0", "08bebfc2")],
@@ -29,7 +29,7 @@ fn router_count_mismatch_is_an_error() {
         EXIT_FAULT,
         &[
             "worker-3 br-ex 101 steer",
-            "northbound one has 5, the southbound one 101",
+            "northbound one has 5 and the southbound one has 101",
         ],
     );
 }
@@ -51,11 +51,11 @@ fn damaged_or_missing_database_fails_selected_node() {
 fn duplicate_node_name_is_reported() {
     let workdir = Workdir::new();
     // Two copies of the same node are harmless.
-    workdir.copy_databases(WORKER_1, "n/one", &[]);
-    workdir.copy_databases(WORKER_1, "n/two", &[]);
+    workdir.copy_databases(WORKER_1, "n/one");
+    workdir.copy_databases(WORKER_1, "n/two");
     workdir.check_from("n").expect(EXIT_OK, &[HEALTHY_ROW]);
     // A different node with the same name is a conflict.
-    workdir.copy_databases(WORKER_3, "n/two", &[("worker-3", "worker-1")]);
+    workdir.copy_edited_databases(WORKER_3, "n/two", &[("worker-3", "worker-1")]);
     workdir.check_from("n").expect(
         EXIT_FAULT,
         &["two nodes have this name, in n/one/a_nbdb and n/two/a_nbdb"],
@@ -66,7 +66,7 @@ fn duplicate_node_name_is_reported() {
 fn harmless_damage_is_ignored_but_missing_node_is_reported() {
     let workdir = Workdir::new();
     let north = workdir.read_database(WORKER_1, "nb");
-    workdir.copy_databases(WORKER_1, "n/network_logs", &[]);
+    workdir.copy_databases(WORKER_1, "n/network_logs");
     // Harmless: a truncated last record, partial or unrelated files, and a Windows node.
     workdir.write(
         "n/network_logs/a_nbdb",
@@ -117,7 +117,7 @@ fn utf16_database_and_log_are_used_for_verdict() {
             .flat_map(u16::to_le_bytes)
             .collect()
     };
-    workdir.copy_databases(WORKER_1, "n", &[]);
+    workdir.copy_databases(WORKER_1, "n");
     workdir.write(
         "n/a_nbdb",
         utf16(replace_in_records(
@@ -133,7 +133,7 @@ fn utf16_database_and_log_are_used_for_verdict() {
     );
     workdir
         .check_from("n")
-        .expect(EXIT_FAULT, &[UNKNOWN_ROW, "1 line \"over 4096"]);
+        .expect(EXIT_FAULT, &[UNKNOWN_ROW, "1 line with \"over 4096"]);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn database_truncated_before_routers_is_reported() {
 #[test]
 fn same_named_node_is_not_mistaken_for_older_copy() {
     let workdir = Workdir::new();
-    workdir.copy_databases(WORKER_1, "n", &[]);
+    workdir.copy_databases(WORKER_1, "n");
     let same_named_node = replace_in_records(
         &workdir.read_database(WORKER_3, "sb"),
         "worker-3",
@@ -178,7 +178,7 @@ fn same_named_node_is_not_mistaken_for_older_copy() {
 #[test]
 fn router_mismatch_is_reported_when_counts_are_equal() {
     let workdir = Workdir::new();
-    workdir.copy_databases(WORKER_1, "n", &[]);
+    workdir.copy_databases(WORKER_1, "n");
     workdir.write(
         "n/a_sbdb",
         replace_in_records(&workdir.read_database(WORKER_1, "sb"), "GR_u1", "GR_u9"),
@@ -220,7 +220,7 @@ fn unreadable_databases_and_archives_are_errors() {
         ("m/network_logs/infra-0.tar.gz", b""),
     ];
     for (case, (name, content)) in files.into_iter().enumerate() {
-        workdir.copy_databases(WORKER_1, &format!("{case}/m/network_logs"), &[]);
+        workdir.copy_databases(WORKER_1, &format!("{case}/m/network_logs"));
         workdir.write(&format!("{case}/{name}"), content);
         workdir
             .check_from(&case.to_string())
@@ -231,7 +231,7 @@ fn unreadable_databases_and_archives_are_errors() {
 #[test]
 fn irrelevant_files_are_ignored_unless_passed_explicitly() {
     let workdir = Workdir::new();
-    workdir.copy_databases(WORKER_1, "n/sos/var/lib/ovn-ic/etc", &[]);
+    workdir.copy_databases(WORKER_1, "n/sos/var/lib/ovn-ic/etc");
     workdir.write("n/sos/var/lib/ovn/etc/ovnnb_db.db", "OVSDB CLUSTER 2 0\n{}");
     for name in ["screenshots.7z", "sos/tsdb.tar.gz", "sos.tar.xz.sha256"] {
         workdir.write(&format!("n/{name}"), "");
@@ -256,8 +256,8 @@ fn tty_mangled_archive_error_mentions_tty_flag() {
 fn unfollowed_symlink_is_an_error_outside_sosreports() {
     let workdir = Workdir::new();
     let link = |target, path| std::os::unix::fs::symlink(target, workdir.dir.path().join(path));
-    workdir.copy_databases(WORKER_1, "n", &[]);
-    workdir.copy_databases(WORKER_1, "other", &[("worker-1", "worker-4")]);
+    workdir.copy_databases(WORKER_1, "n");
+    workdir.copy_edited_databases(WORKER_1, "other", &[("worker-1", "worker-4")]);
     link("../other", "n/b").unwrap();
     workdir
         .check_from("n")
@@ -278,7 +278,7 @@ fn unfollowed_symlink_is_an_error_outside_sosreports() {
 #[test]
 fn log_in_other_directory_applies_to_candidate_nodes() {
     let workdir = Workdir::new();
-    workdir.copy_databases(WORKER_1, "n", &[]);
+    workdir.copy_databases(WORKER_1, "n");
     workdir.write(
         "n/logs/log",
         format!("2026{RESUBMIT_WARNING} arp,in_port=1\n"),
@@ -287,7 +287,7 @@ fn log_in_other_directory_applies_to_candidate_nodes() {
         .check_from("n --node worker-1")
         .expect(EXIT_FAULT, &[UNKNOWN_ROW]);
     // With a second node present, the log can no longer be attributed to worker-1.
-    workdir.copy_databases(WORKER_3, "n/3", &[]);
+    workdir.copy_databases(WORKER_3, "n/3");
     workdir
         .check_from("n --node worker-1")
         .expect(EXIT_FAULT, &["in other logs"]);
@@ -307,7 +307,7 @@ fn node_filter_does_not_hide_truncated_archive() {
 #[test]
 fn only_wide_output_lists_all_skipped_files() {
     let workdir = Workdir::new();
-    workdir.copy_databases(WORKER_1, "n/network_logs", &[]);
+    workdir.copy_databases(WORKER_1, "n/network_logs");
     for number in 1..=9 {
         workdir.write(&format!("n/{number}.tgz"), "");
     }

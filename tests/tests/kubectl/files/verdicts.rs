@@ -18,7 +18,7 @@ use crate::plugin::PluginOutput;
 fn meter_only_affects_egress_ips_in_local_gateway_mode() {
     let workdir = Workdir::new();
     let unify_gateway_mac = ("02:aa:00:00:00:02", "02:42:ac:12:00:01");
-    workdir.copy_databases(WORKER_2, "n", &[unify_gateway_mac]);
+    workdir.copy_edited_databases(WORKER_2, "n", &[unify_gateway_mac]);
     // A source route like this one marks the node as using local gateway mode.
     let route = json!({"ip_prefix": "10.244.0.0/24", "nexthop": "10.244.0.2", "policy": "src-ip"});
     let rows =
@@ -45,11 +45,11 @@ fn meter_only_affects_egress_ips_in_local_gateway_mode() {
 fn arp_meter_does_not_apply_to_ipv6_only_node() {
     let workdir = Workdir::new();
     let low_rate = (r#""rate":25"#, r#""rate":2"#);
-    workdir.copy_databases(WORKER_1, "dual", &[low_rate]);
+    workdir.copy_edited_databases(WORKER_1, "dual", &[low_rate]);
     workdir
         .check_from("dual")
         .expect(EXIT_FAULT, &["worker-1 br-ex 5 steer"]);
-    workdir.copy_databases(
+    workdir.copy_edited_databases(
         WORKER_1,
         "ipv6",
         &[low_rate, ("172.18.0.3/16", "fd00:9::3/64")],
@@ -65,8 +65,8 @@ fn gateway_mac_mismatch_only_warns_within_subnet() {
     let rename = ("worker-1", "worker-4");
     let other_gateway_mac = ("02:aa:04:0e:00:01", "02:aa:00:00:00:02");
     let other_subnet = ("172.18.0.3/16", "172.18.0.3/24");
-    workdir.copy_databases(WORKER_1, "n/1", &[]);
-    workdir.copy_databases(WORKER_1, "n/4", &[rename, other_gateway_mac]);
+    workdir.copy_databases(WORKER_1, "n/1");
+    workdir.copy_edited_databases(WORKER_1, "n/4", &[rename, other_gateway_mac]);
     workdir.check_from("n").expect(
         EXIT_OK,
         &[
@@ -74,7 +74,7 @@ fn gateway_mac_mismatch_only_warns_within_subnet() {
             "load sharing",
         ],
     );
-    workdir.copy_databases(WORKER_1, "n/4", &[rename, other_gateway_mac, other_subnet]);
+    workdir.copy_edited_databases(WORKER_1, "n/4", &[rename, other_gateway_mac, other_subnet]);
     assert_eq!(
         workdir.check_from("n -o json").json()["nodes"]["worker-4"]["warnings"],
         json!([])
@@ -87,7 +87,7 @@ fn explanations_are_grouped_despite_different_numbers() {
     for rate in 1..=30 {
         let node = format!("node-{rate}");
         let rate_field = format!(r#""rate":{rate}"#);
-        workdir.copy_databases(
+        workdir.copy_edited_databases(
             WORKER_1,
             &format!("n/{node}"),
             &[("worker-1", &node), (r#""rate":25"#, &rate_field)],
@@ -128,5 +128,5 @@ fn bundle_without_meter_assumes_default_rate() {
     );
     let mut audit = workdir.command(neighsteer_tests::lab::binary().unwrap(), "audit --from n");
     PluginOutput::from(audit.output().unwrap())
-        .expect(EXIT_FAULT, &["25 packets a second (assumed"]);
+        .expect(EXIT_FAULT, &["25 packets a second (assuming"]);
 }

@@ -137,7 +137,7 @@ fn dpu_mode_reads_host_node_name_from_open_vswitch() {
     for (name, has_node_object) in [("host-6", false), ("host-7", true)] {
         let id = format!("external_ids:host-k8s-nodename={name}");
         rig.lab.vsctl(["set", "Open_vSwitch", ".", &id]).unwrap();
-        rig.wait_until_status("the host's name", |status| {
+        rig.wait_until_status("the status to show the host's node name", |status| {
             let warnings = status["nodes"]["warnings"].to_string();
             let is_known = !warnings.contains("no node has this chassis");
             status["node"] == name && is_known == has_node_object
@@ -259,7 +259,9 @@ fn wait_for_connections(rig: &Rig, agent: &AgentProcess, expected: &[&str]) {
         if databases == expected {
             Ok(())
         } else {
-            Err(format!("{databases:?} of {connections:?}"))
+            Err(format!(
+                "connected to the databases {databases:?}; all connections: {connections:?}"
+            ))
         }
     });
 

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::rig::{Rig, bridge, eventually};
 
-/// The expected ofport of steering flows on a DPU, which is IPv4-only and has an extra port for the
+/// The expected number of steering flows on a DPU, which is IPv4-only and has an extra port for the
 /// host.
 pub const DPU_FLOWS: usize = 14;
 
@@ -61,31 +61,39 @@ pub fn wait_until_skipped(rig: &Rig) -> String {
 
 /// Waits until the static FDB entry for the bridge MAC points to the interface.
 pub fn wait_for_fdb_entry(rig: &Rig, interface: &str) {
-    eventually(format_args!("a static entry to {interface}"), || {
-        let ofport = rig
-            .lab
-            .ofport(interface)
-            .map_err(|error| error.to_string())?;
-        let entry = rig.lab.static_fdb_entry().unwrap();
-        if entry == Some(ofport.to_string()) {
-            Ok(())
-        } else {
-            Err(format!("{entry:?} instead of {ofport}"))
-        }
-    });
+    eventually(
+        format_args!("the static FDB entry to point to {interface}"),
+        || {
+            let ofport = rig
+                .lab
+                .ofport(interface)
+                .map_err(|error| error.to_string())?;
+            let entry = rig.lab.static_fdb_entry().unwrap();
+            if entry == Some(ofport.to_string()) {
+                Ok(())
+            } else {
+                Err(format!(
+                    "the entry points to {entry:?} instead of port {ofport}"
+                ))
+            }
+        },
+    );
 }
 
 /// Waits until eBPF programs are attached to exactly the given interfaces.
 pub fn wait_for_attachments(rig: &Rig, expected: &[&str]) {
     let expected: BTreeSet<String> = expected.iter().map(|name| (*name).to_owned()).collect();
-    eventually(format_args!("programs on {expected:?}"), || {
-        let attached = attached_interfaces(rig);
-        if attached == expected {
-            Ok(())
-        } else {
-            Err(format!("{attached:?}"))
-        }
-    });
+    eventually(
+        format_args!("programs to be attached to {expected:?}"),
+        || {
+            let attached = attached_interfaces(rig);
+            if attached == expected {
+                Ok(())
+            } else {
+                Err(format!("{attached:?}"))
+            }
+        },
+    );
 }
 
 /// Returns the interfaces that have an eBPF program attached.

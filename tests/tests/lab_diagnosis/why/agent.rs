@@ -1,6 +1,7 @@
 //! Tests that `why`, `audit` and `bindings` adapt their findings and advice to whether the agent is
 //! observing, steering, paused or dead.
 //!
+//! The *source* is the default network's gateway router, and the *followers* are the UDNs' routers.
 //! The resolver is the part of the agent that handles the followers' ARP and NDP requests. Its
 //! lease is a flow that expires unless the agent renews it.
 
@@ -27,7 +28,7 @@ fn run_with_state_dir(rig: &Rig, mut command: std::process::Command) -> std::pro
 fn why_reflects_agent_state_incidents_and_probe_effects() {
     let rig = start_node();
     let default_port = rig.lab.openflow_ports().unwrap()[&Network::DEFAULT.patch_port()];
-    // This flow keeps ARP replies from the UDN router.
+    // This flow stops ARP replies from reaching the UDN router.
     let replies_to_default_only =
         format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default_port},NORMAL");
     let mut observer = rig.agent(&[]);
@@ -123,15 +124,17 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
     // Without the resolver's lease, each request installs a learnt flow. Pause the manager so that
     // it does not replace our flows.
     rig.lab.pause_manager().unwrap();
+    // Take the agent's database lock, so that it stops renewing the lease.
     let lock_holder = neighsteer_tests::rig::LockHolder::start(&rig, "steal");
     expect_output(EXIT_OK, &["no findings"], || {
         // `audit` traces a reply from this address.
         expect_unreachable(&rig, Network(1), "172.18.0.2");
         let mut output = rig.run(&["audit"]);
         let flows = rig.lab.flows("br-ex").unwrap();
+        let learnt_flow_cookie = "cookie=0x6e65696700000000";
         let has_learnt_flow = flows
             .iter()
-            .any(|flow| flow.starts_with("cookie=0x6e65696700000000"));
+            .any(|flow| flow.starts_with(learnt_flow_cookie));
         if !has_learnt_flow {
             // Replace the output so that `expect_output` retries.
             output.stdout = b"the learnt flow has expired".to_vec();
@@ -210,7 +213,7 @@ fn why_checks_that_agent_requests_reach_uplink() {
         "trace --arp-request --from 172.18.0.3/{BRIDGE_MAC} --to 172.18.0.9 --in-port {}",
         Network(1).patch_port()
     );
-    expect_output(EXIT_OK, &["to the agent alone"], || {
+    expect_output(EXIT_OK, &["sent only to the agent"], || {
         rig.run(&request.split(' ').collect::<Vec<_>>())
     });
     expect_why(
@@ -242,7 +245,7 @@ fn fan_out_fails_audit_unless_agent_is_observing() {
     let _agent = rig.agent(&[]);
     let state_dir = rig.lab.state_directory().display().to_string();
     let audit = || rig.run(&["audit", "--state-dir", &state_dir]);
-    expect_output(EXIT_OK, &["fan-out", "\nthe agent does not steer"], audit);
+    expect_output(EXIT_OK, &["fan-out", "\nthe agent is not steering"], audit);
 }
 
 #[test]

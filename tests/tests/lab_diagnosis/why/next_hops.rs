@@ -65,8 +65,8 @@ impl BfdPeer {
     }
 }
 
-/// Adds two hosts that both own the `REMOTE_IPS` addresses, and makes them external gateways for the
-/// pod on the default network.
+/// Adds two hosts that both own the `REMOTE_IPS` addresses, and makes them external gateways for
+/// the pod on the default network.
 fn add_external_gateways(rig: &Rig, route_options: &str) -> [PeerNode; 2] {
     let router = Network::DEFAULT.gateway_router();
     let port = Network::DEFAULT.external_port();
@@ -246,6 +246,7 @@ fn assert_only_dead_router_raises_incident(rig: &Rig, node_ips: [&str; 2], flags
         },
     );
 
+    // `neighbors` must label both addresses as belonging to a node.
     for address in node_ips {
         rig.lab
             .insert_mac_binding(Network::DEFAULT, address, &MAC_A.to_string(), now_ms())

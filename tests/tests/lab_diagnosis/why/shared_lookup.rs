@@ -1,5 +1,5 @@
-//! Tests how diagnostics account for the shared lookup, which lets a follower use the source's MAC
-//! binding when it does not have its own row.
+//! Tests how diagnostics account for the shared lookup. It lets a UDN's gateway router (a
+//! *follower*) that has no MAC binding row use that of the default network's router (the *source*).
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use neighsteer_tests::{
 use super::{MAC_B, expect_output, expect_reachable, expect_unreachable, expect_why};
 use crate::rig::{Rig, STEER};
 
+const NO_FLAGS: &[&str] = &[];
 const HOST: &str = "172.18.0.9";
 
 /// Starts a steered node on which only the source has a row for [`HOST`], and waits for the shared
@@ -34,9 +35,16 @@ fn start_node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
     (rig, agent)
 }
 
+/// Text that each command must print.
+struct ExpectedReports {
+    status_and_doctor: &'static str,
+    why: &'static str,
+    bindings: &'static str,
+}
+
 /// Checks the output on the live node, then repeats `why` and `bindings` against a bundle.
-/// `status` and `doctor` must both print `lookup_text`.
-fn expect_reports(rig: &Rig, lookup_text: &str, why_text: &str, bindings_text: &str) {
+fn expect_reports(rig: &Rig, expected: &ExpectedReports) {
+    let lookup_text = expected.status_and_doctor;
     expect_output(EXIT_OK, &[lookup_text], || {
         rig.query(&["status", "--details"]).output().unwrap()
     });
@@ -45,9 +53,9 @@ fn expect_reports(rig: &Rig, lookup_text: &str, why_text: &str, bindings_text: &
         rig.run(&["doctor", STEER[0], STEER[1]])
     });
     expect_output(EXIT_OK, &["no findings"], || rig.run(&["audit"]));
-    expect_why(rig, &format!("tenant-1 {HOST}"), EXIT_OK, &[why_text]);
+    expect_why(rig, &format!("tenant-1 {HOST}"), EXIT_OK, &[expected.why]);
     let state_dir = rig.lab.state_directory().display().to_string();
-    expect_output(EXIT_OK, &[bindings_text], || {
+    expect_output(EXIT_OK, &[expected.bindings], || {
         rig.run(&["bindings", "--state-dir", &state_dir])
     });
 
@@ -55,8 +63,8 @@ fn expect_reports(rig: &Rig, lookup_text: &str, why_text: &str, bindings_text: &
     let file = file.to_str().unwrap();
     expect_output(EXIT_OK, &[], || rig.run(&["bundle", file]));
     for (arguments, text) in [
-        (&["why", "tenant-1", HOST][..], why_text),
-        (&["bindings"], bindings_text),
+        (&["why", "tenant-1", HOST][..], expected.why),
+        (&["bindings"], expected.bindings),
     ] {
         let mut command = rig.lab.neighsteer(arguments).unwrap();
         command.args(["--from", file]);
@@ -66,13 +74,15 @@ fn expect_reports(rig: &Rig, lookup_text: &str, why_text: &str, bindings_text: &
 
 #[test]
 fn followers_share_source_binding_even_when_stale() {
-    let (rig, _agent) = start_node(&[], "active");
+    let (rig, _agent) = start_node(NO_FLAGS, "active");
     let why_text = "(shared lookup of the source's MAC_Binding)";
     expect_reports(
         &rig,
-        "the shared lookup is in use",
-        why_text,
-        "2 by the shared lookup",
+        &ExpectedReports {
+            status_and_doctor: "the shared lookup is in use",
+            why: why_text,
+            bindings: "2 by the shared lookup",
+        },
     );
     rig.wait_until_known_to_all(HOST.parse().unwrap());
 
@@ -94,9 +104,11 @@ fn disabled_lookup_reports_only_rows_without_warning() {
     let (rig, _agent) = start_node(&["--no-shared-lookup"], "off");
     expect_reports(
         &rig,
-        "the shared lookup is off",
-        "had no MAC",
-        "2 not requested",
+        &ExpectedReports {
+            status_and_doctor: "the shared lookup is off",
+            why: "had no MAC",
+            bindings: "2 not requested",
+        },
     );
     let (neighbours, _) = rig.query_json(&["neighbors", HOST]);
     assert_eq!(neighbours[0]["routers"], 1);
@@ -104,7 +116,7 @@ fn disabled_lookup_reports_only_rows_without_warning() {
 
 #[test]
 fn followers_keeping_mac_after_stray_frame_is_not_a_fault() {
-    let (rig, _agent) = start_node(&[], "active");
+    let (rig, _agent) = start_node(NO_FLAGS, "active");
     expect_reachable(&rig, Network::DEFAULT, &GATEWAY_IPV4.to_string());
     rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
     let stray = [who_has(MAC_B, GATEWAY_IPV4, NODE_IPV4)];

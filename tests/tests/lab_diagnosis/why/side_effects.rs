@@ -26,6 +26,9 @@ use nix::{
 use super::{MAC_A, MAC_B, expect_reachable, expect_why, run_checked, run_why, start_node};
 use crate::rig::{Rig, TIMEOUT, eventually, is_request};
 
+/// The IDs of the default network and the two UDNs that `start_node` creates.
+const ALL_NETWORKS: [u16; 3] = [0, 1, 2];
+
 /// Returns the router ports whose row for `address` has a MAC other than `mac`.
 fn ports_with_other_mac(rig: &Rig, address: IpAddr, mac: &str) -> Vec<String> {
     rig.lab
@@ -47,6 +50,7 @@ fn assert_late_firewall_does_not_steal_traffic(rig: &Rig) {
         for network in [Network::DEFAULT, Network(1)] {
             expect_reachable(rig, network, &address.to_string());
         }
+        // Let the token bucket of OVN's meter fill again after the pings.
         wait_for_refill();
         let firewall = [(MAC_B, address)];
         with_responders(&rig.lab, &firewall, delay, || {
@@ -61,7 +65,7 @@ fn assert_late_firewall_does_not_steal_traffic(rig: &Rig) {
                 rig.ping(network, address);
             }
             assert!(text.contains("2 hosts answer"), "{text}");
-            assert!(text.contains(&format!("went to {mac} alone")), "{text}");
+            assert!(text.contains(&format!("sent only to {mac}")), "{text}");
             assert!(!text.contains("changed the binding"), "{text}");
         })
         .unwrap();
@@ -93,7 +97,7 @@ fn count_probe_broadcasts(
     on_broadcast: impl Fn(usize, Vec<u8>) + Sync,
 ) -> usize {
     expect_reachable(rig, Network(1), &address.to_string());
-    rig.wait_for_bindings(address, &[0, 1, 2]);
+    rig.wait_for_bindings(address, &ALL_NETWORKS);
 
     let open = || packet_socket(EXTERNAL_INTERFACE).unwrap();
     let (socket, _) = rig.lab.external_netns().enter(open).unwrap();
@@ -172,7 +176,7 @@ fn host_neighbour_entry_survives_late_firewall_reply() {
             let text = String::from_utf8(output.stdout).unwrap();
             let host_entry = stdout(ip_command().args(["neigh", "show", &address.to_string()]));
             assert!(host_entry.contains(&mac.to_string()), "{host_entry}{text}");
-            assert!(text.contains(&format!("went to {mac} alone")), "{text}");
+            assert!(text.contains(&format!("sent only to {mac}")), "{text}");
         })
         .unwrap();
     }
@@ -208,7 +212,7 @@ fn host_neighbour_entry_survives_when_routers_use_firewall_mac() {
         let text = String::from_utf8(run_why(&rig, &format!("tenant-1 {address}")).stdout).unwrap();
         let host_entry = stdout(ip_command().args(["neigh", "show", &address.to_string()]));
         assert!(host_entry.contains(&mac.to_string()), "{host_entry}{text}");
-        assert!(text.contains(&format!("went to {MAC_B} alone")), "{text}");
+        assert!(text.contains(&format!("sent only to {MAC_B}")), "{text}");
     })
     .unwrap();
 }
@@ -219,7 +223,7 @@ fn concurrent_probes_detect_firewall_and_preserve_bindings() {
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
     expect_reachable(&rig, Network(1), &address.to_string());
-    rig.wait_for_bindings(address, &[0, 1, 2]);
+    rig.wait_for_bindings(address, &ALL_NETWORKS);
     let firewall = [(MAC_B, address)];
     let delay = Duration::from_millis(300);
     let outputs = with_responders(&rig.lab, &firewall, delay, || {
@@ -232,7 +236,7 @@ fn concurrent_probes_detect_firewall_and_preserve_bindings() {
     for output in outputs.unwrap() {
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(text.contains("2 hosts answer"), "{text}");
-        assert!(text.contains(&format!("went to {mac} alone")), "{text}");
+        assert!(text.contains(&format!("sent only to {mac}")), "{text}");
     }
     assert_eq!(
         ports_with_other_mac(&rig, address, &mac),
@@ -246,7 +250,7 @@ fn interrupted_probe_preserves_bindings() {
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
     expect_reachable(&rig, Network(1), &address.to_string());
-    rig.wait_for_bindings(address, &[0, 1, 2]);
+    rig.wait_for_bindings(address, &ALL_NETWORKS);
 
     for signal in [Signal::SIGINT, Signal::SIGHUP] {
         let listener = rig
@@ -292,11 +296,11 @@ fn why_reports_unicast_only_host_and_every_changed_row() {
     let [ipv4, ipv6] = host.addresses();
     for address in [ipv4, ipv6] {
         expect_reachable(&rig, Network(1), &address.to_string());
-        rig.wait_for_bindings(address, &[0, 1, 2]);
+        rig.wait_for_bindings(address, &ALL_NETWORKS);
     }
 
-    let without_multicast = "-6 route flush table local type multicast";
-    run_checked(host.namespace().command("ip"), without_multicast);
+    let disable_multicast = "-6 route flush table local type multicast";
+    run_checked(host.namespace().command("ip"), disable_multicast);
     let expected = ["answers unicast only", "MLD snooping"];
     expect_why(&rig, &format!("tenant-1 {ipv6}"), EXIT_FAULT, &expected);
     expect_reachable(&rig, Network(1), &ipv6.to_string());

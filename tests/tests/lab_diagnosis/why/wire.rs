@@ -176,7 +176,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
         &rig,
         &format!("default {address}"),
         EXIT_UNKNOWN,
-        &["do not take the host's request to the uplink"],
+        &["do not forward the host's request to the uplink"],
     );
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
 

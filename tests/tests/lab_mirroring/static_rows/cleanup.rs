@@ -80,7 +80,7 @@ fn keep_rows_preserves_rows_with_gate_off() {
         assert_eq!(
             nodes.written_rows(),
             nodes.expected_rows(),
-            "{flags:?}, paused"
+            "pause and resume changed the rows with {flags:?}"
         );
         keep_rows_agent.terminate(EXIT_TIMEOUT).unwrap();
     }
@@ -128,6 +128,7 @@ fn dry_run_lists_planned_rows_without_writing() {
 
     let planned = dry_run(&ZERO_ROW_LIMIT);
     assert_eq!(row_count(&planned), 0, "{planned}");
+    // With this strategy, routers resolve nodes on demand and have no static bindings.
     assert_eq!(planned["nodes"]["strategy"], "asked");
     assert!(nodes.written_rows().is_empty());
 

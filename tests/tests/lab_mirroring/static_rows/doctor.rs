@@ -66,7 +66,7 @@ fn doctor_reports_ineffective_agent_flags() {
     let agent = nodes.agent(&["--datapath", "none"]);
     nodes
         .rig
-        .wait_until_status("steering", |status| status["settled"] == true);
+        .wait_until_status("steering to settle", |status| status["settled"] == true);
     let missing_directory = nodes.rig.lab.directory().join("no-manifests");
     let assert_only_error = |flags: &[&str], check: &str, reason: &str| {
         let (code, checks) = doctor(&nodes.rig, &[&STEER[..], flags].concat());

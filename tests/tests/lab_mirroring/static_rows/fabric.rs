@@ -81,7 +81,8 @@ fn proxying_fabric_causes_no_packet_loss_or_incident() {
     agent.terminate(TIMEOUT).unwrap();
     let _agent = nodes.agent(&[]);
     wait_until_idle_with_node_count(&nodes, 2);
-    ping_all(lab, Network(2), addresses, 3);
+    let ping_count = 3;
+    ping_all(lab, Network(2), addresses, ping_count);
     assert_eq!(nodes.written_rows(), [].into());
 }
 
@@ -96,9 +97,11 @@ fn observer_does_not_report_old_mac_for_proxied_node() {
     let addresses = add_proxied_node(&nodes);
     let directory = nodes.manifests.directory().to_str().unwrap();
     let _agent = nodes.rig.agent(&["--nodes", directory]);
-    nodes.rig.wait_until_status("both nodes", |status| {
-        status["nodes"]["source"]["nodes"]["known"] == 2
-    });
+    nodes
+        .rig
+        .wait_until_status("the agent to read both nodes", |status| {
+            status["nodes"]["source"]["nodes"]["known"] == 2
+        });
     // Ping for longer than it would take an `old-mac` incident to open.
     ping_all(lab, Network::DEFAULT, addresses, PINGS_IN_TEN_SECONDS);
     let status = nodes.rig.status();
@@ -124,7 +127,10 @@ fn confirming_one_node_enables_static_rows_for_all() {
     assert_eq!(nodes.written_rows(), [].into());
     // Both addresses of both peers are still unconfirmed.
     let reason = nodes.rig.status()["nodes"]["why"].to_string();
-    assert!(reason.contains("their Node object: 4"), "{reason}");
+    assert!(
+        reason.contains("their Node object (4 in total)"),
+        "{reason}"
+    );
 
     for ip in nodes.peers[0].addresses() {
         nodes.rig.ping(Network(2), ip);

@@ -155,7 +155,7 @@ fn failover_is_detected_when_first_probe_is_unanswered() {
         if requests > 3 {
             Ok(())
         } else {
-            Err(format!("{requests}"))
+            Err(format!("only {requests} requests were sent"))
         }
     });
     nodes.peers[0].set_mac(NEW_MAC).unwrap();
@@ -215,7 +215,7 @@ fn forged_claims_are_ignored_and_probes_are_rate_limited() {
         if probes >= 3 {
             Ok(())
         } else {
-            Err(format!("{probes}"))
+            Err(format!("only {probes} probes were sent"))
         }
     });
 

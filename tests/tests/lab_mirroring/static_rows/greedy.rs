@@ -59,7 +59,7 @@ fn node_object_cannot_claim_other_hosts_addresses() {
         let text = String::from_utf8(output.unwrap().stdout).unwrap();
         for problem in [
             "node greedy has 172.18.0.1, which is a next hop of this node",
-            "lacks 172.18.20.1 and 9999 more of status.addresses",
+            "does not include 172.18.20.1 and 9999 more from status.addresses",
         ] {
             assert!(text.contains(problem), "{command:?}: {text}");
         }

@@ -20,6 +20,7 @@ use super::support::{Nodes, Peers};
 use crate::rig::{Rig, TIMEOUT, eventually, now_ms};
 
 const GATEWAY: IpAddr = IpAddr::V4(GATEWAY_IPV4);
+const NO_PROBLEMS: &[(Network, &str)] = &[];
 const NEIGHBOUR_MAC: &str = "02:aa:00:00:00:09";
 const WRONG_MAC: &str = "02:aa:00:00:00:99";
 
@@ -35,29 +36,38 @@ fn wait_for_stand_down_to_end(rig: &Rig) {
     });
 }
 
+/// Returns a `(router, problem kind)` pair for each problem in the findings of `audit`.
+fn row_problems(findings: &[Value]) -> Vec<(String, String)> {
+    let mut problems = Vec::new();
+    for finding in findings {
+        let Some(fields) = finding.as_object() else {
+            continue;
+        };
+        let router = finding["router"].as_str().unwrap_or_default();
+        // Each kind of problem, such as `missing` or `wrong`, is a field that lists IPs.
+        for (kind, ips) in fields {
+            if ips.as_array().is_some_and(|ips| !ips.is_empty()) {
+                problems.push((router.to_owned(), kind.clone()));
+            }
+        }
+    }
+    problems
+}
+
 /// Waits until `audit` reports exactly the given `(network, problem kind)` pairs.
 fn wait_for_audit(rig: &Rig, expected: &[(Network, &str)]) {
     let expected: Vec<_> = expected
         .iter()
         .map(|(network, kind)| (network.gateway_router(), (*kind).to_owned()))
         .collect();
-    eventually("findings", || {
+    eventually("the expected audit findings", || {
         let output = rig.run(&["audit", "--output", "json"]);
         let audits: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        let findings = audits[0]["findings"].as_array().cloned();
-        let mut found = Vec::new();
-        for finding in findings.as_deref().unwrap_or_default() {
-            let router = finding["router"].as_str().unwrap_or_default();
-            // A finding lists the affected IPs under one key for each kind of problem.
-            for (kind, ips) in finding.as_object().into_iter().flatten() {
-                if ips.as_array().is_some_and(|ips| !ips.is_empty()) {
-                    found.push((router.to_owned(), kind.clone()));
-                }
-            }
-        }
-        let only_row_findings = findings
-            .is_some_and(|findings| findings.iter().all(|finding| finding["finding"] == "rows"));
-        if only_row_findings && found == expected {
+        let Some(findings) = audits[0]["findings"].as_array() else {
+            return Err(format!("{output:?}"));
+        };
+        let only_row_findings = findings.iter().all(|finding| finding["finding"] == "rows");
+        if only_row_findings && row_problems(findings) == expected {
             Ok(())
         } else {
             Err(format!("{output:?}"))
@@ -95,7 +105,7 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
         rig.lab.set_flows(FlowSet::Steering).unwrap();
         wait_for_stand_down(rig);
         assert_eq!(rig.our_flows(), Vec::<String>::new());
-        wait_for_audit(rig, &[]);
+        wait_for_audit(rig, NO_PROBLEMS);
         assert_eq!(nodes.written_rows(), nodes.expected_rows());
 
         // Neither an observe-only agent nor `cleanup` removes anything that OVN-Kubernetes'
@@ -111,7 +121,7 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
         agent.terminate(TIMEOUT).unwrap();
         let cleanup = rig.run(&["cleanup"]);
         assert!(cleanup.status.success(), "{cleanup:?}");
-        wait_for_audit(rig, &[]);
+        wait_for_audit(rig, NO_PROBLEMS);
         assert_eq!(nodes.written_rows(), nodes.expected_rows());
 
         // While standing down, `audit` still reports missing and wrong follower rows.
@@ -133,7 +143,7 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
             .delete_mac_binding(Network(2), "172.18.7.7")
             .unwrap();
         insert_row(Network(2), NEIGHBOUR_MAC);
-        wait_for_audit(rig, &[]);
+        wait_for_audit(rig, NO_PROBLEMS);
 
         // Simulate ovnkube-node restarting with its feature gate disabled.
         rig.lab.set_flows(FlowSet::Legacy).unwrap();

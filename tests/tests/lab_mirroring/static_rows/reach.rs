@@ -78,14 +78,20 @@ fn nodes_are_mirrored_when_row_limit_is_exceeded() {
     agent.terminate(PING).unwrap();
 
     let mut agent = nodes.agent(&ZERO_ROW_LIMIT);
-    let reason = nodes.rig.wait_for_status("no static bindings", |status| {
-        let node_status = &status["nodes"];
-        let rows = &node_status["static_rows"];
-        // "asked" is the strategy without static bindings: routers resolve nodes on demand.
-        let has_fallen_back =
-            node_status["strategy"] == "asked" && rows["synced"] == true && rows["ours"] == 0;
-        has_fallen_back.then(|| node_status["why"].to_string())
-    });
+    let reason = nodes
+        .rig
+        .wait_for_status("our static bindings to be deleted", |status| {
+            let node_status = &status["nodes"];
+            let rows = &node_status["static_rows"];
+            // "asked" is the strategy without static bindings: routers resolve nodes on demand.
+            let has_fallen_back =
+                node_status["strategy"] == "asked" && rows["synced"] == true && rows["ours"] == 0;
+            if has_fallen_back {
+                Some(node_status["why"].to_string())
+            } else {
+                None
+            }
+        });
     assert!(reason.contains("exceed the limit of 0"), "{reason}");
     assert!(
         nodes.written_rows().is_empty(),
@@ -131,7 +137,7 @@ fn agent_works_and_keeps_rows_without_node_data() {
     nodes.rig.lab.add_external_host(host).unwrap();
     nodes
         .rig
-        .wait_until_status("steering without nodes", |status| {
+        .wait_until_status("steering to start without node data", |status| {
             let source = &status["nodes"]["source"];
             let is_waiting = source["synced"] == false && source["last_error"].is_string();
             let is_steering =

@@ -124,7 +124,7 @@ impl Nodes {
             let missing: Vec<_> = wanted.difference(&written).take(3).collect();
             let wrong: Vec<_> = written.difference(wanted).take(3).collect();
             Err(format!(
-                "{} of {}; missing {missing:?}, wrong {wrong:?}; {}",
+                "found {} rows, expected {}; missing: {missing:?}; wrong: {wrong:?}; status: {}",
                 written.len(),
                 wanted.len(),
                 self.rig.status()["nodes"]

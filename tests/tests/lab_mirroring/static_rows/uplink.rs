@@ -1,5 +1,5 @@
 //! Tests static bindings for node IPs on a named uplink bridge, where one of the UDN routers acts
-//! as the source.
+//! as the *source*: the one router that receives ARP and NDP. The others are its *followers*.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ fn wait_for_bindings(nodes: &Nodes, wanted: &BTreeSet<Binding>) {
             Ok(())
         } else {
             Err(format!(
-                "{written:?}, wanted {wanted:?}; {}",
+                "found {written:?}, expected {wanted:?}; status: {}",
                 nodes.rig.status()["nodes"]
             ))
         }

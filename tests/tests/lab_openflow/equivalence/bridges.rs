@@ -1,5 +1,8 @@
 //! Fixtures for the equivalence tests. Creates a bridge for each configuration, installs the
 //! planned flows, and traces frames to see which ports receive them.
+//!
+//! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
+//! routers on its bridge are followers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -78,8 +81,8 @@ fn router(bridge: &str, network: Option<&str>, number: u16) -> GatewayRouter {
 }
 
 impl Bridge {
-    /// Describes a bridge with two followers and `secondary_count` localnet ports. `source` names the
-    /// UDN whose router is the source, or is `None` for the default network.
+    /// Describes a bridge with two followers and `secondary_count` localnet ports. `source` names
+    /// the UDN whose router is the source, or is `None` for the default network.
     fn new(
         bridge: &str,
         flows: Flows,
@@ -362,8 +365,22 @@ impl Lab {
     }
 }
 
-/// Counts the output ports in a trace's datapath actions. Skips text in parentheses, which holds
-/// the arguments of other actions.
+/// Removes the parenthesised arguments from a list of datapath actions.
+fn strip_arguments(actions: &str) -> String {
+    let mut depth = 0_usize;
+    let mut stripped = String::new();
+    for character in actions.chars() {
+        match character {
+            '(' => depth += 1,
+            ')' => depth -= 1,
+            _ if depth == 0 => stripped.push(character),
+            _ => {}
+        }
+    }
+    stripped
+}
+
+/// Counts how often each port appears as an output in a trace's datapath actions.
 fn receivers(bridge: &Bridge, text: &str) -> Receivers {
     let mut copies_by_port: Receivers = bridge
         .ports()
@@ -376,17 +393,7 @@ fn receivers(bridge: &Bridge, text: &str) -> Receivers {
         .lines()
         .filter_map(|line| line.trim().strip_prefix("Datapath actions: "))
     {
-        let mut depth = 0_usize;
-        let mut top_level = String::new();
-        for character in actions.chars() {
-            match character {
-                '(' => depth += 1,
-                ')' => depth -= 1,
-                _ if depth == 0 => top_level.push(character),
-                _ => {}
-            }
-        }
-        for action in top_level.split(',') {
+        for action in strip_arguments(actions).split(',') {
             if let Some(copies) = copies_by_port.get_mut(action.trim_matches('"')) {
                 *copies += 1;
             }

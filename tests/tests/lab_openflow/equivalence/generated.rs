@@ -1,5 +1,8 @@
 //! Traces randomly generated frames from every ingress port on every test bridge. Checks that the
 //! classifier agrees with the switch, and that each frame reaches the expected ports.
+//!
+//! The source is the gateway router that still receives ARP/NDP under steering. The other gateway
+//! routers on its bridge are followers.
 
 use neighsteer::ids::OfPort;
 use neighsteer_common::{Bytes, Decision, Policy, classify};
@@ -53,7 +56,8 @@ fn expected_receivers(
         decision if decision.is_steered() => {
             let mut receivers = bridge.source_and_host();
             let is_in_other_vlan = gateway_vlan.is_none() && outer_vlan != 0;
-            let is_from_shared_mac = frame.get(6..12) == Some(&BRIDGE_MAC.0);
+            let sender_mac = frame.get(6..12);
+            let is_from_shared_mac = sender_mac == Some(&BRIDGE_MAC.0);
             if is_in_other_vlan && is_from_shared_mac {
                 // There is no static FDB entry in this VLAN, so the switch learns the shared MAC on
                 // the ingress port and the frame never reaches the host.

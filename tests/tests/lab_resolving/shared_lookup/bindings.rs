@@ -37,19 +37,19 @@ fn follower_only_uses_current_dynamic_bindings() {
         assert_eq!(
             first_frames(&rig, excluded),
             [SentFrame::Request; 2],
-            "--node-address"
+            "a binding for a node address must not be shared"
         );
         assert_eq!(
             first_frames(&rig, unused_addresses(2)),
             [SentFrame::Request; 2],
-            "unknown hosts"
+            "an unknown host must trigger a request"
         );
 
         insert_bindings(&rig, Network::DEFAULT, &unused_addresses(7), BROADCAST);
         assert_eq!(
             first_frames(&rig, unused_addresses(7)),
             [SentFrame::Request; 2],
-            "a broadcast MAC"
+            "a binding with the broadcast MAC must not be shared"
         );
 
         check_static_bindings_are_not_shared(&rig);
@@ -79,7 +79,7 @@ fn clean_shutdown_removes_retained_mac_flows() {
         if has_old_mac_flow() {
             Ok(())
         } else {
-            Err("none")
+            Err("no lookup flow contains the old MAC")
         }
     });
 
@@ -150,7 +150,7 @@ fn check_unrelated_request_creates_no_row(rig: &Rig) {
             .ofctl_on(BRIDGE, &["packet-out"], &[&packet])
             .unwrap();
     }
-    eventually("the row from the last request", || {
+    eventually("the follower to learn the marker address", || {
         let rows = row_count(rig, Network(1), &[marker.into()]);
         if rows == 1 { Ok(()) } else { Err(rows) }
     });
@@ -175,7 +175,7 @@ fn check_mac_change_before_row_is_mirrored(rig: &Rig) {
         .send_from_outside(&announcements, Duration::ZERO)
         .unwrap();
     wait_until_sent(rig, hosts, SentFrame::DatagramTo(MACS[1]));
-    eventually("the follower's rows", || {
+    eventually("the follower to get its own rows", || {
         assert_eq!(
             first_datagrams(rig, hosts),
             [SentFrame::DatagramTo(MACS[1]); 2]

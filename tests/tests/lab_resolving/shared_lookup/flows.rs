@@ -66,7 +66,7 @@ fn lookup_flows_require_steering_in_default_mode() {
         let _agent = rig.steering_agent_with(&[&STEER[..], &[flag]].concat());
         rig.wait_for_lookup(BRIDGE, "off");
         eventually(
-            format_args!("no flow with {flag}"),
+            format_args!("an agent with {flag} to delete the lookup flows"),
             || match lookup_flows(&rig).pop() {
                 Some(flow) => Err(flow),
                 None => Ok(()),
@@ -128,14 +128,16 @@ fn deleted_flows_are_restored_only_after_ovn_flows() {
     rig.lab
         .ofctl_on("br-int", &["del-flows"], &[&ours])
         .unwrap();
-    eventually("our flows", || lookup_flows(&rig).pop().ok_or("none"));
+    eventually("the lookup flows to be restored", || {
+        lookup_flows(&rig).pop().ok_or("there are no lookup flows")
+    });
     assert_lookup_works(&rig, 1);
 
     // Now delete OVN's flows too, with no ovn-controller to restore them.
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
     let assert_br_int_stays_empty = |host_number: u8| {
-        rig.wait_until_status("a lookup that is not active", |status| {
+        rig.wait_until_status("the lookup to become inactive", |status| {
             status["shared_lookup"][BRIDGE]["state"]
                 .as_str()
                 .is_some_and(|state| state != "active")

@@ -167,7 +167,7 @@ fn first_frame(
                 return Ok(SentFrame::Request);
             }
         }
-        Err("none")
+        Err("no matching frame was captured")
     })
 }
 

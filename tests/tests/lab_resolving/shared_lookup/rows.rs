@@ -17,13 +17,14 @@ use crate::{
     rig::{Rig, eventually, now_ms},
 };
 
+/// Pairs `network` with each host. A pair gives the two ends of a connection.
 fn pairs(network: Network, hosts: &[IpAddr]) -> Vec<(Network, IpAddr)> {
     hosts.iter().map(|host| (network, *host)).collect()
 }
 
 /// Opens a connection for each pair twice a second until `has_rows` returns true.
 fn connect_until(rig: &Rig, pairs: &[(Network, IpAddr)], has_rows: impl Fn() -> bool) {
-    eventually("rows for the pairs in use", || {
+    eventually("sustained connections to create rows", || {
         assert_connects_without_retry(rig, pairs);
         thread::sleep(Duration::from_millis(500));
         if has_rows() {
@@ -85,7 +86,10 @@ fn capped_follower_uses_lookup_without_blocking_others() {
     used.extend(pairs(other, last_two_hosts));
     connect_until(&rig, &used, || row_count(&rig, other, &hosts) == 2);
     let rows = row_count(&rig, busy, &hosts);
-    assert!(rows <= 6, "{rows} rows");
+    assert!(
+        rows <= 6,
+        "the busy follower has {rows} rows, which exceeds its cap"
+    );
     connect_until(&rig, &used, || {
         // Only the follower below its cap still needs packet-ins.
         let flows = lookup_flows(&rig);

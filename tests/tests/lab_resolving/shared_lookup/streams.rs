@@ -77,14 +77,18 @@ fn datagrams_lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mu
         missing
     };
     let (mut missing, ()) = with_background_task(stream, || {
-        wait_until(ROW_TIMEOUT, "the streams' rows", || {
-            let rows = row_count(rig, Network(1), hosts);
-            if rows == hosts.len() {
-                Ok(())
-            } else {
-                Err(rows)
-            }
-        })
+        wait_until(
+            ROW_TIMEOUT,
+            "the router to get a row for each stream",
+            || {
+                let rows = row_count(rig, Network(1), hosts);
+                if rows == hosts.len() {
+                    Ok(())
+                } else {
+                    Err(rows)
+                }
+            },
+        )
         .unwrap();
         rig.lab.sync().unwrap();
         event(rig);
@@ -95,7 +99,7 @@ fn datagrams_lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mu
     });
 
     // A timeout means that datagrams were lost, which the return value reports.
-    let _ = wait_until(Duration::from_secs(2), "the last echoes", || {
+    let _ = wait_until(Duration::from_secs(2), "the remaining echo replies", || {
         missing -= echo_and_count_replies();
         if missing == 0 { Ok(()) } else { Err(missing) }
     });
@@ -115,9 +119,11 @@ fn assert_controller_restart_adds_no_loss(rig: &mut Rig) {
     let agent_loss = datagrams_lost_during(rig, &hosts, restart);
     assert!(
         agent_loss <= baseline_loss,
-        "{agent_loss} lost, and {baseline_loss} without the agent"
+        "lost {agent_loss} datagrams with the agent, but only {baseline_loss} without it"
     );
-    eventually("our flows", || lookup_flows(rig).pop().ok_or("none"));
+    eventually("the lookup flows to be restored", || {
+        lookup_flows(rig).pop().ok_or("there are no lookup flows")
+    });
     rig.wait_for_lookup(BRIDGE, "active");
 }
 
@@ -154,7 +160,7 @@ fn assert_lossless_shutdown(rig: &mut Rig, method: Shutdown) {
         };
         wait_until(
             removal_timeout,
-            format_args!("no flow after {method:?}"),
+            format_args!("the lookup flows to disappear after {method:?}"),
             || match lookup_flows(rig).pop() {
                 Some(flow) => Err(flow),
                 None => Ok(()),
@@ -162,7 +168,7 @@ fn assert_lossless_shutdown(rig: &mut Rig, method: Shutdown) {
         )
         .unwrap();
     });
-    assert_eq!(lost, 0, "{method:?}");
+    assert_eq!(lost, 0, "datagrams were lost during {method:?}");
 }
 
 #[test]

@@ -127,7 +127,7 @@ pub fn source_update_restores_all_follower_rows(version: OvnVersion) {
         let writes = &status["mirror"]["br-ex"]["counters"]["writes"];
         writes["put_back"].as_u64()
     };
-    rig.wait_until_status("six rows put back", |status| {
+    rig.wait_until_status("the agent to restore six rows", |status| {
         restore_count(status) == Some(6)
     });
 

@@ -56,9 +56,9 @@ static COSTS: LazyLock<[Costs; 2]> = LazyLock::new(|| {
     );
     let lab = &rig.lab;
     counters::keep_flows(lab);
-    // Install the manager's full flow set, which includes the conntrack bypass for the host's
-    // Geneve packets. Do so only once: periodic replacement would add revalidations and delete the
-    // datapath flows we are measuring.
+    // Install ovnkube-node's full flow set, in which the host's Geneve packets bypass conntrack.
+    // Then stop the simulated ovnkube-node (the manager) at once. Its periodic flow replacement
+    // would add revalidations and delete the datapath flows we are measuring.
     let min_flow_count = 0;
     lab.manager(lab.manager_flows(min_flow_count).unwrap(), TIMEOUT)
         .unwrap()
@@ -106,7 +106,7 @@ fn measure(rig: &Rig, has_agent: bool) -> Costs {
     // The previous run stopped ovn-controller, so let it catch up on that run's announcements.
     lab.sync().unwrap();
     // Retry, because the insert fails if a router learns the gateway first.
-    let failovers = wait_until(TIMEOUT, "the gateway's row on every router", || {
+    let failovers = wait_until(TIMEOUT, "every router to have the gateway's MAC", || {
         lab.clear_mac_bindings()?;
         Failovers::start(lab, None, &[(GATEWAY_IPV4.into(), GATEWAY_MAC)])
     })
@@ -158,7 +158,7 @@ fn count_broadcast_upcalls(lab: &Lab) -> u64 {
         let before = counters::lookups(lab);
         lab.send_from_outside(&frames, Duration::from_millis(10))
             .unwrap();
-        eventually("the requests to pass the datapath", || {
+        eventually("the requests to pass through the datapath", || {
             let packet_count = counters::lookups(lab) - before;
             if packet_count >= count {
                 Ok(())
@@ -172,7 +172,7 @@ fn count_broadcast_upcalls(lab: &Lab) -> u64 {
     // Warm up so that the datapath flows are installed.
     send(REQUEST_COUNT / 10);
     let arp_packets = || counters::packets(&counters::datapath_flows(lab, "eth_type(0x0806)"));
-    eventually("datapath flows that last for all requests", || {
+    eventually("a run in which no datapath flow is deleted", || {
         let hits_before = arp_packets();
         let upcalls_before = counters::upcalls(lab);
         send(REQUEST_COUNT);
@@ -218,7 +218,7 @@ fn count_tunnel_flows_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agen
         let packet_count = capture.count_when_quiet(Duration::from_millis(500), is_geneve)?;
         ensure!(
             packet_count == tunnel_peers().count(),
-            "{packet_count} packets have left the node"
+            "expected one packet per peer, but {packet_count} left the node"
         );
         let flows = counters::datapath_flows(lab, &format!("dst={GENEVE_PORT}"));
         ensure!(
@@ -246,7 +246,8 @@ fn assert_overhead_at_most(what: &str, max_added: u64, count: impl Fn(&Costs) ->
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn scan_does_not_revalidate_per_address() {
-    // Allow a few revalidations, since the agent's lease can occasionally expire on a slow machine.
+    // The agent keeps renewing a short-lived flow, its lease. On a slow machine that flow can
+    // expire, so allow a few revalidations.
     let max_added = u64::from(ADDRESS_COUNT) / 10;
     assert_overhead_at_most("revalidations for a scan", max_added, |costs| {
         costs.scan_revalidations

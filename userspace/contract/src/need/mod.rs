@@ -6,8 +6,7 @@
 //! per-frame resubmit limit.
 //!
 //! Steering removes the fan-out. Healing is the smaller step: it leaves the flows alone and repairs
-//! MAC bindings that have gone stale. "Room" is the number of networks that can still be added
-//! before a limit is reached.
+//! MAC bindings that have gone stale.
 
 #[cfg(test)]
 mod tests;
@@ -33,7 +32,8 @@ const RESUBMITS_PER_LOCALNET_PORT: usize = 20;
 /// they would for a small load balancer.
 const SMALL_FAILOVER_ADDRESSES: usize = 4;
 /// Advice for reducing the resubmits caused by localnet ports.
-pub const SPREAD_LOCALNETS: &str = "move pods or virtual machines of these networks to other nodes, or give the networks VLANs of their own";
+pub const SPREAD_LOCALNETS: &str = "move pods or virtual machines on these networks to other \
+    nodes, or give the networks their own VLANs";
 
 /// The inputs needed to assess a bridge.
 #[derive(Clone, Debug, Default)]
@@ -192,6 +192,11 @@ impl Cost {
         }
     }
 
+    /// Returns how many more routers fit within the resubmit limit, if that is known.
+    const fn spare_routers(self) -> Option<usize> {
+        self.room
+    }
+
     /// Compares this cost against the resubmit limit.
     #[must_use]
     pub const fn limit(self) -> Limit {
@@ -238,11 +243,11 @@ impl Load {
                 ports,
             }
         });
-        // New networks add routers, so only the VLANs that have routers limit the room.
-        let room = costs
+        // New networks add routers, so only VLANs with routers limit how many can be added.
+        let spare_routers = costs
             .clone()
             .filter(|vlan| vlan.has_routers)
-            .filter_map(|vlan| vlan.cost.room)
+            .filter_map(|vlan| vlan.cost.spare_routers())
             .min();
 
         // Report the most expensive VLAN.
@@ -250,7 +255,11 @@ impl Load {
             && cost.resubmits > 0
         {
             load.frames = Some(Cost {
-                room: if copies_per_frame > 0 { room } else { None },
+                room: if copies_per_frame > 0 {
+                    spare_routers
+                } else {
+                    None
+                },
                 ..cost
             });
             let localnet_resubmits = ports.saturating_mul(RESUBMITS_PER_LOCALNET_PORT);
@@ -267,9 +276,9 @@ impl Load {
     #[must_use]
     pub fn need(&self) -> Need<String> {
         let answer = self.answer();
-        let room = match answer {
+        let spare_networks = match answer {
             Answer::Yes | Answer::NoCure => Some(0),
-            Answer::Soon | Answer::No => self.room(),
+            Answer::Soon | Answer::No => self.spare_networks(),
             Answer::Steered | Answer::Unknown => None,
         };
         let capacity = if self.is_steered() {
@@ -282,13 +291,13 @@ impl Load {
         };
         Need {
             answer,
-            summary: self.summary(answer, room),
+            summary: self.summary(answer, spare_networks),
             reasons: self.reasons(),
             step: self.step(answer),
             addresses_at_once: self.addresses_at_once(),
             is_local_gateway: self.setup.is_local_gateway,
             observed: self.observed,
-            room,
+            room: spare_networks,
             routers: self.routers,
             routers_within_meter: capacity.map(|capacity| capacity.min(self.routers)),
             meter_rate: match self.setup.meter {
@@ -361,9 +370,11 @@ impl Load {
         let is_near_meter = capacity.is_some_and(|capacity| is_near(self.routers, capacity));
         let is_near_resubmits =
             is_near_or_over(self.frames) || is_near_or_over(self.limiting_node_request());
-        // A trace that yields no `room` did not reveal the cost per router.
+        // The resubmit limit can only be checked if the cost per router is known.
         let has_unchecked_limit = self.setup.meter == Meter::NotRead
-            || self.frames.is_none_or(|cost| cost.room.is_none());
+            || self
+                .frames
+                .is_none_or(|cost| cost.spare_routers().is_none());
 
         if self.is_steered() {
             Answer::Steered
@@ -381,8 +392,8 @@ impl Load {
     }
 
     /// Returns how many more networks fit within the tightest limit.
-    fn room(&self) -> Option<usize> {
-        let room_in_meter = self
+    fn spare_networks(&self) -> Option<usize> {
+        let spare_meter_capacity = self
             .meter_capacity_for_pods()
             .map(|capacity| capacity.saturating_sub(self.routers));
         self.frames
@@ -390,9 +401,9 @@ impl Load {
             .chain(self.limiting_node_request())
             .filter_map(|cost| match cost.limit() {
                 Limit::Over => Some(0),
-                _ => cost.room,
+                _ => cost.spare_routers(),
             })
-            .chain(room_in_meter)
+            .chain(spare_meter_capacity)
             .min()
     }
 }

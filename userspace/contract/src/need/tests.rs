@@ -1,4 +1,8 @@
 //! Tests the steering verdict across router counts, meter settings and gateway modes.
+//!
+//! The verdict says whether copying ARP and NDP frames to every gateway router overloads a bridge,
+//! by exceeding either OVN's meter (a packet rate limit) or the limit of 4096 resubmits per frame.
+//! The `room` fields hold the number of networks that can still be added.
 
 use super::{Answer, Cost, Load, Meter, Step};
 
@@ -23,8 +27,7 @@ fn traced_load(routers: usize, meter: Meter) -> Load {
 
 #[test]
 fn default_meter_is_hit_before_resubmit_limit() {
-    // `room` is the number of networks that can still be added.
-    for (routers, answer, room) in [
+    for (routers, answer, spare_networks) in [
         (6, Answer::No, 19),
         (21, Answer::Soon, 4),
         (25, Answer::Soon, 0),
@@ -33,7 +36,7 @@ fn default_meter_is_hit_before_resubmit_limit() {
     ] {
         let need = traced_load(routers, DEFAULT_METER).need();
         assert_eq!(need.answer, answer, "{need}");
-        assert_eq!(need.room, Some(room), "{need}");
+        assert_eq!(need.room, Some(spare_networks), "{need}");
         assert_eq!(need.routers_within_meter, Some(routers.min(25)));
     }
     let text = traced_load(46, DEFAULT_METER).need().to_string();
@@ -84,6 +87,7 @@ fn steering_is_not_recommended_for_localnet_flood() {
         localnet_advice: Some("move pods".to_owned()),
         ..traced_load(3, DEFAULT_METER)
     };
+    // `NoCure` means that the bridge is over the limit and steering would not help.
     assert_eq!(load.need().answer, Answer::NoCure);
     assert!(load.need().to_string().contains("move pods"));
 }

@@ -1,12 +1,21 @@
-//! Builds the human-readable summary and reasons for a bridge's verdict. The parent module explains
-//! steering, healing, room and the two limits.
+//! Builds the summary and reasons for a bridge's verdict. A summary is phrased to follow the name
+//! of the bridge, as in "br-ex needs steering".
+//!
+//! Steering keeps ARP and NDP frames from being copied to every gateway router, and healing repairs
+//! stale MAC bindings. The verdict depends on two limits: OVN's meter (a packet rate limit), and
+//! the number of resubmits that ovs-vswitchd allows for each frame.
 
 use super::{Answer, Cost, Limit, Load, MAX_RESUBMITS, Meter, Step};
 use crate::List;
 
+/// Whether `cost` grows with the number of routers. Only then is the spare capacity known.
+const fn grows_with_routers(cost: Cost) -> bool {
+    cost.room.is_some()
+}
+
 impl Load {
-    pub(super) fn summary(&self, answer: Answer, room: Option<usize>) -> String {
-        let room_clause = match room {
+    pub(super) fn summary(&self, answer: Answer, spare_networks: Option<usize>) -> String {
+        let room_clause = match spare_networks {
             None => String::new(),
             Some(0) => ": it has no room for another network".to_owned(),
             Some(1) => ": it has room for one more network".to_owned(),
@@ -61,8 +70,9 @@ impl Load {
             reasons.push(self.meter_reason());
             if self.setup.is_local_gateway {
                 reasons.push(
-                    "in local gateway mode pod traffic leaves through the host, so only EgressIP and external gateway \
-                     traffic needs the routers' MAC bindings".to_owned(),
+                    "in local gateway mode pod traffic leaves through the host, so only EgressIP \
+                     and external gateway traffic needs the routers' MAC bindings"
+                        .to_owned(),
                 );
             }
         }
@@ -71,7 +81,11 @@ impl Load {
                 .unwrap_or_else(|| self.frames_reason()),
         );
         if self.observed.resubmit_limit {
-            reasons.push("ARP or NDP has exceeded the resubmit limit before: `neighsteer audit` shows which frame exceeds it now".to_owned());
+            reasons.push(
+                "ARP or NDP has exceeded the resubmit limit before: `neighsteer audit` shows \
+                 which frame exceeds it now"
+                    .to_owned(),
+            );
         }
         List(reasons)
     }
@@ -80,12 +94,12 @@ impl Load {
         let Self { routers, setup, .. } = *self;
         let rate = match setup.meter {
             Meter::NotRead => return "OVN's meter was not checked".to_owned(),
-            Meter::Unlimited => return "no OVN meter limits announcements".to_owned(),
+            Meter::Unlimited => return "announcements are not limited by an OVN meter".to_owned(),
             Meter::Packets { rate, .. } => rate,
         };
         let mut meter = format!("OVN's meter of {rate} packets a second");
         if setup.is_meter_assumed {
-            meter += " (assumed: OVN-Kubernetes' rate)";
+            meter += " (assuming the rate that OVN-Kubernetes sets)";
         }
         let family = if setup.is_meter_for_ipv6 {
             "IPv6"
@@ -108,7 +122,7 @@ impl Load {
         // Even a single announcement exceeds the meter.
         let capacity = setup.meter.capacity().unwrap_or_default();
         let limit = format!(
-            "{meter} lets only {capacity} of {routers} gateway routers follow one announcement"
+            "{meter} lets only {capacity} of {routers} gateway routers learn from an announcement"
         );
         if setup.is_local_gateway {
             return limit;
@@ -117,7 +131,7 @@ impl Load {
         let plural = if routers_over_capacity == 1 { "" } else { "s" };
         format!(
             "{limit}: after a failover, the pods of {routers_over_capacity} network{plural} send \
-             to the old MAC, and first {family} connections to new hosts can wait 1 to 2 s"
+             to the old MAC, and the first {family} connections to new hosts can wait 1 to 2 s"
         )
     }
 
@@ -138,7 +152,7 @@ impl Load {
     /// Describes the cost of the most expensive frame that must reach the gateway routers.
     fn frames_reason(&self) -> String {
         let Some(cost) = self.frames else {
-            return "resubmits were not checked: no frame was traced".to_owned();
+            return "resubmits were not checked because no frame was traced".to_owned();
         };
         let cost_description = format!(
             "a frame for the gateway routers {}",
@@ -158,8 +172,7 @@ impl Load {
                 "{cost_description}: ovs-vswitchd logs \"over {MAX_RESUBMITS} resubmit actions\", \
                  and the last routers miss the frame{pod_impact_clause}"
             )
-        } else if cost.room.is_some() {
-            // `room` is known only if the cost grows with the number of routers.
+        } else if grows_with_routers(cost) {
             cost_description
         } else if self.is_steered() {
             format!("{cost_description}, for any number of networks")
@@ -186,7 +199,7 @@ impl Load {
                  \"over {MAX_RESUBMITS} resubmit actions\", but the first replies are still sent, \
                  so pods lose no packets"
             ))
-        } else if self.is_steered() || frame_cost.room.is_none() {
+        } else if self.is_steered() || !grows_with_routers(frame_cost) {
             // Leave it to `frames_reason` to explain why the cost does not grow with the routers.
             None
         } else {

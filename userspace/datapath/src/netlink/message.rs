@@ -171,7 +171,7 @@ const fn align(length: usize) -> usize {
 pub(super) fn malformed() -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        "the kernel's answer is malformed",
+        "the kernel's reply is malformed",
     )
 }
 

@@ -20,11 +20,11 @@ fn messages() -> impl Strategy<Value = Vec<Attributes>> {
 }
 
 fn encode(attributes: &Attributes) -> Vec<u8> {
-    let add = |request: Request, (kind, value): &(u16, Vec<u8>)| request.attribute(*kind, value);
-    attributes
-        .iter()
-        .fold(Request::new(MESSAGE_TYPE), add)
-        .bytes()
+    let mut request = Request::new(MESSAGE_TYPE);
+    for (kind, value) in attributes {
+        request = request.attribute(*kind, value);
+    }
+    request.bytes()
 }
 
 fn decode(body: &[u8]) -> Attributes {
@@ -43,20 +43,25 @@ proptest! {
         let encoded: Vec<_> = messages.iter().map(encode).collect();
         let datagram = encoded.concat();
         let end = if is_truncated { end.index(datagram.len()) } else { datagram.len() };
-        let ends = encoded.iter().scan(0, |sum, message| {
-            *sum += message.len();
-            Some(*sum)
-        });
-        let complete_ends: Vec<_> = ends.filter(|message_end| *message_end <= end).collect();
+        // Count the messages that lie entirely before the cut.
+        let mut intact_count = 0;
+        let mut intact_bytes = 0;
+        for message in &encoded {
+            if intact_bytes + message.len() > end {
+                break;
+            }
+            intact_count += 1;
+            intact_bytes += message.len();
+        }
         let mut bodies = Vec::new();
         let is_complete = parse_datagram(&datagram[..end], &mut bodies).ok();
 
         // A cut between messages parses as an incomplete reply. Any other cut is an error.
-        let is_at_boundary = complete_ends.last().unwrap_or(&0) == &end;
+        let is_at_boundary = intact_bytes == end;
         let expected = if is_at_boundary { Some(false) } else { None };
         prop_assert_eq!(is_complete, expected);
         let decoded: Vec<_> = bodies.iter().map(|body| decode(body)).collect();
-        prop_assert_eq!(&decoded[..], &messages[..complete_ends.len()]);
+        prop_assert_eq!(&decoded[..], &messages[..intact_count]);
     }
 
     #[test]

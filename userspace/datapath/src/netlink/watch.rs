@@ -96,7 +96,7 @@ async fn watch_links(notifications: pipe::Receiver, sender: watch::Sender<LinkTa
                 true
             }
             Err(error) => {
-                tracing::warn!(%error, "interfaces cannot be listed; trying again");
+                tracing::warn!(%error, "cannot list the interfaces; trying again");
                 sleep(Duration::from_secs(1)).await;
                 false
             }

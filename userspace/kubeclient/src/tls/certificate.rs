@@ -25,6 +25,8 @@ const ANY_PURPOSE: &[u8] = &[0x55, 29, 37, 0];
 const KEY_CERT_SIGN: u8 = 0x04;
 /// The DER INTEGER 2, which means X.509 version 3.
 const VERSION_3: &[u8] = &[2, 1, 2];
+/// Midnight on 1 January 1970, in the `UTCTime` format.
+const UNIX_EPOCH_UTC_TIME: [u8; 13] = *b"700101000000Z";
 
 // Context-specific tags in `TBSCertificate` and `GeneralName`.
 const VERSION: Tag = constructed_tag(0);
@@ -103,30 +105,11 @@ impl Certificate {
             allows_server_auth: true,
         };
         if certificate.not_before == 0 {
-            start = Any::new(Tag::UtcTime, *b"700101000000Z").ok()?;
+            start = Any::new(Tag::UtcTime, UNIX_EPOCH_UTC_TIME).ok()?;
         }
         *validity = encode_constructed(Tag::Sequence, &[start, end])?;
 
-        // Each extension is an OID, an optional critical flag and a value.
-        let mut retained = Vec::new();
-        for extension in extensions {
-            let mut parts = children(&extension)?;
-            let value = parts.pop()?;
-            let is_critical = parts.get(1).is_some_and(is_true);
-            match certificate.process_extension(
-                parts.first()?.value(),
-                is_critical,
-                value.value(),
-                role,
-            )? {
-                ExtensionChange::Keep => retained.push(extension),
-                ExtensionChange::Remove => {}
-                ExtensionChange::Replace(items) => {
-                    parts.push(Any::new(Tag::OctetString, items.to_der().ok()?).ok()?);
-                    retained.push(encode_constructed(Tag::Sequence, &parts)?);
-                }
-            }
-        }
+        let retained = certificate.process_extensions(extensions, role)?;
 
         // Reassemble the certificate with the original signature.
         fields.insert(0, Any::new(VERSION, VERSION_3).ok()?);
@@ -139,6 +122,28 @@ impl Certificate {
         ];
         certificate.normalised_der = parts.to_der().ok()?.into();
         Some(certificate)
+    }
+
+    /// Processes each extension of the original, and returns the extensions for the copy.
+    fn process_extensions(&mut self, extensions: Vec<Any>, role: Role<'_>) -> Option<Vec<Any>> {
+        let mut retained = Vec::new();
+        for extension in extensions {
+            // Each extension is an OID, an optional critical flag and a value.
+            let mut parts = children(&extension)?;
+            let payload = parts.pop()?;
+            let is_critical = parts.get(1).is_some_and(is_true);
+            let id = parts.first()?.value();
+            match self.process_extension(id, is_critical, payload.value(), role)? {
+                ExtensionChange::Keep => retained.push(extension),
+                ExtensionChange::Remove => {}
+                ExtensionChange::Replace(items) => {
+                    let new_payload = items.to_der().ok()?;
+                    parts.push(Any::new(Tag::OctetString, new_payload).ok()?);
+                    retained.push(encode_constructed(Tag::Sequence, &parts)?);
+                }
+            }
+        }
+        Some(retained)
     }
 
     /// Records what an extension permits and decides how to rewrite it in the copy.
@@ -160,8 +165,8 @@ impl Certificate {
                 let bits = Any::from_der(value).ok()?;
                 // Skip the byte that counts unused bits. An all-zero key usage restricts nothing.
                 let bits = bits.value().get(1..)?;
-                self.allows_cert_signing &=
-                    bits.iter().all(|byte| *byte == 0) || bits.first()? & KEY_CERT_SIGN != 0;
+                let is_unrestricted = bits.iter().all(|byte| *byte == 0);
+                self.allows_cert_signing &= is_unrestricted || bits.first()? & KEY_CERT_SIGN != 0;
                 ExtensionChange::Keep
             }
             (EXTENDED_KEY_USAGE, _) => {

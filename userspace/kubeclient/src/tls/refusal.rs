@@ -40,12 +40,12 @@ fn describe(reason: &CertificateError) -> String {
     let message = match reason {
         CertificateError::UnknownIssuer => "no trusted certificate authority has signed it",
         CertificateError::BadSignature => {
-            "a signature does not verify, so the trusted certificate authority may have the \
-             issuer's name but another key"
+            "a signature is invalid: the trusted certificate authority may have the \
+             issuer's name but a different key"
         }
         CertificateError::BadEncoding => "it is malformed",
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "its own or an issuer's extended key usage lacks serverAuth"
+            "it or one of its issuers lacks the extended key usage serverAuth"
         }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
@@ -86,7 +86,7 @@ fn describe_alert(alert: AlertDescription) -> String {
         AlertDescription::CertificateExpired => "the client certificate has expired",
         AlertDescription::UnknownCA => "it does not trust the issuer of the client certificate",
         AlertDescription::BadCertificate => "it does not accept the client certificate",
-        _ => return format!("it has sent the alert {alert:?}"),
+        _ => return format!("it sent the alert {alert:?}"),
     };
     message.to_owned()
 }

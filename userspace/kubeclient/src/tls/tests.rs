@@ -168,7 +168,7 @@ fn tampering_is_detected_even_in_stripped_fields() {
             tampered_chain[level][index] ^= 1;
             assert!(
                 verify_error(&tampered_chain, HOST).is_some(),
-                "{level}, {index}"
+                "a change to byte {index} of certificate {level} was not detected"
             );
         }
     }

@@ -22,7 +22,7 @@ use tokio_rustls::rustls::{
 use super::certificate::{Certificate, Role};
 
 const NOT_A_CA: &str = "the certificate authority lacks CA:TRUE or keyCertSign: \
-    issue it again, or put the server's own certificate into certificate-authority";
+    reissue it, or set certificate-authority to the server's own certificate";
 
 /// Verifies the certificate presented by the API server.
 #[derive(Debug)]
@@ -34,6 +34,34 @@ pub struct Verifier {
 }
 
 impl Verifier {
+    /// Returns the valid roots that are named as the issuer of a presented certificate.
+    fn trust_anchors(
+        &self,
+        presented: &[&Certificate],
+        now: UnixTime,
+    ) -> Result<RootCertStore, Error> {
+        let mut anchors = RootCertStore::empty();
+        let mut first_root_error = None;
+        let roots = self.roots.iter().flatten();
+        for root in roots.filter_map(|der| Certificate::parse(der, Role::Issuer)) {
+            let is_issuer = presented
+                .iter()
+                .any(|certificate| certificate.issuer == root.subject);
+            if !is_issuer {
+                continue;
+            }
+            let result = check_root(&root, now).and_then(|()| anchors.add(root.normalised_der));
+            first_root_error = first_root_error.or(result.err());
+        }
+        // An unusable root matters only if no usable one remains.
+        if let Some(error) = first_root_error
+            && anchors.is_empty()
+        {
+            return Err(error);
+        }
+        Ok(anchors)
+    }
+
     fn verify_chain(
         &self,
         server: &Certificate,
@@ -49,31 +77,7 @@ impl Verifier {
             .collect();
         let presented: Vec<_> = intermediates.iter().chain([server]).collect();
 
-        // Collect the valid roots that issued a presented certificate.
-        let mut anchors = RootCertStore::empty();
-        let mut first_root_error = None;
-        let roots = self.roots.iter().flatten();
-        for root in roots.filter_map(|der| Certificate::parse(der, Role::Issuer)) {
-            if presented
-                .iter()
-                .any(|certificate| certificate.issuer == root.subject)
-            {
-                let result = if root.is_ca && root.allows_cert_signing {
-                    check_dates_and_purpose(&root, now)
-                        .and_then(|()| anchors.add(root.normalised_der))
-                } else {
-                    let error = Box::<dyn std::error::Error + Send + Sync>::from(NOT_A_CA);
-                    Err(CertificateError::Other(OtherError(error.into())).into())
-                };
-                first_root_error = first_root_error.or(result.err());
-            }
-        }
-        // An unusable root matters only if no usable one remains.
-        if let Some(error) = first_root_error
-            && anchors.is_empty()
-        {
-            return Err(error);
-        }
+        let anchors = self.trust_anchors(&presented, now)?;
 
         // webpki sees the normalised copies, but the signatures cover the original bytes.
         let wrappers: Vec<_> = self
@@ -100,6 +104,15 @@ impl Verifier {
             &algorithms,
         )
     }
+}
+
+/// Checks that a trusted certificate may currently issue server certificates.
+fn check_root(root: &Certificate, now: UnixTime) -> Result<(), Error> {
+    if !root.is_ca || !root.allows_cert_signing {
+        let error = Box::<dyn std::error::Error + Send + Sync>::from(NOT_A_CA);
+        return Err(CertificateError::Other(OtherError(error.into())).into());
+    }
+    check_dates_and_purpose(root, now)
 }
 
 /// Checks the dates and the purpose of a trusted certificate.

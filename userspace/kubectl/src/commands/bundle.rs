@@ -141,7 +141,7 @@ async fn save_fallback_output(
     agent: &Agent,
     folder: &Path,
 ) -> Result<SavedBundle, Error> {
-    let note = "the agent is too old for `bundle`: the JSON of its commands is saved instead";
+    let note = "the agent is too old for `bundle`: its JSON output was saved instead";
     let mut saved = SavedBundle {
         path: format!("{}.answers", agent.node),
         bytes: 0,

@@ -78,8 +78,8 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         }
         let paths = short_list(args.from.iter().map(|path| path.display()));
         bail!(
-            "no node can be judged: {paths} contains no readable OVN database or bundle. Pass \
-             a must-gather with network_logs, a sosreport, or a node's ovnnb_db.db and \
+            "no node can be assessed: {paths} contains no readable OVN database or bundle. \
+             Pass a must-gather with network_logs, a sosreport, or a node's ovnnb_db.db and \
              ovnsb_db.db"
         );
     }
@@ -144,7 +144,7 @@ fn retain_selected_nodes(collected: &mut CollectedData, args: &Args) -> anyhow::
     let missing = short_list(missing);
     if !missing.is_empty() {
         print_skipped_paths("not read", &collected.unread_paths, args);
-        bail!("the files have no readable database for {missing}");
+        bail!("the files contain no readable database for {missing}");
     }
     collected
         .nodes

@@ -45,8 +45,8 @@ use crate::{
 struct BundleSet {
     input: Input,
     bundles: BTreeMap<Text, BundleInfo>,
-    /// Errors for bundles too damaged to identify their node, keyed by path. Empty if the user
-    /// selected specific nodes.
+    /// Errors for bundles that are too damaged to identify their node, keyed by path. Empty if the
+    /// user selected specific nodes.
     unidentified_bundles: BTreeMap<Text, Text>,
 }
 
@@ -101,8 +101,8 @@ impl BundleSet {
 
         let mut unidentified_bundles = BTreeMap::new();
         if nodes.is_empty() {
-            // `lost` holds the bundles that are too damaged to name their node.
-            for (path, reason) in search.lost {
+            let damaged_bundles = search.lost;
+            for (path, reason) in damaged_bundles {
                 unidentified_bundles.insert(Text::new(path.to_string_lossy()), Text::new(reason));
             }
         }
@@ -338,9 +338,7 @@ fn run_neighsteer(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .context(
-            "with --from, this command needs the program `neighsteer` in PATH, which runs on Linux",
-        )?;
+        .context("with --from, this command needs the Linux-only program `neighsteer` in PATH")?;
     if let Some(mut stdin) = child.stdin.take()
         && let Some(bytes) = input.piped_bytes()
     {

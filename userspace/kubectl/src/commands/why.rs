@@ -114,8 +114,9 @@ pub(super) async fn run(
         .query_one(agent, diagnose_path(fleet, agent, &pod, args))
         .await;
     let diagnosis = match result {
-        Err(Error::Forbidden { .. }) if !args.passive => result
-            .context("a probe needs exec; --passive sends none, and needs only port-forward")?,
+        Err(Error::Forbidden { .. }) if !args.passive => {
+            result.context("probing needs exec permission; --passive needs only port-forward")?
+        }
         _ => result.with_context(|| node.to_string())?,
     };
 

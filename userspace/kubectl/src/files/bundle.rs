@@ -101,24 +101,29 @@ impl Parts {
         } else if part == STATUS {
             self.status = serde_json::from_reader(content).unwrap_or_default();
         } else {
-            for row in serde_json::Deserializer::from_reader(content).into_iter() {
-                let Ok(RecordedRow { table, uuid, row }) = row else {
-                    self.is_damaged = true;
-                    break;
-                };
-                if part == METERS || part == ROUTING {
-                    self.meters.insert(&table, uuid, &row.into());
-                } else {
-                    self.rows
-                        .tables
-                        .entry(table)
-                        .or_default()
-                        .push((uuid, row.into()));
-                }
-            }
+            self.add_rows(&part, content);
         }
         let is_duplicate = !self.part_names.insert(part);
         self.is_damaged |= is_duplicate;
+    }
+
+    /// Reads a part with one database row per line. An invalid row marks the bundle as damaged.
+    fn add_rows(&mut self, part: &str, content: impl Read) {
+        for row in serde_json::Deserializer::from_reader(content).into_iter() {
+            let Ok(RecordedRow { table, uuid, row }) = row else {
+                self.is_damaged = true;
+                break;
+            };
+            if part == METERS || part == ROUTING {
+                self.meters.insert(&table, uuid, &row.into());
+            } else {
+                self.rows
+                    .tables
+                    .entry(table)
+                    .or_default()
+                    .push((uuid, row.into()));
+            }
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -209,7 +214,7 @@ impl Parts {
         if !self.part_names.contains(BINDINGS) || !manifest.bindings_left_out.is_empty() {
             node.add_note("its bundle lacks MAC bindings, so some routers were not compared");
         }
-        node.add_note("`neighsteer audit --from` counts the resubmits from its bundle's traces");
+        node.add_note("to count the resubmits, run `neighsteer audit --from` on its bundle");
         Ok((manifest.node, node))
     }
 }

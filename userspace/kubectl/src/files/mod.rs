@@ -107,23 +107,9 @@ impl Collector {
                 self.listed_nodes.insert(Text::new(node));
             }
         } else if let Some((dir, part)) = bundle::split_part_path(path) {
-            let mut parts = self.bundles.remove(dir).unwrap_or_default();
-            parts.add(part, content);
-            if parts.is_complete() {
-                self.finish_bundle(dir, parts);
-            } else if !parts.is_empty() && self.bundles.len() < MAX_ITEMS {
-                self.bundles.insert(dir.to_owned(), parts);
-            }
+            self.add_bundle_part(dir, part, content);
         } else if let Some(bridge) = dumped_bridge(path) {
-            if let Ok(Some(is_steered)) = text::is_steered(content)
-                && self.dumps.len() < MAX_ITEMS
-            {
-                self.dumps.push(FlowDump {
-                    path: path.to_owned(),
-                    bridge: bridge.to_owned(),
-                    is_steered,
-                });
-            }
+            self.add_flow_dump(path, bridge, content);
         } else if is_named_like_archive(path) {
             let reason = if head.is_empty() {
                 "it is empty; copy it again"
@@ -134,18 +120,45 @@ impl Collector {
             self.add_unread_archive(path, reason, is_explicit);
         } else {
             // Any other file may be a log.
-            let mut hosts = BTreeMap::new();
-            if let Err(error) = text::tally_log_messages(content, &mut hosts) {
-                self.record_failure(path, &error.into(), is_explicit);
-            }
-            let logs = hosts.into_iter().map(|(host, summary)| HostLog {
-                host,
-                path: path.to_owned(),
-                summary,
-            });
-            let remaining = MAX_ITEMS.saturating_sub(self.collected.logs.len());
-            self.collected.logs.extend(logs.take(remaining));
+            self.add_log(path, content, is_explicit);
         }
+    }
+
+    /// Adds one file to the bundle in `dir`, and processes the bundle once it is complete.
+    fn add_bundle_part(&mut self, dir: &Path, part: String, content: impl Read) {
+        let mut parts = self.bundles.remove(dir).unwrap_or_default();
+        parts.add(part, content);
+        if parts.is_complete() {
+            self.finish_bundle(dir, parts);
+        } else if !parts.is_empty() && self.bundles.len() < MAX_ITEMS {
+            self.bundles.insert(dir.to_owned(), parts);
+        }
+    }
+
+    fn add_flow_dump(&mut self, path: &Path, bridge: &str, content: impl Read) {
+        if let Ok(Some(is_steered)) = text::is_steered(content)
+            && self.dumps.len() < MAX_ITEMS
+        {
+            self.dumps.push(FlowDump {
+                path: path.to_owned(),
+                bridge: bridge.to_owned(),
+                is_steered,
+            });
+        }
+    }
+
+    fn add_log(&mut self, path: &Path, content: impl Read, is_explicit: bool) {
+        let mut hosts = BTreeMap::new();
+        if let Err(error) = text::tally_log_messages(content, &mut hosts) {
+            self.record_failure(path, &error.into(), is_explicit);
+        }
+        let logs = hosts.into_iter().map(|(host, summary)| HostLog {
+            host,
+            path: path.to_owned(),
+            summary,
+        });
+        let remaining = MAX_ITEMS.saturating_sub(self.collected.logs.len());
+        self.collected.logs.extend(logs.take(remaining));
     }
 
     /// Records a file, directory or archive that could not be read completely.
@@ -273,7 +286,7 @@ impl Collector {
         let nodes = &mut self.collected.nodes;
         let name = Text::new(name);
         let has_room = nodes.len() < MAX_ITEMS || nodes.contains_key(&name);
-        ensure!(has_room, "the files have more than {MAX_ITEMS} nodes");
+        ensure!(has_room, "the files describe more than {MAX_ITEMS} nodes");
         nodes.entry(name).or_default().merge(node);
         Ok(())
     }

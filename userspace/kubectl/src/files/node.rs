@@ -115,14 +115,14 @@ impl Node {
             )
         } else {
             format!(
-                "the northbound one has {}, the southbound one {}",
+                "the northbound one has {} and the southbound one has {}",
                 northbound_routers.len(),
                 southbound_routers.len()
             )
         };
         Some(format!(
             "its databases disagree on the gateway routers: {difference}; copy both again, and \
-             check that ovn-northd runs"
+             check that ovn-northd is running"
         ))
     }
 

@@ -82,12 +82,8 @@ pub(super) fn request() -> MonitorRequest {
     tables.into_iter().fold(request, MonitorRequest::table)
 }
 
-/// Groups the gateway routers in `snapshot` by node.
-pub(super) fn routers_by_node(
-    snapshot: &Snapshot,
-    meters: &Meters,
-    names: &mut Interner,
-) -> BTreeMap<String, Routers> {
+/// Parses the rows that are needed to find the gateway routers and their next hops.
+fn parse_rows(snapshot: &Snapshot) -> Rows {
     let mut rows = Rows::default();
     // In a large zone most ports and routes belong to other nodes, so filter them out early.
     let is_needed = |table, row: &Row| match table {
@@ -105,6 +101,16 @@ pub(super) fn routers_by_node(
             rows.apply(table, uuid, Some(row));
         }
     }
+    rows
+}
+
+/// Groups the gateway routers in `snapshot` by node.
+pub(super) fn routers_by_node(
+    snapshot: &Snapshot,
+    meters: &Meters,
+    names: &mut Interner,
+) -> BTreeMap<String, Routers> {
+    let rows = parse_rows(snapshot);
 
     // Collect each node's external ports and their subnets.
     let mut nodes = BTreeMap::<String, Routers>::new();

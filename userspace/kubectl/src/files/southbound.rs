@@ -40,6 +40,21 @@ pub(crate) struct Bindings {
     pub(crate) routers: Routers,
 }
 
+impl Bindings {
+    /// Splits `addresses` into disputed and undisputed ones, and keeps a limited number of each.
+    fn store_addresses(&mut self, addresses: Vec<(IpAddr, Vec<Binding>)>) {
+        let (mut disputes, undisputed): (Vec<_>, Vec<_>) = addresses
+            .into_iter()
+            .partition(|(_, rows)| has_conflicting_macs(rows));
+        let undisputed = undisputed
+            .iter()
+            .filter_map(|(address, rows)| Some((*address, rows.first()?.mac)));
+        self.undisputed_macs = undisputed.take(MAX_UNDISPUTED).collect();
+        self.omitted_disputes = disputes.len().saturating_sub(MAX_DISPUTES);
+        self.disputes = disputes.drain(..).take(MAX_DISPUTES).collect();
+    }
+}
+
 /// One router's `MAC_Binding` row.
 pub(crate) struct Binding {
     /// The router port name without the node suffix.
@@ -113,15 +128,7 @@ pub(super) fn bindings_by_node(
         let router_names = std::iter::empty();
         bindings.routers.setup = meters.setup_for_routers(router_names, &ips);
 
-        let (mut disputes, undisputed): (Vec<_>, Vec<_>) = addresses
-            .into_iter()
-            .partition(|(_, rows)| has_conflicting_macs(rows));
-        let undisputed = undisputed
-            .iter()
-            .filter_map(|(address, rows)| Some((*address, rows.first()?.mac)));
-        bindings.undisputed_macs = undisputed.take(MAX_UNDISPUTED).collect();
-        bindings.omitted_disputes = disputes.len().saturating_sub(MAX_DISPUTES);
-        bindings.disputes = disputes.drain(..).take(MAX_DISPUTES).collect();
+        bindings.store_addresses(addresses);
         bindings.mappings = Arc::clone(&mappings);
     }
     nodes

@@ -84,7 +84,7 @@ impl Bridge {
     }
 
     /// Returns how many networks can be added before hitting any limit the agent checks.
-    fn overall_room(&self) -> Option<u64> {
+    fn overall_headroom(&self) -> Option<u64> {
         match &self.need {
             Some(need) => need.room.and_then(|room| room.try_into().ok()),
             None => self.room,
@@ -101,7 +101,7 @@ impl Bridge {
         let baseline_routers = if audit.steered { 1 } else { 0 };
         // Assume each new router adds the current average cost. The average includes fixed
         // overhead, so the estimate is conservative.
-        let room_per_frame = frames
+        let headroom_per_frame = frames
             .iter()
             .filter(|frame| frame.routers > baseline_routers)
             .filter_map(|frame| {
@@ -110,11 +110,11 @@ impl Bridge {
                 (MAX_RESUBMITS.saturating_sub(used) * routers).checked_div(used)
             });
         let is_near_limit = u64::from(resubmits.unwrap_or(0)) * 100 >= MAX_RESUBMITS * NEAR_PERCENT;
-        let least_room = room_per_frame.min();
+        let min_headroom = headroom_per_frame.min();
         let is_over_limit = frames.iter().any(|frame| frame.over_limit);
         let limit = if is_over_limit {
             Limit::Over
-        } else if least_room.is_some() {
+        } else if min_headroom.is_some() {
             if is_near_limit {
                 Limit::Near
             } else {
@@ -125,7 +125,7 @@ impl Bridge {
         } else {
             Limit::Unknown
         };
-        let room = if is_over_limit { Some(0) } else { least_room };
+        let room = if is_over_limit { Some(0) } else { min_headroom };
         Self {
             bridge: audit.bridge.clone(),
             networks,
@@ -193,13 +193,13 @@ impl NodeCheck {
 
         let mut warn = |text: &str| self.add_warning(format!("dry run: {text}"));
         if run.paused {
-            warn("the agent is paused, and steers only after `neighsteer resume`");
+            warn("the agent is paused, and will not steer until you run `neighsteer resume`");
         }
         for bridge in run.bridges.iter() {
             let mut warn_for_bridge =
                 |text: &str| warn(&format!("bridge {}: {text}", bridge.bridge));
             if bridge.standing_down {
-                warn_for_bridge("another program steers it, so the agent would not");
+                warn_for_bridge("another program steers it, so the agent would leave it alone");
             }
             if bridge.waits_for_manager {
                 warn_for_bridge("the agent would wait for the flows of ovnkube-node");
@@ -265,7 +265,7 @@ impl NodeCheck {
             cell(need.map(verdicts::step_cell).or(fallback_step)),
             cell(need.and_then(|need| need.addresses_at_once)),
             verdicts::resubmits_cell(resubmits),
-            cell(bridge.and_then(Bridge::overall_room)),
+            cell(bridge.and_then(Bridge::overall_headroom)),
             self.errors.len().to_string(),
             self.other_warnings().count().to_string(),
             cell(writes.map(|writes| writes.flows)),
@@ -286,10 +286,11 @@ impl CheckReport {
         let soon = count_nodes(Some(Answer::Soon));
         let unassessed_note = match count_nodes(None) {
             0 => String::new(),
-            older => format!("; {older} not assessed: the agent is too old to check OVN's meter"),
+            nodes => format!("; {nodes} not assessed: the agent is too old to check OVN's meter"),
         };
         format!(
-            "{needing_steering} of {total} in need of steering, {soon} will need it soon{unassessed_note}"
+            "{needing_steering} of {total} in need of steering, \
+             {soon} will need it soon{unassessed_note}"
         )
     }
 }
@@ -314,12 +315,12 @@ impl Report for CheckReport {
                 .filter(|check| check.has_bridge_with_limit(limit))
                 .count()
         };
-        let over = count_nodes(Limit::Over);
-        let near = count_nodes(Limit::Near);
+        let over_limit = count_nodes(Limit::Over);
+        let near_limit = count_nodes(Limit::Near);
         let total = count(coverage.answered, "node");
         lines.push(format!("\n{}", self.summary_line(&total)));
         lines.push(format!(
-            "{over} of {total} over the limit of 4,096 resubmits, {near} near it"
+            "{over_limit} of {total} over the limit of 4,096 resubmits, {near_limit} near it"
         ));
         let bridges = self.nodes.iter().flat_map(|(node, check)| {
             check

@@ -22,6 +22,7 @@ const FEW_NETWORKS: usize = 10;
 /// Maximum number of cross-node conflicts to report.
 const MAX_ADDRESSES: usize = 32;
 
+/// An address that the routers on one bridge resolve to different MACs.
 #[derive(Serialize)]
 pub(super) struct Disagreement {
     pub(super) bridge: Text,
@@ -41,6 +42,13 @@ pub(super) struct MacHolders {
     networks: Vec<Text>,
 }
 
+/// Accumulates the rows that have the same MAC.
+#[derive(Default)]
+struct MacUsage {
+    newest_ms: i64,
+    networks: BTreeSet<Text>,
+}
+
 impl Disagreement {
     /// Groups the `rows` belonging to `ports` by MAC. Returns `None` unless they conflict.
     /// `ports` is keyed by `stem`, the port name without the node suffix.
@@ -48,20 +56,20 @@ impl Disagreement {
         ports: &BTreeMap<&str, &Port>,
         rows: &[Binding],
     ) -> Option<Vec<MacHolders>> {
-        let mut macs = BTreeMap::new();
+        let mut usage_by_mac = BTreeMap::<Mac, MacUsage>::new();
         for row in rows {
             if let Some(port) = ports.get(&*row.stem) {
-                let (at_ms, networks): &mut (i64, BTreeSet<_>) = macs.entry(row.mac).or_default();
-                *at_ms = row.at_ms.max(*at_ms);
-                networks.insert(Text::new(&port.network));
+                let usage = usage_by_mac.entry(row.mac).or_default();
+                usage.newest_ms = usage.newest_ms.max(row.at_ms);
+                usage.networks.insert(Text::new(&port.network));
             }
         }
-        let mut macs: Vec<_> = macs
+        let mut macs: Vec<_> = usage_by_mac
             .into_iter()
-            .map(|(mac, (at_ms, networks))| MacHolders {
+            .map(|(mac, usage)| MacHolders {
                 mac,
-                at_ms,
-                networks: networks.into_iter().collect(),
+                at_ms: usage.newest_ms,
+                networks: usage.networks.into_iter().collect(),
             })
             .collect();
         macs.sort_by_key(|holders| Reverse((holders.at_ms, holders.networks.len())));
@@ -73,7 +81,7 @@ impl Disagreement {
     pub(super) fn short_message(&self) -> Text {
         let macs: BTreeSet<_> = self.macs.iter().map(|holders| holders.mac).collect();
         self.format_message(&format!(
-            "{}; `--node` names the networks",
+            "{}; use `--node` to list the networks",
             short_list(macs)
         ))
     }
@@ -151,16 +159,14 @@ pub(super) fn cross_node_warnings(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, T
             .map(|(mac, nodes)| format!("{mac} on {}", short_list(nodes)))
             .collect();
         let text = Text::new(format!(
-            "nodes disagree on the {} {address}: {}; this indicates load sharing or a missed failover",
+            "nodes disagree on the {} {address}: {}; \
+             this indicates load sharing or a missed failover",
             address_role(is_next_hop),
             list.join("; ")
         ));
-        warnings.extend(
-            nodes_by_mac
-                .into_values()
-                .flatten()
-                .map(|node| (node, text.clone())),
-        );
+        for node in nodes_by_mac.into_values().flatten() {
+            warnings.push((node, text.clone()));
+        }
     }
     warnings
 }

@@ -155,21 +155,8 @@ impl NodeReport {
                     }));
             }
 
-            // Maps each VLAN to `(router count, localnet port count)`.
-            let mut counts_by_vlan: BTreeMap<_, _> = ports_by_vlan
-                .iter()
-                .map(|(vlan, ports)| (*vlan, (ports.len(), 0)))
-                .collect();
-            for ((physical_network, vlan), port_count) in &routers.localnet_ports {
-                if bridge_name(mappings, physical_network) == name {
-                    let (_, localnet_ports) = counts_by_vlan.entry(*vlan).or_default();
-                    *localnet_ports += port_count;
-                }
-            }
-            let mut load = Load::estimated(
-                &counts_by_vlan.into_values().collect::<Vec<_>>(),
-                is_steered,
-            );
+            let port_counts = count_ports(name, &ports_by_vlan, routers, mappings);
+            let mut load = Load::estimated(&port_counts, is_steered);
             load.setup = routers.setup;
             load.is_partial = is_partial;
             load.observed = node.observed.get(name).copied().unwrap_or_default();
@@ -200,6 +187,7 @@ impl NodeReport {
         report
     }
 
+    /// Adds an item to the list under the heading "these files cannot show:".
     fn add_limitation(&mut self, what: impl AsRef<str>) {
         self.limitations.push(Text::new(what));
     }
@@ -209,7 +197,7 @@ impl NodeReport {
             && bindings.omitted_disputes > 0
         {
             self.warnings.push(Text::new(format!(
-                "further addresses with several MACs are not listed: {}",
+                "the list of addresses with several MACs is truncated ({} omitted)",
                 bindings.omitted_disputes
             )));
         }
@@ -221,7 +209,7 @@ impl NodeReport {
                 .any(|bridge| bridge.need.addresses_at_once.is_some())
         {
             self.warnings.push(Text::new(
-                "its bundle lacks OVN's meter, so OVN-Kubernetes' rate is assumed",
+                "its bundle lacks OVN's meter, so the default OVN-Kubernetes rate is assumed",
             ));
         }
         if !self.disagreements.is_empty() {
@@ -238,8 +226,8 @@ impl NodeReport {
         }
         if self.bridges.iter().any(|bridge| bridge.resubmits.is_some()) {
             self.add_limitation(
-                "the real resubmits, which depend on OVN's version and on the flows: ~ marks an \
-                 estimate, and `neighsteer audit` counts them",
+                "the exact resubmit count, which depends on the OVN version and the flows: ~ marks \
+                 an estimate; run `neighsteer audit` to measure it",
             );
         }
         self.add_limitation(
@@ -325,6 +313,26 @@ fn ports_by_bridge<'a>(
     bridges
 }
 
+/// Returns `(router count, localnet port count)` for each VLAN on `bridge`.
+fn count_ports(
+    bridge: &str,
+    ports_by_vlan: &BTreeMap<Option<u16>, BTreeMap<&str, &Port>>,
+    routers: &Routers,
+    mappings: Option<&Arc<str>>,
+) -> Vec<(usize, usize)> {
+    let mut counts_by_vlan: BTreeMap<_, _> = ports_by_vlan
+        .iter()
+        .map(|(vlan, ports)| (*vlan, (ports.len(), 0)))
+        .collect();
+    for ((physical_network, vlan), port_count) in &routers.localnet_ports {
+        if bridge_name(mappings, physical_network) == bridge {
+            let (_, localnet_ports) = counts_by_vlan.entry(*vlan).or_default();
+            *localnet_ports += port_count;
+        }
+    }
+    counts_by_vlan.into_values().collect()
+}
+
 /// Summarises a log as two optional messages: one for ARP or NDP, and one for other frames.
 fn log_messages(path: &Path, summary: &LogSummary) -> [Option<Text>; 2] {
     let path = path.display();
@@ -335,7 +343,8 @@ fn log_messages(path: &Path, summary: &LogSummary) -> [Option<Text>; 2] {
         }
         let lines = count(lines, "line");
         Some(Text::new(format!(
-            "{lines} \"over 4096 resubmit actions\" for {kind} in {path}, up to {last_timestamp}"
+            "{lines} with \"over 4096 resubmit actions\" for {kind} in {path}, \
+             up to {last_timestamp}"
         )))
     };
     [
@@ -497,7 +506,8 @@ impl Report for FilesReport {
             paths => format!("; {} not read", count(paths, "path")),
         };
         lines.push(format!(
-            "\n{needing_steering} of {total_nodes} in need of steering, {needing_soon} will need it soon{unassessed_note}{unread_note}"
+            "\n{needing_steering} of {total_nodes} in need of steering, \
+             {needing_soon} will need it soon{unassessed_note}{unread_note}"
         ));
         let bridges = self.nodes.iter().flat_map(|(name, node)| {
             node.bridges
@@ -531,8 +541,10 @@ impl Report for FilesReport {
             }));
         } else {
             lines.push(
-                "\nRESUBMITS is an estimate, and databases show neither whether a node is steered already nor which MAC is right.\n\
-                 `-o wide` lists the reasons and everything these files cannot show.".to_owned(),
+                "\nRESUBMITS is an estimate, and the databases do not show whether a node is \
+                 already steered or which MAC is right.\n\
+                 `-o wide` lists the reasons and everything these files cannot show."
+                    .to_owned(),
             );
         }
         lines

@@ -12,9 +12,10 @@ use serde::Serialize;
 use super::{Coverage, Report};
 use crate::text::{Text, age, count, names};
 
-/// The causes a duplicate address can be reported under, most specific first. They come,
-/// respectively, from the node that owns the address, nodes that see both hosts, and nodes that see
-/// only one.
+/// The causes under which a duplicate address can be reported, most specific first:
+/// - `node-address-taken`, by the node that owns the address;
+/// - `address-disputed`, by nodes that see both hosts;
+/// - `old-mac`, by nodes that see only one of them.
 const DUPLICATE_ADDRESS_CAUSES: [&str; 3] = ["node-address-taken", DISPUTED, OLD_MAC];
 const DISPUTED: &str = "address-disputed";
 const OLD_MAC: &str = "old-mac";
@@ -149,13 +150,18 @@ impl Merger {
     }
 
     pub(crate) fn add(&mut self, node: &Text, answer: contract::Incidents) {
-        if answer.left_out > 0 {
-            self.untracked.insert(node.clone(), answer.left_out);
+        let contract::Incidents {
+            open: open_incidents,
+            over: resolved_incidents,
+            left_out: untracked_count,
+            ..
+        } = answer;
+        if untracked_count > 0 {
+            self.untracked.insert(node.clone(), untracked_count);
         }
-        self.open.add(node, answer.open.0, State::Open);
+        self.open.add(node, open_incidents.0, State::Open);
         if let Some(resolved) = &mut self.resolved {
-            // The agent lists its resolved incidents under `over`.
-            resolved.add(node, answer.over.0, State::Resolved);
+            resolved.add(node, resolved_incidents.0, State::Resolved);
         }
     }
 

@@ -130,13 +130,17 @@ impl Difference {
         let if_different =
             |found: Option<Mac>| found.filter(|found| *found != mac && !shared_by.contains(found));
         let frame_mac = view.claims.first().map(|claim| claim.mac);
+        let routers_matching_frame = view.routers;
+        let routers_with_other_mac = view.others;
         let describe_routers = |mac| format!("gateway routers have {mac}");
         let router_difference = match (if_different(view.source), if_different(frame_mac)) {
             (Some(source), _) => Some(describe_routers(source)),
-            (None, Some(frame_mac)) if view.routers > 0 => Some(describe_routers(frame_mac)),
-            // `others` is relative to the last frame, so it only indicates a problem if that frame
-            // matched. Otherwise those routers may well have the correct MAC.
-            (None, None) if view.others > 0 && shared_by.is_empty() => {
+            (None, Some(frame_mac)) if routers_matching_frame > 0 => {
+                Some(describe_routers(frame_mac))
+            }
+            // Routers that differ from the last frame are only a problem if that frame had the
+            // current MAC. Otherwise they may well be correct.
+            (None, None) if routers_with_other_mac > 0 && shared_by.is_empty() => {
                 Some("gateway routers have another MAC".to_owned())
             }
             (None, _) => None,
@@ -158,6 +162,20 @@ impl Difference {
     }
 }
 
+/// Returns the MAC that occurs most often in the nodes' bindings and last frames.
+fn most_common_mac(views: &BTreeMap<Text, Neighbor>) -> Option<Mac> {
+    let binding_macs = views.values().filter_map(|view| view.source.or(view.host));
+    let last_claims = views.values().filter_map(|view| view.claims.first());
+    let frame_macs = last_claims.map(|claim| claim.mac);
+
+    let mut votes = BTreeMap::<Mac, usize>::new();
+    for mac in binding_macs.chain(frame_macs) {
+        *votes.entry(mac).or_default() += 1;
+    }
+    let (winner, _) = votes.into_iter().max_by_key(|(_, votes)| *votes)?;
+    Some(winner)
+}
+
 impl MergedNeighbour {
     fn new(
         key: NeighbourKey,
@@ -172,26 +190,15 @@ impl MergedNeighbour {
         } = key;
 
         // Decide which MAC is current.
-        let claims = views
+        let latest = views
             .iter()
-            .filter_map(|(node, view)| Some((node, view.claims.first()?)));
-        let latest = claims
-            .clone()
+            .filter_map(|(node, view)| Some((node, view.claims.first()?)))
             .filter(|(_, claim)| claim.last_ms <= now_ms.saturating_add(MAX_SKEW_MS))
             // Unlike `max_by_key`, this picks the first node on a tie.
             .min_by_key(|(_, claim)| Reverse(claim.last_ms));
-        let most_common = || {
-            let mut votes = BTreeMap::<Mac, usize>::new();
-            let binding_macs = views.values().filter_map(|view| view.source.or(view.host));
-            for mac in binding_macs.chain(claims.map(|(_, claim)| claim.mac)) {
-                *votes.entry(mac).or_default() += 1;
-            }
-            votes
-                .into_iter()
-                .max_by_key(|(_, votes)| *votes)
-                .map(|(mac, _)| mac)
-        };
-        let mac = latest.map(|(_, claim)| claim.mac).or_else(most_common);
+        let mac = latest
+            .map(|(_, claim)| claim.mac)
+            .or_else(|| most_common_mac(views));
         let shared_by: BTreeSet<_> = views
             .values()
             .map(|view| &view.record.shared_by)
@@ -241,7 +248,7 @@ impl MergedNeighbour {
         }
     }
 
-    fn lines(&self, answered: usize, now_ms: i64, is_wide: bool) -> Vec<String> {
+    fn lines(&self, node_count: usize, now_ms: i64, is_wide: bool) -> Vec<String> {
         let format_mac = |mac: Mac, owners: &[Owner]| match owners {
             [] => mac.to_string(),
             owners => format!("{mac} ({})", names(owners, is_wide)),
@@ -286,7 +293,7 @@ impl MergedNeighbour {
         if !self.agreeing.is_empty() {
             let agreeing_count = self.agreeing.len();
             let nodes = names(&self.agreeing, is_wide);
-            let total_nodes = count(answered, "node");
+            let total_nodes = count(node_count, "node");
             add(
                 "same MAC:",
                 format!("{agreeing_count} of {total_nodes}: {nodes}"),
@@ -339,7 +346,7 @@ impl Report for NeighborsReport {
             let mac = self.wanted;
             let more = names(&self.more_addresses, is_wide);
             lines.push(format!(
-                "{mac} also has {more}: pass an address to compare it"
+                "{mac} also has {more}: query one of these addresses to compare it across nodes"
             ));
         }
         lines.extend(self.notes.iter().map(|note| format!("note: {note}")));

@@ -40,7 +40,7 @@ pub(super) fn step_cell<T>(need: &Need<T>) -> &'static str {
     }
 }
 
-/// Formats the `RESUBMITS` column.
+/// Formats the `RESUBMITS` column. A count that reaches the OVS limit is shown as exceeding it.
 pub(super) fn resubmits_cell(used: Option<usize>) -> String {
     match used {
         Some(used) if used >= RESUBMIT_LIMIT.into() => format!(">{RESUBMIT_LIMIT}"),
@@ -56,21 +56,23 @@ pub(super) fn estimated_resubmits_cell(used: Option<usize>) -> String {
     }
 }
 
+/// Returns the recommended action and any caveat, or nothing if no action is needed.
 fn messages<T>(need: &Need<T>) -> Vec<&'static str> {
-    let mut messages = vec![match need.answer {
+    let recommendation = match need.answer {
         Answer::Yes if need.is_local_gateway || need.meter_rate.is_none() => {
             "steer: gateway routers miss ARP or NDP frames"
         }
         Answer::Yes => {
-            "steer: gateway routers miss ARP or NDP frames, so pods lose paths in a failover, \
-             and first connections can wait 1 to 2 s"
+            "steer: gateway routers miss ARP or NDP frames, so pods lose connectivity in a \
+             failover, and first connections can be delayed by 1 to 2 s"
         }
         Answer::Soon => {
-            "steer soon: OVN's meter or the resubmit limit leaves little ROOM for more networks"
+            "steer soon: OVN's meter or the resubmit limit leaves little room for more networks \
+             (see the ROOM column)"
         }
         Answer::No if need.step == Step::Heal => {
-            "heal: gateway routers keep an old MAC if they miss an announcement, as when more \
-             than AT-ONCE addresses move"
+            "heal: gateway routers keep an old MAC if they miss an announcement, for example \
+             when more addresses move together than the AT-ONCE column shows"
         }
         Answer::NoCure => {
             "localnet ports exceed the resubmit limit, which steering does not fix: spread \
@@ -78,7 +80,8 @@ fn messages<T>(need: &Need<T>) -> Vec<&'static str> {
         }
         Answer::Unknown => "cannot be judged; `-o wide` says why",
         Answer::No | Answer::Steered => return Vec::new(),
-    }];
+    };
+    let mut messages = vec![recommendation];
     if need.is_local_gateway {
         messages.push(
             "in local gateway mode, only EgressIP and external gateway traffic needs \
@@ -90,6 +93,8 @@ fn messages<T>(need: &Need<T>) -> Vec<&'static str> {
 
 /// Renders each distinct message once, along with the nodes it applies to. If `is_wide` is set,
 /// renders each distinct verdict with its reasons instead.
+///
+/// `bridges` yields `(node name, bridge name, verdict)`.
 pub(super) fn lines<'a, T: std::fmt::Display + 'a>(
     bridges: impl Iterator<Item = (&'a Text, &'a Text, &'a Need<T>)>,
     is_wide: bool,

@@ -91,6 +91,16 @@ impl PathDiagnosis {
         candidates.next()
     }
 
+    /// Describes the verdict and the step that determined it in one line.
+    fn summary(&self) -> Text {
+        let result = self
+            .deciding_step()
+            .map_or("nothing was checked", |step| &step.found);
+        let network = self.network.as_deref().unwrap_or("default");
+        let verdict = outcome_label(self.verdict);
+        Text::new(format!("{verdict} from the network {network}: {result}"))
+    }
+
     fn failed_part(&self) -> Option<&str> {
         self.deciding_step()
             .filter(|step| step.outcome == Outcome::Wrong)
@@ -176,22 +186,16 @@ fn conclusion(
         }
     }
     let compared_nodes = count(passed + failed, "other node");
+    let passes = format!("the check passes on {passed} of {compared_nodes}");
+    let also_fails = format!("the check also fails on {failed} of {compared_nodes}");
     Some(match (passed, failed) {
         (0, 0) => return None,
-        (_, 0) if part == PROBE_STEP => format!(
-            "the check passes on {passed} of {compared_nodes}: look at {node}, its cable and its switch port"
-        ),
-        (_, 0) => format!(
-            "the check passes on {passed} of {compared_nodes}: of the checked nodes, only {node} is affected"
-        ),
-        (0, _) => {
-            format!(
-                "the check also fails on {failed} of {compared_nodes}: the fault is not on {node} alone"
-            )
+        (_, 0) if part == PROBE_STEP => {
+            format!("{passes}: look at {node}, its cable and its switch port")
         }
-        _ => format!(
-            "the check also fails on {failed} of {compared_nodes}: look at what these have in common with {node}"
-        ),
+        (_, 0) => format!("{passes}: of the checked nodes, only {node} is affected"),
+        (0, _) => format!("{also_fails}: the fault is not limited to {node}"),
+        _ => format!("{also_fails}: look at what those nodes have in common with {node}"),
     })
 }
 
@@ -243,17 +247,7 @@ impl Report for WhyReport {
         let others: Vec<_> = self
             .others
             .iter()
-            .map(|(node, path)| {
-                let found = path
-                    .deciding_step()
-                    .map_or("nothing was checked", |step| &step.found);
-                let network = path.network.as_deref().unwrap_or("default");
-                let text = format!(
-                    "{} from the network {network}: {found}",
-                    outcome_label(path.verdict)
-                );
-                (node, Text::new(text))
-            })
+            .map(|(node, path)| (node, path.summary()))
             .collect();
         let others = group_by_message(others.iter().map(|(node, text)| (*node, text)), is_wide);
         lines.extend(section("other nodes:", others));

@@ -54,13 +54,13 @@ impl fmt::Display for NodeMode {
 pub enum ModeError {
     /// The steering gate is on, but the host of a DPU has no bridge to steer.
     #[error(
-        "disable-udn-arp-ndp-flood cannot be used with --mode dpu-host: flows and bindings are on the DPU, \
-         turn it on there"
+        "disable-udn-arp-ndp-flood cannot be used with --mode dpu-host: flows and bindings are \
+         on the DPU, so enable it there"
     )]
     GateOnHost,
     /// The command needs Open vSwitch or OVN, which the host of a DPU does not have.
     #[error(
-        "--mode dpu-host has no Open vSwitch or OVN: run this on the DPU, with \
+        "a node with --mode dpu-host has no Open vSwitch or OVN: run this on the DPU, with \
          --mode dpu"
     )]
     NoDatabase,

@@ -135,7 +135,7 @@ impl Model {
                 Applied::Unchanged => {}
                 Applied::Skipped(error) => {
                     changed = true;
-                    tracing::warn!(table = table.name(), uuid = %change.uuid, %error, "row skipped");
+                    tracing::warn!(table = table.name(), uuid = %change.uuid, %error, "skipping an invalid database row");
                 }
             }
         }
@@ -219,7 +219,7 @@ impl Model {
                 anyhow::bail!("bridge {object}: {reason}");
             }
             if matches!(reason, SkipReason::NoRepresentor(_)) || lacks_uplink(reason) {
-                tracing::warn!(bridge = %object, %reason, "bridge is left out");
+                tracing::warn!(bridge = %object, %reason, "cannot observe or steer a bridge");
             }
         }
         for bridge in self.unknown_bridges() {

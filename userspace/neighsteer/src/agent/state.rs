@@ -125,9 +125,9 @@ impl StateFile {
             Err(error) => {
                 let path = path.display();
                 let damage = format!(
-                    "{path} is damaged ({error}): no-flood flags and static FDB entries that are on the \
-                     bridges now count as another program's, so `pause` and `cleanup` leave them; an earlier `pause` is \
-                     forgotten"
+                    "{path} is damaged ({error}): existing no-flood flags and static FDB entries \
+                     are now treated as another program's, so `pause` and `cleanup` will not \
+                     remove them; any earlier `pause` no longer applies"
                 );
                 (None, Some(damage))
             }
@@ -200,7 +200,7 @@ impl StateFile {
     pub fn record_applied(&self, name: &str, bridge: BridgeState) {
         let written = self.shared().change(|state| state.set_bridge(name, bridge));
         if let Err(error) = written {
-            tracing::debug!(%error, "cannot update the state file; it still lists changes that are undone");
+            tracing::debug!(%error, "cannot update the state file; it still lists changes that were reverted");
         }
     }
 
@@ -455,7 +455,7 @@ mod tests {
         );
         let backup = fs::symlink_metadata(path.with_extension("json.damaged"));
         assert_eq!(backup.unwrap().file_type(), kind);
-        assert!(damage.contains("count as another program's"), "{damage}");
+        assert!(damage.contains("treated as another program's"), "{damage}");
         assert_eq!((file.bridge("br-ex"), file.paused()), Default::default());
         file.record("br-ex", sample_record()).unwrap();
         let next = StateFile::open(directory).unwrap();

@@ -43,16 +43,16 @@ Examples:
   neighsteer agent --steer         steer and mirror
   neighsteer stats                 what the eBPF program has counted
   neighsteer incidents             what is wrong on the external network
-  neighsteer neighbors             the hosts there, with their MACs
+  neighsteer neighbors             the hosts on the external network, with their MACs
   neighsteer events                ARP and NDP events, as they happen
   neighsteer why blue 172.18.0.9   why a network cannot reach an address
   neighsteer bindings              which followers lack which binding
   neighsteer audit                 whether this node needs steering
-  neighsteer doctor                what the agent would lack here
+  neighsteer doctor                whether this node has what the agent needs
   neighsteer bundle                record the node in one file, for a bug report
   neighsteer cleanup               remove neighsteer's changes from the node
 
-Exit codes: 0 done, 1 done and something was found, 2 not done (standard error says why)."
+Exit codes: 0 on success, 1 if the command found a problem, 2 if it failed (see standard error)."
 )]
 struct Cli {
     /// The output format
@@ -95,7 +95,7 @@ enum Command {
     Stats(commands::datapath::StatsArgs),
     /// Classify the frames of a pcap, a pcapng or hex text
     ///
-    /// Each frame gets one line: its kind, the decision of the steering flows, and what is odd
+    /// Each frame gets one line: its kind, the decision of the steering flows, and anything unusual
     /// about it. The eBPF program uses the same classifier. This command needs no privilege and no
     /// kernel support.
     ///
@@ -120,8 +120,8 @@ enum Command {
     Incidents(commands::incidents::IncidentsArgs),
     /// Show which gateway routers share a bridge, and which are left out
     ///
-    /// This command reads the databases once and writes nothing. A running agent adds how the
-    /// followers resolve node IPs.
+    /// This command reads the databases once and writes nothing. If an agent is running, the output
+    /// also shows how the followers resolve node IPs.
     Topology(commands::topology::TopologyArgs),
     /// Say whether each bridge needs steering, and how it differs from OKEP-6691
     ///
@@ -137,8 +137,8 @@ enum Command {
     ///
     /// Supply the frame as hex, as a capture, or as a neighbour's message. Open vSwitch gets the
     /// fields of the frame and never the frame itself: nothing is sent, learned or changed. The
-    /// answer names the parts of the frame that have no field. Exit code 1 if the decision and the
-    /// flows disagree.
+    /// output lists the parts of the frame that have no OpenFlow field. The exit code is 1 if the
+    /// decision and the flows disagree.
     Trace(Box<commands::trace::TraceArgs>),
     /// Say why a network, gateway router or pod cannot reach an address
     ///

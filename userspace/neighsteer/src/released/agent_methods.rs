@@ -1,4 +1,5 @@
-//! The released names of the agent's methods that have since been renamed.
+//! Deprecated aliases for renamed methods. Each forwards to its replacement, so that code written
+//! for an earlier release still compiles.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,8 +44,8 @@ impl Mirrors {
 
     /// See [`Self::set_groups`].
     #[deprecated(note = "renamed to `set_groups`")]
-    pub fn regroup(&mut self, wanted: BTreeMap<Arc<str>, GroupMembers>) {
-        self.set_groups(wanted);
+    pub fn regroup(&mut self, groups: BTreeMap<Arc<str>, GroupMembers>) {
+        self.set_groups(groups);
     }
 
     /// See [`Self::on_synced`].
@@ -73,8 +74,8 @@ impl Mirrors {
 
     /// See [`Self::on_write_event`].
     #[deprecated(note = "renamed to `on_write_event`")]
-    pub fn settle(&mut self, done: mirrors::WriteEvent) {
-        self.on_write_event(done);
+    pub fn settle(&mut self, event: mirrors::WriteEvent) {
+        self.on_write_event(event);
     }
 }
 
@@ -141,8 +142,8 @@ impl StaticRows {
 
     /// See [`Self::on_write_event`].
     #[deprecated(note = "renamed to `on_write_event`")]
-    pub fn settle(&mut self, done: static_rows::WriteEvent) {
-        self.on_write_event(done);
+    pub fn settle(&mut self, event: static_rows::WriteEvent) {
+        self.on_write_event(event);
     }
 }
 

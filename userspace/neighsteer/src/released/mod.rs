@@ -248,7 +248,7 @@ pub(crate) mod monitor {
     };
     use crate::{
         agent::monitor::{
-            AgentView, NeighbourMonitor, Reading, SwitchStats, resubmits::MissedRouters,
+            AgentView, NeighbourMonitor, PollResult, Reading, SwitchStats, resubmits::MissedRouters,
         },
         incidents::{AgentMode, Incident, ListedNeighbour},
         rows::Rows,
@@ -265,7 +265,7 @@ pub(crate) mod monitor {
         /// Waits until a background read (eBPF maps, FDBs and meters, or fan-out traces) completes
         /// or the next reads are due. This method is cancel safe.
         #[deprecated = "the agent drives the monitor itself"]
-        pub async fn next(&mut self) -> Brought {
+        pub async fn next(&mut self) -> PollResult {
             self.poller.next().await
         }
 

@@ -207,23 +207,23 @@ impl Listener {
         let mut inbox = Inbox::default();
         loop {
             let frame_to_relay = tokio::select! {
-                            frame = requests.next() => inbox.request(&frame?, clock.now().at),
-                            frame = ingress.next() => inbox.ingress(frame?, clock.now().at),
-                            Some(offer) = self.offers.recv() => inbox.offer(offer, clock.now().at),
-                            permit = self.events.reserve(), if !inbox.is_empty() => {
-                                let Ok(permit) = permit else {
-                                    // `PacketIns` was dropped, so this task is about to be aborted.
-                                    return std::future::pending().await;
-                                };
-                                // The legacy API only reports requests, so discard the rest of the inbox.
-                                let _ = inbox.take_announcements();
-            let _ = inbox.take_claims();
-                                if let Some(requests) = inbox.take_requests() {
-                                    permit.send(PacketInEvent::Requests(Arc::clone(&self.bridge), requests));
-                                }
-                                None
-                            }
-                        };
+                frame = requests.next() => inbox.request(&frame?, clock.now().at),
+                frame = ingress.next() => inbox.ingress(frame?, clock.now().at),
+                Some(offer) = self.offers.recv() => inbox.offer(offer, clock.now().at),
+                permit = self.events.reserve(), if !inbox.is_empty() => {
+                    let Ok(permit) = permit else {
+                        // `PacketIns` was dropped, so this task is about to be aborted.
+                        return std::future::pending().await;
+                    };
+                    // The legacy API only reports requests, so discard the rest of the inbox.
+                    let _ = inbox.take_announcements();
+                    let _ = inbox.take_claims();
+                    if let Some(requests) = inbox.take_requests() {
+                        permit.send(PacketInEvent::Requests(Arc::clone(&self.bridge), requests));
+                    }
+                    None
+                }
+            };
             if let Some((ports, frame)) = frame_to_relay {
                 for to in ports {
                     requests.output(to, &frame)?;

@@ -97,7 +97,7 @@ proptest! {
         }
         foreign.retain(|_, flow| flow.cookie != OURS);
         for flow in foreign.values() {
-            prop_assert!(after.contains(flow), "lost {flow}");
+            prop_assert!(after.contains(flow), "another program's flow was lost: {flow}");
         }
     }
 }

@@ -87,7 +87,7 @@ fn parse_line(line: &str) -> Result<InstalledFlow, ParseFlowError> {
             "duration" | "idle_timeout" | "hard_timeout" | "idle_age" | "hard_age"
             | "importance" | "send_flow_rem" | "check_overlap" | "reset_counts"
             | "no_packet_counts" | "no_byte_counts" | "out_port" | "out_group" => {}
-            _ => fields.push((name, value, token)),
+            _ => fields.push(MatchField { name, value, token }),
         }
     }
     installed.flow.matches = parse_match(&fields);
@@ -144,25 +144,35 @@ fn parse_port(text: &str) -> Option<Port> {
     OfPort::from_column(text.parse().ok()).map(Port::Number)
 }
 
-/// Builds a match from `(name, value, whole token)` triples. Tokens that don't map to a typed
-/// field, such as masked addresses, are kept verbatim.
-fn parse_match(fields: &[(&str, &str, &str)]) -> Match {
+/// One field of a match, written as `name=value` or as a bare keyword such as `arp`.
+#[derive(Clone, Copy)]
+struct MatchField<'a> {
+    name: &'a str,
+    /// Empty for a bare keyword.
+    value: &'a str,
+    /// The field's complete text.
+    token: &'a str,
+}
+
+/// Builds a match. Fields that `Match` has no member for, such as masked addresses, are kept
+/// verbatim in `other`.
+fn parse_match(fields: &[MatchField<'_>]) -> Match {
     let mut matches = Match::default();
     let is_ethertype =
         |value, protocol: Protocol| parse_number(value) == Some(protocol.ethertype());
-    let protocol = fields.iter().find_map(|&(name, value, _)| match name {
+    let protocol = fields.iter().find_map(|field| match field.name {
         "arp" => Some(Protocol::Arp),
         "ip" => Some(Protocol::Ip),
         "ipv6" => Some(Protocol::Ipv6),
         "icmp6" => Some(Protocol::Icmp6),
         "dl_type" | "eth_type" => [Protocol::Arp, Protocol::Ip, Protocol::Ipv6]
             .into_iter()
-            .find(|candidate| is_ethertype(value, *candidate)),
+            .find(|candidate| is_ethertype(field.value, *candidate)),
         _ => None,
     });
     matches.protocol = protocol;
 
-    for &(name, value, token) in fields {
+    for &MatchField { name, value, token } in fields {
         // Store the value in its typed field, if there is one and it is still unset.
         let is_typed = match name {
             "arp" | "ip" | "ipv6" | "icmp6" if value.is_empty() => true,

@@ -274,7 +274,7 @@ impl UnixCtlSession {
         if reply.id != Some(id) {
             return Err(self
                 .control
-                .malformed_error(command, "the reply to another command"));
+                .malformed_error(command, "its ID does not match the request's"));
         }
         match reply.error {
             // A command without output replies with an empty string, or with null.
@@ -309,7 +309,9 @@ impl UnixCtlSession {
                 }
             }
             if received.len() > MAX_REPLY_BYTES {
-                return Err(self.control.malformed_error(command, "more than 64 MiB"));
+                return Err(self
+                    .control
+                    .malformed_error(command, "it contains more than 64 MiB"));
             }
         }
     }

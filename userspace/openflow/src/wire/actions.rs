@@ -42,6 +42,10 @@ const IN_PORT: u16 = 0xfff8;
 /// `OFPR_ACTION`: the reason code for packet-ins sent by a flow action.
 const BY_ACTION: u8 = 1;
 
+// The body lengths of Nicira actions, which exclude the four bytes for the type and length.
+const SIMPLE_BODY_LEN: usize = 12;
+const CLONE_BODY_LEN: usize = 44;
+
 // Reserved ports (`OFPP_*`).
 const NORMAL: u32 = 0xffff_fffa;
 const FLOOD: u32 = 0xffff_fffb;
@@ -307,10 +311,9 @@ fn read_nicira_action(kind: u16, body: &Reader<'_>) -> Option<Action> {
     let body_length = body.rest().len();
     let experimenter = fields.u32().ok()?;
     let subtype = fields.u16().ok()?;
-    // The body is four bytes shorter than the action, which starts with its type and length.
     match (body_length, experimenter, subtype) {
-        (12, NICIRA, EXIT) => Some(ExtraAction::Exit.into()),
-        (12, NICIRA, CONTROLLER) => {
+        (SIMPLE_BODY_LEN, NICIRA, EXIT) => Some(ExtraAction::Exit.into()),
+        (SIMPLE_BODY_LEN, NICIRA, CONTROLLER) => {
             let max_len = fields.u16().ok()?;
             let id = fields.u16().ok()?;
             let reason = fields.u8().ok()?;
@@ -319,7 +322,7 @@ fn read_nicira_action(kind: u16, body: &Reader<'_>) -> Option<Action> {
             }
             Some(Action::Controller { id, max_len })
         }
-        (12, NICIRA, RESUBMIT) => {
+        (SIMPLE_BODY_LEN, NICIRA, RESUBMIT) => {
             let in_port = fields.u16().ok()?;
             let table = fields.u8().ok()?;
             if in_port != IN_PORT {
@@ -327,16 +330,28 @@ fn read_nicira_action(kind: u16, body: &Reader<'_>) -> Option<Action> {
             }
             Some(Action::Resubmit(table))
         }
-        (44, NICIRA, CLONE) => {
-            // The two resubmits start at bytes 12 and 28, and each has its table at offset 12.
-            let tables = [*body.rest().get(12 + 12)?, *body.rest().get(28 + 12)?];
-            let clone = ExtraAction::CloneResubmits(tables);
-            // Re-encode the action to check that the clone contains nothing else.
-            let mut written = BytesMut::new();
-            put_extra(clone, &mut written).ok()?;
-            written.ends_with(body.rest()).then(|| clone.into())
-        }
+        (CLONE_BODY_LEN, NICIRA, CLONE) => read_clone(body.rest()),
         _ => None,
+    }
+}
+
+/// Decodes the body of a `clone` action. Returns `None` unless it holds exactly two resubmits.
+fn read_clone(body: &[u8]) -> Option<Action> {
+    // The offsets of the resubmits in the body, and of the table number in each resubmit.
+    const FIRST_RESUBMIT: usize = 12;
+    const SECOND_RESUBMIT: usize = 28;
+    const TABLE_OFFSET: usize = 12;
+
+    let first_table = *body.get(FIRST_RESUBMIT + TABLE_OFFSET)?;
+    let second_table = *body.get(SECOND_RESUBMIT + TABLE_OFFSET)?;
+    let clone = ExtraAction::CloneResubmits([first_table, second_table]);
+    // Re-encode the action to check that the clone contains nothing else.
+    let mut reencoded = BytesMut::new();
+    put_extra(clone, &mut reencoded).ok()?;
+    if reencoded.ends_with(body) {
+        Some(clone.into())
+    } else {
+        None
     }
 }
 

@@ -3,6 +3,10 @@
 //! The action is a fixed header followed by "specs", each of which adds a match or an action to the
 //! learnt flow. We only use a few sets of specs, so they are stored already encoded.
 //!
+//! A spec is a 2-byte header (its kind and its width in bits), a source and, except for an output,
+//! a destination field. The source is a constant or a field. A field is encoded as its 4-byte NXM
+//! header followed by a 2-byte bit offset.
+//!
 //! A [`Lease`] learns a flow that expires unless it is renewed.
 
 use bytes::BufMut;
@@ -22,7 +26,7 @@ const DELETE_LEARNED: u16 = 2;
 const ARP_SPECS: [u8; 48] = [
     0x20, 0x10, 0x08, 0x06, 0, 0, 0x06, 0x02, 0, 0, // Ethernet type
     0x20, 0x10, 0, 2, 0, 0, 0x1e, 0x02, 0, 0, // ARP operation
-    0, 0x0a, 0, 0, 0x22, 0x04, 0, 0, 0, 0, 0x20, 0x04, 0, 0, // sender = target
+    0, 0x0a, 0, 0, 0x22, 0x04, 0, 0, 0, 0, 0x20, 0x04, 0, 0, // reply's SPA = request's TPA
     0x10, 0x10, 0, 0, 0, 0x02, 0, 0, // output
     0, 0, 0, 0, 0, 0, // padding
 ];
@@ -32,12 +36,16 @@ const NDP_SPECS: [u8; 56] = [
     0x20, 0x10, 0x86, 0xdd, 0, 0, 0x06, 0x02, 0, 0, // Ethernet type
     0x20, 0x08, 0, 58, 0, 0, 0x0c, 0x01, 0, 0, // protocol
     0x20, 0x08, 0, 136, 0, 1, 0x2a, 0x01, 0, 0, // ICMPv6 type
-    0, 0x0a, 0, 1, 0x2e, 0x10, 0, 0, 0, 1, 0x2e, 0x10, 0, 0, // target = target
+    0, 0x0a, 0, 1, 0x2e, 0x10, 0, 0, 0, 1, 0x2e, 0x10, 0, 0, // NA target = NS target
     0x10, 0x10, 0, 0, 0, 0x02, 0, 0, // output
     0, 0, 0, 0, // padding
 ];
 /// Learn spec: set the packet mark to the ASCII bytes `neig`, which shows that the lease is held.
-const LOAD_MARK: [u8; 12] = *b"\x28\x20neig\0\x01\x42\x04\0\0";
+const LOAD_MARK: [u8; 12] = [
+    0x28, 0x20, // load a 32-bit constant
+    b'n', b'e', b'i', b'g', // the constant
+    0, 0x01, 0x42, 0x04, 0, 0, // into the packet mark, at bit 0
+];
 
 /// Builds the learn specs for a lease. If `pcp_bit` is set, the learnt flow also matches bit 13 of
 /// `vlan_tci` against that value, and so is one half of a lasting flow (see [`crate::lasting`]).

@@ -248,10 +248,16 @@ fn read_pipeline_part(
     body.read_all(read_update_header)?
         .into_iter()
         .flatten()
-        .map(|(event, header, rest)| match event {
-            DELETED => read_pipeline_flow(header, rest).map(PipelineEvent::Deleted),
-            _ => read_pipeline_flow(header, rest).map(PipelineEvent::Present),
-        })
+        .map(
+            |FlowUpdate {
+                 event,
+                 header,
+                 rest,
+             }| match event {
+                DELETED => read_pipeline_flow(header, rest).map(PipelineEvent::Deleted),
+                _ => read_pipeline_flow(header, rest).map(PipelineEvent::Present),
+            },
+        )
         .collect()
 }
 
@@ -303,19 +309,32 @@ fn read_stats_header<'a>(reader: &mut Reader<'a>) -> Result<(FlowHeader, Reader<
 
 fn read_flow_event(reader: &mut Reader<'_>) -> Result<Option<FlowEvent>, WireError> {
     read_update_header(reader)?
-        .map(|(event, header, rest)| match event {
-            ADDED => read_flow(header, rest).map(FlowEvent::Added),
-            DELETED => read_flow(header, rest).map(FlowEvent::Deleted),
-            _ => read_flow(header, rest).map(FlowEvent::Modified),
-        })
+        .map(
+            |FlowUpdate {
+                 event,
+                 header,
+                 rest,
+             }| match event {
+                ADDED => read_flow(header, rest).map(FlowEvent::Added),
+                DELETED => read_flow(header, rest).map(FlowEvent::Deleted),
+                _ => read_flow(header, rest).map(FlowEvent::Modified),
+            },
+        )
         .transpose()
+}
+
+/// A partly decoded flow monitor update.
+struct FlowUpdate<'a> {
+    /// `ADDED`, `DELETED` or `MODIFIED`.
+    event: u16,
+    header: FlowHeader,
+    /// The bytes that remain to be decoded, starting at the match.
+    rest: Reader<'a>,
 }
 
 /// Decodes a flow monitor update (ONF extension 187), stopping before the match. Returns `None` for
 /// abbreviated updates, which don't include a flow.
-fn read_update_header<'a>(
-    reader: &mut Reader<'a>,
-) -> Result<Option<(u16, FlowHeader, Reader<'a>)>, WireError> {
+fn read_update_header<'a>(reader: &mut Reader<'a>) -> Result<Option<FlowUpdate<'a>>, WireError> {
     let length = reader.u16()?;
     let mut reader = reader.sub_reader("a flow update", length, 2)?;
     let event = match reader.u16()? {
@@ -336,7 +355,11 @@ fn read_update_header<'a>(
         priority,
         cookie: Cookie(reader.u64()?),
     };
-    Ok(Some((event, header, reader)))
+    Ok(Some(FlowUpdate {
+        event,
+        header,
+        rest: reader,
+    }))
 }
 
 /// Decodes an OpenFlow 1.0 port description (section 5.2.1), with its MAC and its `OFPPC_*` flags.

@@ -41,13 +41,17 @@ pub(super) fn put_controller(id: u16, max_len: u16, meter: u32, to: &mut impl Bu
 
 /// The inverse of [`put_controller`]. Returns `None` for any other action.
 pub(super) fn read_controller(body: &Reader<'_>) -> Option<Action> {
+    // The experimenter ID, the subtype and their padding.
+    const PREFIX_LEN: usize = 12;
+    const PROPERTY_HEADER_LEN: usize = 4;
+    const PADDING_AFTER_U16: usize = 2;
+
     let mut fields = body.clone();
-    // Each value follows a 4-byte property header, and 16-bit values have 2 bytes of padding.
-    fields.skip(12 + 4).ok()?; // 12 for the experimenter, subtype and padding
+    fields.skip(PREFIX_LEN + PROPERTY_HEADER_LEN).ok()?;
     let max_len = fields.u16().ok()?;
-    fields.skip(2 + 4).ok()?;
+    fields.skip(PADDING_AFTER_U16 + PROPERTY_HEADER_LEN).ok()?;
     let id = fields.u16().ok()?;
-    fields.skip(2 + 4).ok()?;
+    fields.skip(PADDING_AFTER_U16 + PROPERTY_HEADER_LEN).ok()?;
     let meter = fields.u32().ok()?;
 
     // Re-encode the action to check the bytes that were skipped.

@@ -55,24 +55,33 @@ pub(super) fn put_rewrite_match(
     put_match_with(&flow.matches, tci, &extra_fields, to).map(drop)
 }
 
-/// Appends the flow's actions, which set one field and then resubmit to zero or more tables.
+/// Appends the flow's actions.
 pub(super) fn put_rewrite_actions(flow: &RewriteFlow, to: &mut BytesMut) -> Result<(), Unwritable> {
-    let (field, value, tables): (_, &[u8], &[u8]) = match &flow.action {
-        Rewrite::Keep => return Ok(()),
-        Rewrite::Destination(mac) => (ETH_DST, &mac.0, &[]),
+    match flow.action {
+        Rewrite::Keep => Ok(()),
+        Rewrite::Destination(mac) => put_instruction(to, |to| put_set_field(ETH_DST, &mac.0, to)),
         // Mark the packet, run it through `table`, then look it up in the flow's own table again.
-        Rewrite::Once(table) if *table == flow.table => (REG15, &MARKED, &[*table]),
-        Rewrite::Once(table) => (REG15, &MARKED, &[*table, flow.table]),
-    };
+        Rewrite::Once(table) => put_instruction(to, |to| {
+            put_set_field(REG15, &MARKED, to)?;
+            put_resubmit(table, to);
+            if table != flow.table {
+                put_resubmit(flow.table, to);
+            }
+            Ok(())
+        }),
+    }
+}
+
+/// Appends an apply-actions instruction that contains the actions written by `put_actions`.
+fn put_instruction(
+    to: &mut BytesMut,
+    put_actions: impl FnOnce(&mut BytesMut) -> Result<(), Unwritable>,
+) -> Result<(), Unwritable> {
     with_length(to, |to| {
         to.put_u16(APPLY_ACTIONS);
         // The length, which `with_length` fills in, and padding.
         to.put_bytes(0, 6);
-        put_set_field(field, value, to)?;
-        for table in tables {
-            put_resubmit(*table, to);
-        }
-        Ok(())
+        put_actions(to)
     })
     .map(drop)
 }

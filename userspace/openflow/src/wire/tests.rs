@@ -142,7 +142,7 @@ fn port_list_includes_flags_and_skips_local_port() {
     let mac = Mac([0xaa, 0x55, 0xaa, 0x55, 0, 0x0f]);
     assert_eq!(
         received.message,
-        Message::Ports(vec![(sample_port(), mac, 0x10)])
+        Message::Ports(vec![(sample_port(), mac, NO_FLOOD)])
     );
     assert!(!received.more);
 }
@@ -179,7 +179,7 @@ fn hello_versions_are_read_from_bitmap_or_header() {
         ("06000010 00000003 0001 0008 00000050", false, true),
     ] {
         let Message::Hello(versions) = decode(bytes).message else {
-            panic!("{bytes}")
+            panic!("expected {bytes} to decode as a HELLO")
         };
         let speaks = |version: Version| versions & (1 << version as u32) != 0;
         let supported = (speaks(Version::V1_0), speaks(Version::V1_3));
@@ -259,7 +259,7 @@ fn decode_dumped_flow(matches: &[u8], instructions: &[u8]) -> InstalledFlow {
     bytes[16..18].copy_from_slice(&(length - 16).to_be_bytes());
     let received = Received::take(&mut bytes).unwrap().unwrap();
     let Message::Flows(mut flows) = received.message else {
-        panic!("{received:?}")
+        panic!("expected a flow dump, got {received:?}")
     };
     assert_eq!(flows.len(), 1);
     flows.remove(0)

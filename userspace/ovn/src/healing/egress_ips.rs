@@ -192,7 +192,7 @@ impl EgressIps {
         }
         if entry.state == State::Announce {
             if is_claimed(ip, node, now) {
-                // The other host never replied, so its claim may be what drew the traffic away.
+                // The other host never replied, so its claim may have diverted the traffic.
                 // Retry without a backoff once the claim has expired.
                 entry.state = State::Stale;
                 entry.backoff_until = now;
@@ -223,7 +223,7 @@ impl EgressIps {
         else {
             return;
         };
-        // A host that replied in the last attempt may only be away for a moment, so it must
+        // A host that replied in the last attempt may only be briefly offline, so it must
         // miss two attempts before we announce.
         if entry.state == State::Announce || entry.other_mac.take().is_some() {
             entry.state = State::Stale;
@@ -268,11 +268,7 @@ impl EgressIps {
     pub(super) fn paths_under_repair(&self, since: Millis) -> impl Iterator<Item = Path> {
         self.table
             .values()
-            .filter(move |entry| {
-                entry.attempts == 1
-                    && (matches!(entry.state, State::Probe | State::Announce)
-                        || entry.announced_at.is_some_and(|at| at > since))
-            })
+            .filter(move |entry| entry.is_under_repair(since))
             .map(|entry| entry.next_hop)
     }
 
@@ -314,6 +310,12 @@ impl Entry {
             State::Announce => Some(node.group().bridge_mac),
             State::Stale | State::Delay => None,
         }
+    }
+
+    /// Returns whether the first attempt is running or announced the address after `since`.
+    fn is_under_repair(&self, since: Millis) -> bool {
+        let is_running = matches!(self.state, State::Probe | State::Announce);
+        self.attempts == 1 && (is_running || self.announced_at.is_some_and(|at| at > since))
     }
 
     /// Returns whether the address is still silent and still assigned to this node.

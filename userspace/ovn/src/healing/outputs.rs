@@ -128,7 +128,7 @@ impl fmt::Display for Repair {
         if self.is_egress_ip {
             write!(
                 f,
-                "packets come back to {address} since this node announced it at {new_mac}"
+                "return traffic to {address} resumed after this node announced it at {new_mac}"
             )?;
             if let Some(old_mac) = self.old_mac {
                 write!(f, " (it was last seen at {old_mac})")?;

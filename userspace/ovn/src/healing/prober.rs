@@ -174,6 +174,20 @@ impl Prober {
         None
     }
 
+    /// Returns when `class` should be served next. The class with the earliest deadline goes first,
+    /// and `None` sorts before any time.
+    fn class_deadline(&self, class: Class, now: Millis) -> Option<Millis> {
+        match class {
+            Class::NextHop => None,
+            Class::Interrupted => Some(now),
+            Class::NodeClaim | Class::StrayFrame | Class::Routine => {
+                let last_frame_at = self.last_frame_by_class.get(&class).copied();
+                Some(last_frame_at.unwrap_or_default().after(MAX_CLASS_WAIT_MS))
+            }
+        }
+    }
+
+    /// Returns the targets whose next frame is due, most urgent first.
     fn ready_by_priority(&self, now: Millis) -> Vec<Target> {
         let mut ready: Vec<_> = self
             .table
@@ -187,19 +201,7 @@ impl Prober {
 
         ready.sort_by_cached_key(|((_, mac), entry)| {
             let Probe { class, rank, .. } = entry.probe;
-            // The class with the earliest deadline is served first. `None` sorts before any time.
-            let class_deadline = match class {
-                Class::NextHop => None,
-                Class::Interrupted => Some(now),
-                Class::NodeClaim | Class::StrayFrame | Class::Routine => {
-                    let last_frame = self
-                        .last_frame_by_class
-                        .get(&class)
-                        .copied()
-                        .unwrap_or_default();
-                    Some(last_frame.after(MAX_CLASS_WAIT_MS))
-                }
-            };
+            let class_deadline = self.class_deadline(class, now);
             // On an oldest-first turn, sort first attempts like retries.
             let rank = match rank {
                 Rank::FirstAttempt(Reverse(at)) if self.oldest_first => Rank::Retry(at),

@@ -29,7 +29,7 @@ pub(super) struct Replies {
     host_corrections_left: u8,
     /// The last MAC to announce the address. All routers would learn it even without the agent.
     pub(super) announcer: Option<Mac>,
-    /// When the silent MAC disappeared from the last row. If it reappears later, it was learnt from
+    /// When `old_mac` disappeared from the last row. If it reappears later, it was learnt from
     /// some other frame.
     pub(super) healed_at: Option<Millis>,
 }
@@ -107,7 +107,7 @@ impl Replies {
         self.announcer.or(best_replier)
     }
 
-    /// Returns the correct MAC for each router that still uses the silent MAC or learnt a wrong one
+    /// Returns the correct MAC for each router that still uses `old_mac` or learnt a wrong one
     /// from a reply.
     ///
     /// If the old MAC answered, nothing was stale. In that case `restores_rows` reverts each router
@@ -140,8 +140,8 @@ impl Replies {
             let correct_mac = rows_to_restore
                 .and_then(|rows| rows.get(port))
                 .unwrap_or(&owner);
-            let has_silent_mac = *mac == self.old_mac && self.healed_at.is_none();
-            if mac != correct_mac && (has_silent_mac || self.repliers.contains(mac)) {
+            let still_has_old_mac = *mac == self.old_mac && self.healed_at.is_none();
+            if mac != correct_mac && (still_has_old_mac || self.repliers.contains(mac)) {
                 corrections.insert(*port, *correct_mac);
             }
         }

@@ -61,10 +61,10 @@ pub struct NeighbourMessage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// ARP with an IPv6 address.
-    #[error("ARP needs an IPv4 address, and {0} is not one")]
+    #[error("ARP needs an IPv4 address, but got {0}")]
     NotIpv4(IpAddr),
     /// NDP with an IPv4 address.
-    #[error("NDP needs an IPv6 address, and {0} is not one")]
+    #[error("NDP needs an IPv6 address, but got {0}")]
     NotIpv6(IpAddr),
 }
 

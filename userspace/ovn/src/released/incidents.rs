@@ -1,7 +1,10 @@
 //! Compatibility wrappers that preserve the 0.1.0 incident API. Causes added since then map to
 //! [`Cause::Unknown`], but keep their real name when an incident is serialised to JSON.
 //! "Live" refers to the current types, which the agent itself uses.
-#![expect(missing_docs, reason = "documented at the live types")]
+#![expect(
+    missing_docs,
+    reason = "see the current types in `diagnosis::incidents`"
+)]
 
 use std::{fmt, sync::Arc};
 
@@ -105,38 +108,91 @@ pub struct Incident {
     seen: Millis,
 }
 
-/// Implements `From`. Fields in braces are computed, and the fields listed after them are moved
-/// unchanged.
-macro_rules! convert {
-    ($value:ident: $from:ty => $to:ty { $($field:ident: $new:expr),* } $($same:ident)*) => {
-        impl From<$from> for $to {
-            fn from($value: $from) -> Self {
-                Self { $($field: $new,)* $($same: $value.$same,)* }
-            }
+impl From<live::Diagnosis> for Diagnosis {
+    fn from(value: live::Diagnosis) -> Self {
+        Self {
+            cause: value.cause.into(),
+            subject: value.subject.into(),
+            bridge: value.bridge,
+            what: value.what,
+            effect: value.effect,
+            advice: value.advice,
         }
-    };
+    }
 }
 
-convert!(value: live::Diagnosis => Diagnosis {
-    cause: value.cause.into(),
-    subject: value.subject.into()
-} bridge what effect advice);
-convert!(value: Diagnosis => live::Diagnosis {
-    cause: value.cause.into(),
-    subject: value.subject.into()
-} bridge what effect advice);
-convert!(value: Diagnosis => Finding { diagnosis: value, figures: None });
-convert!(value: live::Finding => Finding { diagnosis: value.diagnosis.into() } figures);
-convert!(value: Finding => live::Finding {
-    diagnosis: value.diagnosis.into_live(infer_newer_cause(value.figures.as_ref()))
-} figures);
-convert!(value: live::Incident => Incident {
-    newer_cause: as_newer_cause(value.cause()),
-    issue: value.issue.into()
-} figures since_ms changed_ms last_ms is_over runbook seen);
-convert!(value: Incident => live::Incident {
-    issue: value.issue.into_live(value.newer_cause)
-} figures since_ms changed_ms last_ms is_over runbook seen);
+impl From<Diagnosis> for live::Diagnosis {
+    fn from(value: Diagnosis) -> Self {
+        Self {
+            cause: value.cause.into(),
+            subject: value.subject.into(),
+            bridge: value.bridge,
+            what: value.what,
+            effect: value.effect,
+            advice: value.advice,
+        }
+    }
+}
+
+impl From<Diagnosis> for Finding {
+    fn from(value: Diagnosis) -> Self {
+        Self {
+            diagnosis: value,
+            figures: None,
+        }
+    }
+}
+
+impl From<live::Finding> for Finding {
+    fn from(value: live::Finding) -> Self {
+        Self {
+            diagnosis: value.diagnosis.into(),
+            figures: value.figures,
+        }
+    }
+}
+
+impl From<Finding> for live::Finding {
+    fn from(value: Finding) -> Self {
+        Self {
+            diagnosis: value
+                .diagnosis
+                .into_live(infer_newer_cause(value.figures.as_ref())),
+            figures: value.figures,
+        }
+    }
+}
+
+impl From<live::Incident> for Incident {
+    fn from(value: live::Incident) -> Self {
+        Self {
+            newer_cause: as_newer_cause(value.cause()),
+            issue: value.issue.into(),
+            figures: value.figures,
+            since_ms: value.since_ms,
+            changed_ms: value.changed_ms,
+            last_ms: value.last_ms,
+            is_over: value.is_over,
+            runbook: value.runbook,
+            seen: value.seen,
+        }
+    }
+}
+
+impl From<Incident> for live::Incident {
+    fn from(value: Incident) -> Self {
+        Self {
+            issue: value.issue.into_live(value.newer_cause),
+            figures: value.figures,
+            since_ms: value.since_ms,
+            changed_ms: value.changed_ms,
+            last_ms: value.last_ms,
+            is_over: value.is_over,
+            runbook: value.runbook,
+            seen: value.seen,
+        }
+    }
+}
 
 /// Returns `cause` if it was added after 0.1.0, so that [`Cause`] cannot represent it.
 fn as_newer_cause(cause: live::Cause) -> Option<live::Cause> {
@@ -199,7 +255,7 @@ fn inspect<T>(evidence: Evidence<'_>, now: Now, query: impl FnOnce(&Inspection<'
             },
             None => AgentMode::Observing,
         },
-        // No stall of the agent is known.
+        // Assume that the agent has not stalled.
         stalled: Millis(0),
         now,
     })
@@ -274,6 +330,7 @@ impl Incidents {
         self.live.opened(cause.into())
     }
 
+    /// The number of findings dropped in the last update because too many incidents were open.
     #[must_use]
     pub const fn left_out(&self) -> u64 {
         self.live.dropped_findings()

@@ -307,7 +307,8 @@ mod tests {
 
     #[test]
     fn healthy_neighbour_passes_all_checks() {
-        let steps = run_checks(|_| {});
+        let keep_healthy = |_: &mut Facts<'_>| {};
+        let steps = run_checks(keep_healthy);
         assert!(steps.iter().all(|step| step.is_right), "{steps:?}");
         assert_eq!(steps.len(), 5);
         let steps_without_data = run_checks(|facts| {

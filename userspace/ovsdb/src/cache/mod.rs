@@ -251,7 +251,7 @@ pub(crate) fn build_row(
                 let sent = column_type.conform(sent).map_err(|expected| {
                     let table = &layout.table;
                     Error::custom(format_args!(
-                        "column {name} of table {table}: not {expected}"
+                        "column {name} of table {table}: expected {expected}"
                     ))
                 })?;
                 match old {

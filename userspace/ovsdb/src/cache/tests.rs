@@ -195,7 +195,8 @@ proptest! {
                 needs_snapshot = false;
                 apply_snapshot(&mut cache, &server, &mut changes).unwrap();
             } else {
-                prop_assert!(apply_update(&mut cache, number, &update.to_string(), &mut changes).unwrap());
+                let accepted = apply_update(&mut cache, number, &update.to_string(), &mut changes);
+                prop_assert!(accepted.unwrap());
             }
             apply_changes(&mut replayed, changes);
             let expected: BTreeMap<Uuid, Vec<Datum>> = server
@@ -329,7 +330,7 @@ fn type_error_reports_table_and_column() {
     let error = apply_update(&mut cache(), 1, row, &mut Vec::new()).unwrap_err();
     let message = error.to_string();
     assert!(
-        message.contains("column name of table T: not exactly one value"),
+        message.contains("column name of table T: expected exactly one value"),
         "{message}"
     );
 }
@@ -363,7 +364,8 @@ proptest! {
     #[test]
     fn arbitrary_rows_never_panic(rows in r#"[\[\]{}:,"a-z0-9.]{0,60}"#) {
         let mut cache = cache();
-        let _ = apply_update(&mut cache, 1, &format!(r#"{{"insert":{{"name":{rows}}}}}"#), &mut Vec::new());
+        let insert = format!(r#"{{"insert":{{"name":{rows}}}}}"#);
+        let _ = apply_update(&mut cache, 1, &insert, &mut Vec::new());
         let params = format!(r#"["m","{NIL}",{{"T":{rows}}}]"#);
         let _ = cache.update3(params.as_bytes(), "m", &mut Vec::new());
     }

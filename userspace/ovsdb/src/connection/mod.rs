@@ -98,7 +98,7 @@ impl Connection {
 
         let schema = match connection.schema(served::DATABASE).await {
             Err(SessionError::Refused { error, .. }) => {
-                tracing::debug!(%remote, %error, "the server refuses access to its _Server database");
+                tracing::debug!(%remote, %error, "access to the _Server database was refused");
                 return Ok(connection);
             }
             schema => schema?,
@@ -170,7 +170,7 @@ impl Connection {
                         error,
                     });
                 }
-                other => tracing::debug!(?other, "message while waiting for a reply"),
+                other => tracing::debug!(?other, "ignoring a message while waiting for a reply"),
             }
         }
     }

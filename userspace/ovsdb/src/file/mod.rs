@@ -22,7 +22,7 @@ use self::{
     transaction::{TransactionSeed, WrittenRow},
 };
 use crate::{
-    Datum, MonitorRequest, Row, Snapshot,
+    Datum, MonitorRequest, Row, Snapshot, Uuid,
     cache::{Interner, build_row},
     wire::schema::{Layout, SchemaError, layouts},
 };
@@ -53,16 +53,16 @@ pub enum FileError {
          the node's pod"
     )]
     NoSchema,
-    #[error("it is cut off before its first rows; copy it again")]
+    #[error("it is cut off before the end of its first transaction; copy it again")]
     CutOff,
     /// The given record (1-based) has a bad header or checksum, or is inconsistent with earlier
     /// records.
-    #[error("its record {0} is damaged; copy it again")]
+    #[error("record {0} is damaged; copy it again")]
     Damaged(u64),
     /// The given record exceeds the given size limit in MiB.
-    #[error("its record {0} is larger than {1} MiB")]
+    #[error("record {0} is larger than {1} MiB")]
     LongRecord(u64, u64),
-    #[error("it has more than {MAX_ROWS} rows in the tables that are read")]
+    #[error("it has more than {MAX_ROWS} rows in the required tables")]
     ManyRows,
     #[error(transparent)]
     Schema(#[from] SchemaError),
@@ -189,41 +189,13 @@ impl<R: Read> DatabaseFile<R> {
                 return Err(FileError::ManyRows);
             }
 
-            // Apply the transaction. A row without values was deleted.
-            for WrittenRow {
-                table,
-                uuid,
-                values,
-            } in transaction.rows
-            {
-                let (Some(layout), Some(rows)) = (layouts.get(table), tables.get_mut(table)) else {
-                    continue;
-                };
-                let Some(values) = values else {
-                    // Deleting a row that does not exist means that the file is damaged.
-                    rows.remove(&uuid)
-                        .ok_or_else(|| self.records.damage_error())?;
-                    continue;
-                };
-                let stored = match rows.remove(&uuid) {
-                    None => StoredRow::Inserted {
-                        json: values,
-                        record: self.records.number,
-                    },
-                    Some(old) => {
-                        let old = old.into_row(layout, &mut interner)?;
-                        let row = parse_row(
-                            layout,
-                            Some(&old),
-                            &values,
-                            transaction.is_diff,
-                            &mut interner,
-                        );
-                        let row = row.ok_or_else(|| self.records.damage_error())?;
-                        StoredRow::Modified(Box::new(row))
-                    }
-                };
-                rows.insert(uuid, stored);
+            let is_diff = transaction.is_diff;
+            for written in transaction.rows {
+                if let Some(layout) = layouts.get(written.table)
+                    && let Some(rows) = tables.get_mut(written.table)
+                {
+                    self.apply_row(written, is_diff, layout, rows, &mut interner)?;
+                }
             }
             if tables.iter().map(BTreeMap::len).sum::<usize>() > MAX_ROWS {
                 return Err(FileError::ManyRows);
@@ -240,5 +212,37 @@ impl<R: Read> DatabaseFile<R> {
             contents.snapshot.tables.insert(layout.table, rows);
         }
         Ok(contents)
+    }
+
+    /// Applies one insertion, modification or deletion from the current record to a table's `rows`.
+    fn apply_row(
+        &self,
+        written: WrittenRow,
+        is_diff: bool,
+        layout: &Layout,
+        rows: &mut BTreeMap<Uuid, StoredRow>,
+        interner: &mut Interner,
+    ) -> Result<(), FileError> {
+        let WrittenRow { uuid, values, .. } = written;
+        let Some(values) = values else {
+            // The row was deleted. If it did not exist, the file is damaged.
+            rows.remove(&uuid)
+                .ok_or_else(|| self.records.damage_error())?;
+            return Ok(());
+        };
+        let stored = match rows.remove(&uuid) {
+            None => StoredRow::Inserted {
+                json: values,
+                record: self.records.number,
+            },
+            Some(old) => {
+                let old = old.into_row(layout, interner)?;
+                let row = parse_row(layout, Some(&old), &values, is_diff, interner)
+                    .ok_or_else(|| self.records.damage_error())?;
+                StoredRow::Modified(Box::new(row))
+            }
+        };
+        rows.insert(uuid, stored);
+        Ok(())
     }
 }

@@ -215,14 +215,14 @@ fn unreadable_files_report_specific_errors() {
             format!("1}}\n{}", record(&json!({}))),
             "it does not begin with a schema",
         ),
-        (file_with_row(Value::Null), "its record 2 is damaged"),
+        (file_with_row(Value::Null), "record 2 is damaged"),
         (
             file_with_row(json!({"optional": "secret"})),
-            "its record 2 is damaged",
+            "record 2 is damaged",
         ),
         (
             schema() + "OVSDB JSON 99999999999 0\n",
-            "its record 2 is larger than 8192 MiB",
+            "record 2 is larger than 8192 MiB",
         ),
     ] {
         let error = read(file.as_bytes()).unwrap_err().to_string();

@@ -90,7 +90,7 @@ fn changes_are_withheld_until_first_sync() {
     let generation = 3;
     shared.on_synced(vec![inserted(ROW_B, 2)], generation);
     let Some(Event::Synced(batch)) = next_event(&shared) else {
-        panic!("unexpected event");
+        panic!("expected a Synced event");
     };
     assert_eq!(batch.conditions, generation);
     assert_eq!(batch.changes, [inserted(ROW_A, 1), inserted(ROW_B, 2)]);
@@ -108,7 +108,7 @@ fn unread_first_snapshot_is_merged_into_next() {
     assert!(next_event(&shared).is_none());
     shared.on_synced(vec![modified(ROW_A, 1, 2)], INITIAL_GENERATION);
     let Some(Event::Synced(batch)) = next_event(&shared) else {
-        panic!("unexpected event");
+        panic!("expected a Synced event");
     };
     assert_eq!(batch.changes, [inserted(ROW_A, 2)]);
 }
@@ -146,7 +146,7 @@ fn partial_snapshot_is_withheld_until_sync() {
     assert!(next_event(&shared).is_none());
     shared.on_synced(Vec::new(), INITIAL_GENERATION);
     let Some(Event::Synced(batch)) = next_event(&shared) else {
-        panic!("unexpected event");
+        panic!("expected a Synced event");
     };
     assert_eq!(batch.changes.len(), 1);
 }
@@ -157,7 +157,7 @@ fn condition_change_emits_batch_even_if_empty() {
     let generation = 4;
     shared.on_conditions_applied(generation);
     let Some(Event::Changes(batch)) = next_event(&shared) else {
-        panic!("unexpected event");
+        panic!("expected a Changes event");
     };
     assert_eq!(batch.conditions, generation);
     assert_eq!(batch.changes, []);

@@ -45,10 +45,12 @@ fn member_row(role: Role, cluster: &str, index: i64) -> String {
     )
 }
 
+/// Builds a monitor reply whose only row has these `columns`.
 fn reply(columns: &str) -> String {
     format!(r#"[false,"{NIL}",{{"Database":{{"{ROW}":{{"initial":{columns}}}}}}}]"#)
 }
 
+/// Builds a monitor update that modifies these `columns`.
 fn update(columns: &str) -> String {
     format!(r#"["server","{NIL}",{{"Database":{{"{ROW}":{{"modify":{columns}}}}}}}]"#)
 }
@@ -57,7 +59,7 @@ fn update(columns: &str) -> String {
 fn expect_unfit(result: Result<(), SessionError>) -> UnfitServer {
     match result {
         Err(SessionError::Unfit(unfit)) => unfit,
-        other => panic!("{other:?}"),
+        other => panic!("expected the server to be rejected as unhealthy, got {other:?}"),
     }
 }
 

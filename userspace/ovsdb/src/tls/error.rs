@@ -39,7 +39,7 @@ pub enum TlsError {
     )]
     NotYetValid(#[source] rustls::Error),
     /// The server's certificate is for another host.
-    #[error("the server's certificate is not for {host} but for {}", presented.join(", "))]
+    #[error("the server's certificate is for {}, not for {host}", presented.join(", "))]
     WrongName {
         /// The host we connected to.
         host: String,
@@ -145,10 +145,10 @@ fn describe(error: &rustls::Error) -> &'static str {
             "an issuer of the server's certificate lacks CA:TRUE: have a CA sign that certificate"
         }
         Some(webpki::Error::CaUsedAsEndEntity) => {
-            "the server's certificate has CA:TRUE: issue it again with CA:FALSE"
+            "the server's certificate has CA:TRUE: reissue it with CA:FALSE"
         }
         Some(webpki::Error::UnsupportedCertVersion) => {
-            "the server's certificate is not X.509 version 3: issue it again"
+            "the server's certificate is not X.509 version 3: reissue it"
         }
         _ => "the server's certificate was rejected",
     }

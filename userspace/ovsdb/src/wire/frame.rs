@@ -24,13 +24,13 @@ pub struct Framer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// A message exceeded the size limit.
-    #[error("a message is longer than {limit} bytes, the configured limit")]
+    #[error("a message is longer than the configured limit of {limit} bytes")]
     Oversized {
         /// The limit, in bytes.
         limit: usize,
     },
     /// A message does not start with `{`.
-    #[error("byte {byte:#04x} where a message should start: is this an OVSDB server?")]
+    #[error("a message starts with the unexpected byte {byte:#04x}: is this an OVSDB server?")]
     NotAnObject {
         /// The message's first byte.
         byte: u8,
@@ -130,6 +130,7 @@ mod tests {
 
     use super::*;
 
+    /// Feeds `chunks` to a framer whose size limit is `limit` bytes, and returns the messages.
     fn frames(
         limit: usize,
         chunks: impl IntoIterator<Item = Vec<u8>>,

@@ -19,10 +19,16 @@ pub struct MonitorRequest {
 pub struct TableRequest {
     /// The table's name.
     pub table: Arc<str>,
-    /// `(name, required)` for each column. Optional columns may be missing from older schemas.
-    pub(super) columns: Vec<(Arc<str>, bool)>,
+    pub(super) columns: Vec<ColumnRequest>,
     /// Selects the monitored rows.
     pub condition: MonitorCondition,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct ColumnRequest {
+    pub(super) name: Arc<str>,
+    /// Whether the column must exist. Optional columns may be missing from older schemas.
+    pub(super) is_required: bool,
 }
 
 /// Which rows of a table a monitor covers.
@@ -61,12 +67,14 @@ impl MonitorRequest {
 impl TableRequest {
     /// Requests the given columns for every row in `table`. All the columns must exist.
     pub fn new<'a>(table: impl Into<Arc<str>>, columns: impl IntoIterator<Item = &'a str>) -> Self {
-        let required = true;
         Self {
             table: table.into(),
             columns: columns
                 .into_iter()
-                .map(|column| (column.into(), required))
+                .map(|column| ColumnRequest {
+                    name: column.into(),
+                    is_required: true,
+                })
                 .collect(),
             condition: MonitorCondition::Every,
         }
@@ -75,8 +83,10 @@ impl TableRequest {
     /// Adds a column that is skipped if it isn't in the database's schema.
     #[must_use]
     pub fn optional_column(mut self, column: impl Into<Arc<str>>) -> Self {
-        let required = false;
-        self.columns.push((column.into(), required));
+        self.columns.push(ColumnRequest {
+            name: column.into(),
+            is_required: false,
+        });
         self
     }
 

@@ -316,7 +316,7 @@ impl Publisher {
         // A summary line is only worthwhile if it replaces at least two warnings.
         if omitted >= 2 {
             warnings.truncate(MAX_WARNINGS);
-            warnings.push(format!("{omitted} more files or objects are skipped"));
+            warnings.push(format!("{omitted} more files or objects were skipped"));
         }
         self.warnings.send_replace(warnings);
     }
@@ -348,7 +348,7 @@ impl Publisher {
             return;
         }
         match absent {
-            Some(why) => tracing::info!(%kind, why, "the source does not have this kind"),
+            Some(why) => tracing::info!(%kind, why, "this kind of object is not available"),
             None => tracing::info!(%kind, known, "watching objects"),
         }
     }

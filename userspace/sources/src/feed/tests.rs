@@ -114,7 +114,7 @@ async fn changed_fails_when_task_exits_or_panics() {
         let mut feed = spawn_feed("a test".to_owned(), |publisher| {
             tokio::spawn(async move {
                 publisher.replace_both(Inventory::default()).unwrap_err();
-                assert!(!panics, "a deliberate panic in the source");
+                assert!(!panics, "the test makes this task panic on purpose");
             })
         });
         assert_eq!(feed.changed().await, Err(SourceEnded));
@@ -124,10 +124,11 @@ async fn changed_fails_when_task_exits_or_panics() {
 #[tokio::test]
 async fn last_error_is_kept_after_recovery() {
     let (feed, publisher) = test_feed();
-    publisher.mark_current(Kind::Node, None);
+    let unavailable_reason = None;
+    publisher.mark_current(Kind::Node, unavailable_reason.clone());
     publisher.report_failure(&[Kind::Node], "unreachable".to_owned());
     assert!(!feed.status().nodes.current);
-    publisher.mark_current(Kind::Node, None);
+    publisher.mark_current(Kind::Node, unavailable_reason);
     let status = feed.status();
     assert!(status.nodes.current);
     assert!(!status.uplink_states.current);

@@ -36,6 +36,35 @@ enum Encoding {
 
 const ENCODINGS: &[Encoding] = &[Encoding::Utf8, Encoding::Utf16Le, Encoding::Utf16Be];
 
+/// Renders a manifest that has one Node for each name.
+fn manifest_text(names: &[String], layout: Layout) -> String {
+    let node = |name| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}});
+    let items: Vec<_> = names.iter().map(node).collect();
+    let render_nodes = |template: &str| {
+        names
+            .iter()
+            .map(|name| template.replace("NAME", name))
+            .collect()
+    };
+    match layout {
+        Layout::JsonArray => format!("{:#}", json!(items)),
+        Layout::JsonList => format!(
+            "{:#}",
+            json!({"apiVersion": "v1", "kind": "List", "items": items})
+        ),
+        Layout::JsonLines => items.iter().map(|item| format!("{item}\n")).collect(),
+        Layout::YamlDocuments => {
+            render_nodes("---\n# née\napiVersion: v1\nkind: Node\nmetadata:\n  name: NAME\n")
+        }
+        Layout::YamlSequence => {
+            render_nodes("- apiVersion: v1\n  kind: Node\n  metadata: {name: NAME}\n")
+        }
+        Layout::YamlFlowStyle => {
+            render_nodes("{apiVersion: v1, kind: Node, metadata: {name: NAME}}\n---\n")
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn all_layouts_and_encodings_parse_to_same_nodes(
@@ -45,17 +74,7 @@ proptest! {
         bom in prop::sample::select(vec!["", "\u{feff}"]),
         encoding in prop::sample::select(ENCODINGS),
     ) {
-        let node = |name| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}});
-        let items: Vec<_> = names.iter().map(node).collect();
-        let render_nodes = |text: &str| names.iter().map(|name| text.replace("NAME", name)).collect();
-        let text: String = match layout {
-            Layout::JsonArray => format!("{:#}", json!(items)),
-            Layout::JsonList => format!("{:#}", json!({"apiVersion": "v1", "kind": "List", "items": items})),
-            Layout::JsonLines => items.iter().map(|item| format!("{item}\n")).collect(),
-            Layout::YamlDocuments => render_nodes("---\n# née\napiVersion: v1\nkind: Node\nmetadata:\n  name: NAME\n"),
-            Layout::YamlSequence => render_nodes("- apiVersion: v1\n  kind: Node\n  metadata: {name: NAME}\n"),
-            Layout::YamlFlowStyle => render_nodes("{apiVersion: v1, kind: Node, metadata: {name: NAME}}\n---\n"),
-        };
+        let text = manifest_text(&names, layout);
         let text = format!("{bom}{}", text.replace('\n', line_end));
         let bytes = match encoding {
             Encoding::Utf8 => text.into_bytes(),
@@ -63,13 +82,17 @@ proptest! {
             Encoding::Utf16Be => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         };
         let nodes = parse(&bytes).unwrap().nodes;
-        prop_assert_eq!(nodes.iter().map(|(name, _)| name.to_string()).collect::<Vec<_>>(), names);
+        let parsed_names: Vec<_> = nodes.iter().map(|(name, _)| name.to_string()).collect();
+        prop_assert_eq!(parsed_names, names);
     }
 
     #[test]
     fn corrupt_file_yields_objects_or_single_line_error(
         // Favour whitespace and punctuation, which change the YAML structure.
-        changes in vec((any::<Index>(), prop_oneof![any::<u8>(), b'\t'..=b'\n', b' '..=b'?']), 1..6),
+        changes in vec(
+            (any::<Index>(), prop_oneof![any::<u8>(), b'\t'..=b'\n', b' '..=b'?']),
+            1..6,
+        ),
         end in any::<Index>(),
         is_truncated: bool,
     ) {
@@ -81,8 +104,12 @@ proptest! {
             bytes.truncate(end.index(bytes.len()));
         }
         match parse(&bytes) {
-            // At least one object was found, even if it is invalid (`bad`) or of another kind.
-            Ok(parsed) => prop_assert!(parsed.nodes.len() + parsed.uplinks.len() + parsed.bad.len() + parsed.others > 0),
+            Ok(parsed) => {
+                let valid_count = parsed.nodes.len() + parsed.uplinks.len();
+                let invalid_count = parsed.bad.len();
+                let other_kind_count = parsed.others;
+                prop_assert!(valid_count + invalid_count + other_kind_count > 0);
+            }
             Err(error) => prop_assert!(!error.is_empty() && !error.contains('\n'), "{}", error),
         }
     }

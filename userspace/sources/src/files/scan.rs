@@ -56,6 +56,15 @@ struct FileState {
     error: Option<String>,
 }
 
+/// The objects from all files, and a message for everything that was skipped.
+struct MergedFiles {
+    inventory: Inventory,
+    /// The kind and error message of each invalid or duplicate object.
+    bad_objects: Vec<(Kind, String)>,
+    /// Warnings about files that are not manifests, and about objects of other kinds.
+    skip_warnings: Vec<String>,
+}
+
 impl Scanner {
     pub(super) const fn new(path: PathBuf) -> Self {
         Self {
@@ -101,62 +110,11 @@ impl Scanner {
             publisher.update_status(kind, |status| status.lists += 1);
         }
 
-        let mut inventory = Inventory::default();
-        let mut defining_files = BTreeMap::new();
-        let mut bad_objects = Vec::new();
-        let mut skip_warnings: Vec<_> = self
-            .skipped
-            .iter()
-            .map(|path| {
-                let path = path.display();
-                format!(
-                    "{path} is skipped: only regular files named *.yaml, *.yml or *.json are read"
-                )
-            })
-            .collect();
-
-        // Merge the files' objects, collecting a message for everything that is left out.
-        for (path, file) in &self.files {
-            let path = path.display();
-            // Returns `false`, and records an error, if the name has already been defined.
-            let mut claim_name = |kind, name| match defining_files.entry((kind, name)) {
-                Entry::Vacant(slot) => {
-                    slot.insert(path.to_string());
-                    true
-                }
-                Entry::Occupied(first) => {
-                    let first = first.get();
-                    let error =
-                        format!("{path}: {kind} {name} is left out: {first} already defines it");
-                    bad_objects.push((kind, error));
-                    false
-                }
-            };
-            let Some(manifest) = &file.manifest else {
-                continue;
-            };
-            for (name, node) in &manifest.nodes {
-                if claim_name(Kind::Node, name) {
-                    inventory.nodes.insert(Arc::clone(name), node.clone());
-                }
-            }
-            for (name, uplink) in &manifest.uplinks {
-                if claim_name(Kind::UplinkState, name) {
-                    inventory.uplinks.insert(Arc::clone(name), uplink.clone());
-                }
-            }
-
-            for (kind, error) in &manifest.bad {
-                bad_objects.push((*kind, format!("{path}: one {kind} is left out: {error}")));
-            }
-            let other_kind_count = manifest.others;
-            let subject = match other_kind_count {
-                0 => continue,
-                1 => "1 object is skipped, since it is".to_owned(),
-                count => format!("{count} objects are skipped, since they are"),
-            };
-            skip_warnings.push(format!("{path}: {subject} neither Node nor UplinkState"));
-        }
+        let MergedFiles {
+            inventory,
+            bad_objects,
+            skip_warnings,
+        } = self.merge_files();
 
         // If we end up with no Nodes, the first warning probably explains why.
         let no_nodes_hint = bad_objects
@@ -194,6 +152,71 @@ impl Scanner {
             [error, more @ ..] => {
                 publisher.report_failure(&KINDS, format!("{error} (and {} more)", more.len()));
             }
+        }
+    }
+
+    /// Merges the files' objects in path order.
+    fn merge_files(&self) -> MergedFiles {
+        let mut inventory = Inventory::default();
+        let mut defining_files = BTreeMap::new();
+        let mut bad_objects = Vec::new();
+        let mut skip_warnings: Vec<_> = self
+            .skipped
+            .iter()
+            .map(|path| {
+                let path = path.display();
+                format!(
+                    "{path} is skipped: only regular files named *.yaml, *.yml or *.json are read"
+                )
+            })
+            .collect();
+
+        for (path, file) in &self.files {
+            let path = path.display();
+            // Returns `false`, and records an error, if the name has already been defined.
+            let mut register_name = |kind, name| match defining_files.entry((kind, name)) {
+                Entry::Vacant(slot) => {
+                    slot.insert(path.to_string());
+                    true
+                }
+                Entry::Occupied(first) => {
+                    let first = first.get();
+                    let error =
+                        format!("{path}: {kind} {name} was skipped: {first} already defines it");
+                    bad_objects.push((kind, error));
+                    false
+                }
+            };
+            let Some(manifest) = &file.manifest else {
+                continue;
+            };
+            for (name, node) in &manifest.nodes {
+                if register_name(Kind::Node, name) {
+                    inventory.nodes.insert(Arc::clone(name), node.clone());
+                }
+            }
+            for (name, uplink) in &manifest.uplinks {
+                if register_name(Kind::UplinkState, name) {
+                    inventory.uplinks.insert(Arc::clone(name), uplink.clone());
+                }
+            }
+
+            for (kind, error) in &manifest.bad {
+                bad_objects.push((*kind, format!("{path}: one {kind} was skipped: {error}")));
+            }
+            let other_kind_count = manifest.others;
+            let subject = match other_kind_count {
+                0 => continue,
+                1 => "1 object was skipped because it is".to_owned(),
+                count => format!("{count} objects were skipped because they are"),
+            };
+            skip_warnings.push(format!("{path}: {subject} neither Node nor UplinkState"));
+        }
+
+        MergedFiles {
+            inventory,
+            bad_objects,
+            skip_warnings,
         }
     }
 }

@@ -76,7 +76,7 @@ async fn wait_for_status(
         feed.status()
     };
     let Ok(status) = timeout(DEADLINE, wait).await else {
-        panic!("{:?}", feed.status());
+        panic!("timed out; the last status was {:?}", feed.status());
     };
     status
 }
@@ -97,7 +97,7 @@ async fn added_changed_and_removed_files_are_detected() {
         node_list_json(&[("a", "10.0.0.1"), ("b", "10.0.0.2")]),
     )
     .unwrap();
-    fs::write(path_of("notes.txt"), "no manifest").unwrap();
+    fs::write(path_of("notes.txt"), "not a manifest").unwrap();
     fs::write(path_of(".hidden.yaml"), "no: [manifest").unwrap();
     let mut feed = watch(directory.path());
     wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
@@ -282,7 +282,7 @@ async fn only_the_unnamed_or_duplicate_object_is_skipped() {
     wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
     let status = wait_for_status(&feed, |status| status.nodes.bad_objects == 2).await;
     let error = status.last_error.unwrap();
-    assert!(error.contains("Node a is left out"), "{error}");
+    assert!(error.contains("Node a was skipped"), "{error}");
     let status = wait_for_status(&feed, |status| status.nodes.current).await;
     assert!(status.synced);
 }
@@ -324,8 +324,8 @@ async fn misspelled_and_unrelated_kinds_are_reported() {
     assert_eq!(
         warnings,
         [
-            ": 1 object is skipped, since it is neither Node nor UplinkState",
-            ": one Node is left out: worker-2 has no `apiVersion: v1` and `kind: Node` in this \
+            ": 1 object was skipped because it is neither Node nor UplinkState",
+            ": one Node was skipped: worker-2 has no `apiVersion: v1` and `kind: Node` in this \
              exact spelling"
         ]
     );
@@ -357,7 +357,7 @@ async fn extensions_ignore_case_and_other_files_are_reported() {
     }
     let (_, warnings) = read_once(directory.path()).await;
     // Of the 101 skipped files, the first 20 are listed individually.
-    assert_eq!(warnings[20..], ["81 more files or objects are skipped"]);
+    assert_eq!(warnings[20..], ["81 more files or objects were skipped"]);
 }
 
 #[tokio::test]

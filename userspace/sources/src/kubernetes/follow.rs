@@ -194,7 +194,7 @@ impl<'a, T: Object> Watcher<'a, T> {
             let version = metadata
                 .resource_version
                 .filter(|version| !version.is_empty())
-                .ok_or_else(|| RequestError::invalid_response("a list without resourceVersion"))?;
+                .ok_or_else(|| RequestError::invalid_response("the list has no resourceVersion"))?;
             for item in items {
                 // Unparsable JSON becomes `null`, which is then reported as a bad object.
                 let json = serde_json::from_slice(&item).unwrap_or_default();
@@ -233,14 +233,7 @@ impl<'a, T: Object> Watcher<'a, T> {
         self.publisher
             .update_status(T::KIND, |status| status.watches += 1);
 
-        let max_seconds = self
-            .timeouts
-            .watch
-            .as_secs()
-            .clamp(1, MAX_WATCH_SECS.into());
-        // Add jitter so that watches on different nodes don't all expire together.
-        let seconds = max_seconds - fastrand::u64(0..=max_seconds / 5);
-        let seconds = u32::try_from(seconds).unwrap_or(MAX_WATCH_SECS);
+        let seconds = self.random_watch_seconds();
         let started_at = Instant::now();
         let mut response = client
             .watch(collection_path(T::KIND), &version, seconds)
@@ -256,15 +249,28 @@ impl<'a, T: Object> Watcher<'a, T> {
         // The server may close a watch at any time, but back off if it does so immediately.
         if started_at.elapsed() < SHORTEST_WATCH {
             return Err(RequestError::invalid_response(
-                "each watch is closed immediately",
+                "the watch was closed immediately",
             ));
         }
         self.consecutive_failures = 0;
         Ok(())
     }
 
-    fn apply_event(&mut self, Event { r#type, object }: Event) -> Result<(), RequestError> {
-        if r#type == "ERROR" {
+    /// Chooses a watch's server-side timeout. Up to 20% is subtracted at random, so that watches on
+    /// different nodes don't all expire together.
+    fn random_watch_seconds(&self) -> u32 {
+        let configured_seconds = self.timeouts.watch.as_secs();
+        let max_seconds = configured_seconds.clamp(1, MAX_WATCH_SECS.into());
+        let seconds = max_seconds - fastrand::u64(0..=max_seconds / 5);
+        u32::try_from(seconds).unwrap_or(MAX_WATCH_SECS)
+    }
+
+    fn apply_event(&mut self, event: Event) -> Result<(), RequestError> {
+        let Event {
+            r#type: event_type,
+            object,
+        } = event;
+        if event_type == "ERROR" {
             let Status { code, message, .. } = serde_json::from_value(object)?;
             return Err(RequestError::Refused {
                 status: code,
@@ -276,8 +282,8 @@ impl<'a, T: Object> Watcher<'a, T> {
         let string_at = |pointer| object.pointer(pointer).and_then(Value::as_str);
         let version = string_at("/metadata/resourceVersion")
             .filter(|version| !version.is_empty())
-            .ok_or_else(|| RequestError::invalid_response("an event without resourceVersion"))?;
-        match &*r#type {
+            .ok_or_else(|| RequestError::invalid_response("an event has no resourceVersion"))?;
+        match event_type.as_str() {
             // A bookmark only advances the resource version.
             "BOOKMARK" => {}
             "ADDED" | "MODIFIED" => {
@@ -294,7 +300,11 @@ impl<'a, T: Object> Watcher<'a, T> {
                     return Err(error.into());
                 }
             }
-            _ => return Err(RequestError::invalid_response("an event of unknown type")),
+            _ => {
+                return Err(RequestError::invalid_response(
+                    "an event has an unknown type",
+                ));
+            }
         }
         self.resource_version = Some(version.to_owned());
         Ok(())
@@ -303,7 +313,7 @@ impl<'a, T: Object> Watcher<'a, T> {
     fn parse_or_report(&self, object: &Value) -> Option<(Arc<str>, T)> {
         let report = |error| {
             let kind = T::KIND;
-            let error = format!("a {kind} from the API server is left out: {error}");
+            let error = format!("one {kind} from the API server was skipped: {error}");
             self.publisher.report_bad_object(kind, error);
         };
         T::read(object).map_err(report).ok()

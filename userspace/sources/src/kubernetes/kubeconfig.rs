@@ -69,7 +69,7 @@ pub(super) fn trim_token(user: &mut AuthInfo) -> Result<(), SourceError> {
     // kube panics if the token is not a valid header value.
     match &user.token {
         Some(token) if http::HeaderValue::from_str(token.expose_secret()).is_err() => {
-            let cause = "it has a character that an HTTP header cannot hold";
+            let cause = "it contains a character that is not allowed in an HTTP header";
             Err(SourceError::new("the token cannot be used", cause))
         }
         _ => Ok(()),

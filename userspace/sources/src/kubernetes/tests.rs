@@ -53,7 +53,7 @@ fn context_must_exist_in_kubeconfig() {
     let SourceConfig::Kubernetes { kubeconfig, .. } =
         write_kubeconfig(directory.path(), config_yaml)
     else {
-        panic!("no kubeconfig");
+        panic!("expected a Kubernetes source");
     };
     let unknown_context = SourceConfig::Kubernetes {
         kubeconfig,
@@ -125,7 +125,7 @@ async fn errors_never_leak_kubeconfig_contents() {
         ),
         (
             config_with_user("token: \"made-up\\0secret\""),
-            "an HTTP header cannot hold",
+            "not allowed in an HTTP header",
         ),
         (
             config_yaml("insecure-skip-tls-verify: made-up-secret", token),
@@ -159,7 +159,7 @@ async fn errors_never_leak_kubeconfig_contents() {
         let error = client_factory(directory.path(), config_yaml.as_bytes())
             .client()
             .err()
-            .unwrap_or_else(|| panic!("{config_yaml}"));
+            .unwrap_or_else(|| panic!("this kubeconfig should be rejected: {config_yaml}"));
         let line = with_causes(&error);
         assert!(
             line.contains(cause) && !line.contains('\n'),

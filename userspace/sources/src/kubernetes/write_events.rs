@@ -76,7 +76,11 @@ async fn send_all(client_factory: ClientFactory, mut events: mpsc::Receiver<Node
                 client = None;
                 if !warned {
                     warned = true;
-                    tracing::warn!(%error, "cannot create node events: is the agent allowed to `create` events in the default namespace?");
+                    tracing::warn!(
+                        %error,
+                        "cannot create node events: is the agent allowed to `create` events in \
+                         the default namespace?"
+                    );
                 }
             }
         }

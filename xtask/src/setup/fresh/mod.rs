@@ -55,7 +55,7 @@ pub(crate) struct Args {
     /// Install newer versions of QEMU and Open vSwitch first (bookworm)
     #[arg(long)]
     with_newer: bool,
-    /// Keep what the last run has compiled in its clone, and fetch the rest again
+    /// Reuse the previous run's clone and build artifacts, but download the packages again
     #[arg(long)]
     again: bool,
     /// What to run in the clone [default: cargo xtask demo --udns 5]
@@ -156,7 +156,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 
 /// Returns a minimal Debian root file system, creating it if needed.
 pub(crate) fn minimal_rootfs(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
-    let description = format!("a plain Debian ({release})");
+    let description = format!("a minimal Debian system ({release})");
     ensure_rootfs(
         workspace,
         release,
@@ -169,7 +169,7 @@ pub(crate) fn minimal_rootfs(workspace: &Workspace, release: Release) -> anyhow:
 /// Returns a Debian root file system with systemd, rpm and podman, creating it if needed.
 pub(crate) fn systemd_rootfs(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
     let name = format!("{release}-systemd");
-    let description = format!("a Debian ({name})");
+    let description = format!("a Debian system ({name})");
     ensure_rootfs(workspace, release, &name, &description, &WITH_SYSTEMD)
 }
 
@@ -186,13 +186,14 @@ fn ensure_rootfs(
     };
     cache.ensure(workspace, description, |root, step| {
         let suite = Suite::open(workspace, &release.to_string())?;
-        let packages = suite.fetch(packages, &[], step)?;
+        let no_skipped_packages = &[];
+        let download_dir = suite.fetch(packages, no_skipped_packages, step)?;
         let mut install = Command::new("sh");
         install
             .args(["-c", INSTALL_SCRIPT, "sh"])
-            .args([root, &packages]);
+            .args([root, &download_dir]);
         exec::run_with_progress(&mut install, step)?;
-        files::remove_dir(&packages)
+        files::remove_dir(&download_dir)
     })?;
     Ok(cache.folder)
 }

@@ -42,7 +42,8 @@ fn measure_round(lab: &Lab, kind: MirrorKind, figures: &mut Vec<Figure>) -> anyh
     report_activity(variant);
     let has_agent = kind == MirrorKind::Default;
     // Each variant has its own run number, so that its neighbours are new to the node.
-    let addresses = Addresses::for_run(if has_agent { 101 } else { 1 });
+    let run_number = if has_agent { 101 } else { 1 };
+    let addresses = Addresses::for_run(run_number);
     let trace = trace_arp_reply(lab, &addresses)?;
     let neighbours = measure_new_neighbours(lab, &addresses)?;
 
@@ -53,7 +54,9 @@ fn measure_round(lab: &Lab, kind: MirrorKind, figures: &mut Vec<Figure>) -> anyh
         "s",
         neighbours.cpu_seconds_per_1000,
     ));
-    let router_fraction = f64::from(u32::try_from(neighbours.routers)?) / (f64::from(udns) + 1.0);
+    // Each UDN has a router, and so does the default network.
+    let total_routers = f64::from(udns) + 1.0;
+    let router_fraction = f64::from(u32::try_from(neighbours.routers)?) / total_routers;
     let note = trace.over_limit.then(|| variant::OVER_LIMIT.to_owned());
     figures.extend([
         figure("lookups", "", f64::from(u32::try_from(trace.lookups)?)).note(note),
@@ -81,9 +84,10 @@ fn trace_service_request(lab: &Lab, is_steered: bool) -> anyhow::Result<Trace> {
     let trace = wait_until(TIMEOUT, "the agent's flow for a service", || {
         // `Err` retries until the request is steered. A failed trace ends the wait, hence the `??`.
         match lab.trace(&lab.uplink(), &request) {
-            Ok(trace) if is_steered && trace.br_int_copies > 1 => {
-                Err(format!("{} routers get the request", trace.br_int_copies))
-            }
+            Ok(trace) if is_steered && trace.br_int_copies > 1 => Err(format!(
+                "{} routers still receive the request",
+                trace.br_int_copies
+            )),
             result => Ok(result),
         }
     })??;

@@ -3,6 +3,7 @@
 
 use std::{
     net::{Ipv4Addr, UdpSocket},
+    ops::Range,
     os::fd::{AsRawFd as _, OwnedFd},
     sync::mpsc::{Receiver, RecvTimeoutError},
     time::{Duration, Instant},
@@ -37,6 +38,10 @@ const DESTINATION: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 7);
 const DISCARD_PORT: u16 = 9;
 /// Combined length of the Ethernet and IPv4 headers.
 const HEADERS_LEN: usize = 34;
+/// Byte ranges of fields within those headers.
+const DESTINATION_MAC_FIELD: Range<usize> = 0..6;
+const ETHERTYPE_FIELD: Range<usize> = 12..14;
+const DESTINATION_IP_FIELD: Range<usize> = 30..34;
 const ETHERTYPE_IPV4: [u8; 2] = [0x08, 0x00];
 /// Interval between the pod's datagrams. This sets the resolution of the measurement.
 const SEND_INTERVAL: Duration = Duration::from_millis(1);
@@ -183,14 +188,12 @@ fn fail_over(lab: &Lab, old: Mac, new: Mac) -> anyhow::Result<Option<Duration>> 
     let announcement = arp_announcement(new, GATEWAY_IPV4);
     let start = Instant::now();
     send(socket.as_raw_fd(), &announcement, MsgFlags::empty())?;
-    Ok(
-        wait_for_streak(&socket, new, min_streak, TIMEOUT)?
-            .map(|streak_start| streak_start - start),
-    )
+    let switched_at = wait_for_streak(&socket, new, min_streak, TIMEOUT)?;
+    Ok(switched_at.map(|instant| instant - start))
 }
 
-/// Waits until the pod's packets have been addressed to `mac` continuously for `min_streak`. Returns the
-/// start of that period, or `None` on timeout.
+/// Waits until the pod's packets have been addressed to `mac` continuously for `min_streak`.
+/// Returns the start of that period, or `None` on timeout.
 fn wait_for_streak(
     socket: &OwnedFd,
     mac: Mac,
@@ -199,14 +202,14 @@ fn wait_for_streak(
 ) -> anyhow::Result<Option<Instant>> {
     let start = Instant::now();
     let mut streak_start: Option<Instant> = None;
-    // The destination MAC is at offset 0, the `EtherType` at 12 and the destination IP at 30.
     let mut frame = [0; HEADERS_LEN];
     loop {
         match recv(socket.as_raw_fd(), &mut frame, MsgFlags::empty()) {
             Ok(HEADERS_LEN)
-                if frame[12..14] == ETHERTYPE_IPV4 && frame[30..] == DESTINATION.octets() =>
+                if frame[ETHERTYPE_FIELD] == ETHERTYPE_IPV4
+                    && frame[DESTINATION_IP_FIELD] == DESTINATION.octets() =>
             {
-                if frame[..6] != mac.0 {
+                if frame[DESTINATION_MAC_FIELD] != mac.0 {
                     streak_start = None;
                 } else if streak_start.is_none() {
                     streak_start = Some(Instant::now());
@@ -252,7 +255,7 @@ fn wait_for_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
                 .map_err(|error| error.to_string())?;
             match rows.iter().filter(|row| row.mac == mac).count() {
                 count if count >= routers => Ok(()),
-                count => Err(format!("{count} of {routers}")),
+                count => Err(format!("only {count} of {routers} routers have it")),
             }
         },
     )?;

@@ -1,5 +1,8 @@
 //! Benchmarks a node that has learnt many external hosts. Measures the latency of a pod's first
 //! contact with a host, and the CPU and memory usage of the OVN daemons.
+//!
+//! Only the default network's router (the source) learns the hosts. A mirror makes its
+//! `MAC_Binding` rows available to the other routers. Each kind of mirror is measured in turn.
 
 use std::{
     collections::BTreeSet,
@@ -52,6 +55,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
     // Pick targets evenly from the whole list, two at a time so that IPv4 and IPv6 still alternate.
     let step = hosts.len() / usize::from(POOL_TARGETS + PING_TARGETS);
     let targets = hosts.chunks(2).step_by(step).flatten().copied();
+    // Assign the targets to the pods round-robin. A pod is identified by its network.
     let mut pairs = pods.iter().copied().cycle().zip(targets);
     let pool_pairs: Vec<_> = pairs.by_ref().take(POOL_TARGETS.into()).collect();
     let ping_pairs: Vec<_> = pairs.take(PING_TARGETS.into()).collect();
@@ -123,7 +127,7 @@ fn populate_source(lab: &Lab, mut hosts: Vec<IpAddr>) -> anyhow::Result<()> {
     }
     ensure!(
         hosts.is_empty(),
-        "the source has not learnt {} hosts",
+        "the source router failed to learn {} of the hosts",
         hosts.len()
     );
     Ok(())
@@ -210,7 +214,7 @@ impl Round<'_> {
             self.mirror.wait_until_shared(self.lab, host)?;
             wait_until_idle(self.lab)?;
             let time = self.lab.ping(pod, host, TIMEOUT)?;
-            let time = time.with_context(|| format!("the first ping to {host} is lost"))?;
+            let time = time.with_context(|| format!("the first ping to {host} was lost"))?;
             times.push(time.as_secs_f64() * 1e3);
         }
         let udns = self.lab.state().udns;

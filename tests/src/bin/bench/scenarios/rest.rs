@@ -108,21 +108,20 @@ fn measure_window(
     window: Duration,
 ) -> anyhow::Result<Vec<Figure>> {
     report_activity(variant);
-    // For each lab: ovs-vswitchd's main thread, and the CPU time of the whole process so far.
     let mut switches = Vec::new();
     for Case { lab, .. } in cases {
-        switches.push((
-            MainThread::new(lab.pid(Daemon::Vswitchd)?)?,
-            lab.cpu(Daemon::Vswitchd)?,
-        ));
+        switches.push(SwitchUsage {
+            main_thread: MainThread::new(lab.pid(Daemon::Vswitchd)?)?,
+            initial_process_cpu: lab.cpu(Daemon::Vswitchd)?,
+        });
     }
     let agent_cpu_before: Vec<_> = agents.iter().map(AgentProcess::cpu).collect();
 
     let start = Instant::now();
     while start.elapsed() < window {
         thread::sleep(SAMPLE_INTERVAL);
-        for (main_thread, _) in &mut switches {
-            main_thread.sample()?;
+        for switch in &mut switches {
+            switch.main_thread.sample()?;
         }
     }
 
@@ -133,8 +132,10 @@ fn measure_window(
         Figure::new(chart, variant, &*case.name, unit, vec![value])
     };
     let mut figures = Vec::new();
-    for (case, (main_thread, process_cpu_before)) in cases.iter().zip(switches) {
-        let process_percent = cpu_percent(process_cpu_before, case.lab.cpu(Daemon::Vswitchd)?);
+    for (case, switch) in cases.iter().zip(switches) {
+        let main_thread = &switch.main_thread;
+        let process_percent =
+            cpu_percent(switch.initial_process_cpu, case.lab.cpu(Daemon::Vswitchd)?);
         figures.extend([
             figure(case, "rest-vswitchd", "% of a core", process_percent),
             figure(
@@ -174,6 +175,13 @@ fn measure_window(
         ]);
     }
     Ok(figures)
+}
+
+/// The CPU usage of one lab's ovs-vswitchd.
+struct SwitchUsage {
+    main_thread: MainThread,
+    /// CPU time of all threads at the start of the measurement window.
+    initial_process_cpu: Duration,
 }
 
 /// Tracks CPU time on the ovs-vswitchd main thread to detect stalls. Timing a request instead would

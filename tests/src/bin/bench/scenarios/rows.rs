@@ -1,5 +1,5 @@
 //! Measures each mirror's write rate, CPU and memory usage while 10% of the UDNs send traffic to
-//! every neighbour.
+//! every neighbour. A mirror copies the default network's `MAC_Binding` rows to the UDNs' routers.
 
 use std::{
     net::{Ipv4Addr, UdpSocket},
@@ -27,6 +27,13 @@ const MIRROR: &str = "mirror";
 const SEND_INTERVAL: Duration = Duration::from_secs(2);
 const DISCARD_PORT: u16 = 9;
 
+/// One measured value, and the chart that it belongs to.
+struct Metric {
+    chart: String,
+    unit: &'static str,
+    value: f64,
+}
+
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let age_threshold = AGE_THRESHOLD_SECS / plan.ageing_speedup;
     node::set_age_threshold(lab, age_threshold)?;
@@ -47,20 +54,20 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             ));
             let mut mirror = Mirror::start(lab, kind, age_threshold)?;
             wait_until_idle(lab)?;
-            let values = node::under_load(
+            let metrics = node::under_load(
                 |stop| generate_load(lab, plan, neighbour_count, stop),
                 || measure_window(lab, plan, &mut mirror),
             )?;
             let router_neighbour_pairs = u32::from(lab.state().udns) * u32::from(neighbour_count);
-            figures.extend(values.into_iter().map(|(chart, unit, value)| {
-                Figure::new(
+            for Metric { chart, unit, value } in metrics {
+                figures.push(Figure::new(
                     &chart,
                     kind.name(),
                     router_neighbour_pairs,
                     unit,
                     vec![value],
-                )
-            }));
+                ));
+            }
         }
 
         for number in 1..=neighbour_count {
@@ -74,12 +81,8 @@ fn neighbour_ip(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(172, 18, 18, number)
 }
 
-/// Measures for one window and returns a `(chart, unit, value)` tuple for each metric.
-fn measure_window(
-    lab: &Lab,
-    plan: &Plan,
-    mirror: &mut Mirror<'_>,
-) -> anyhow::Result<Vec<(String, &'static str, f64)>> {
+/// Measures the write rate, CPU usage, memory and table size over `plan.rows_window`.
+fn measure_window(lab: &Lab, plan: &Plan, mirror: &mut Mirror<'_>) -> anyhow::Result<Vec<Metric>> {
     let mut processes = vec![(MIRROR, mirror.pid().context("no mirror is running")?)];
     for (name, daemon) in DAEMONS {
         processes.push((name, lab.pid(daemon)?));
@@ -95,11 +98,11 @@ fn measure_window(
 
     // The equivalent time on a real node, where ageing is not accelerated.
     let node_seconds = plan.rows_window.as_secs_f64() * f64::from(plan.ageing_speedup);
-    let mut values = vec![(
-        "writes".to_owned(),
-        "rows a minute",
-        written / node_seconds * 60.0,
-    )];
+    let mut metrics = vec![Metric {
+        chart: "writes".to_owned(),
+        unit: "rows a minute",
+        value: written / node_seconds * 60.0,
+    }];
 
     let mut daemon_cores = 0.0;
     for ((name, pid), before) in processes.into_iter().zip(cpu_before) {
@@ -107,17 +110,29 @@ fn measure_window(
         if name != MIRROR {
             daemon_cores += cores;
         }
-        values.push((format!("cpu-{name}"), "% of a core", cores * 100.0));
-        values.push((format!("memory-{name}"), "MB", node::resident_mb(pid)?));
+        metrics.push(Metric {
+            chart: format!("cpu-{name}"),
+            unit: "% of a core",
+            value: cores * 100.0,
+        });
+        metrics.push(Metric {
+            chart: format!("memory-{name}"),
+            unit: "MB",
+            value: node::resident_mb(pid)?,
+        });
     }
-    values.push((
-        "cpu-daemons".to_owned(),
-        "% of a core",
-        daemon_cores * 100.0,
-    ));
+    metrics.push(Metric {
+        chart: "cpu-daemons".to_owned(),
+        unit: "% of a core",
+        value: daemon_cores * 100.0,
+    });
     let rows = u32::try_from(lab.all_mac_bindings()?.len())?;
-    values.push(("rows".to_owned(), "rows", rows.into()));
-    Ok(values)
+    metrics.push(Metric {
+        chart: "rows".to_owned(),
+        unit: "rows",
+        value: rows.into(),
+    });
+    Ok(metrics)
 }
 
 /// Sends from the active pods, and refreshes the default network's MAC bindings as often as OVN

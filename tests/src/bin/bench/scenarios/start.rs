@@ -26,7 +26,7 @@ use crate::{
 
 /// The size of a large `MAC_Binding` table.
 const ROWS: u16 = 25_000;
-/// The fewest starts to time for each table size.
+/// Minimum number of startups to measure for each table size.
 const MIN_STARTS: u8 = 3;
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval between frames sent by the gateway.
@@ -34,11 +34,11 @@ const FRAME_INTERVAL: Duration = Duration::from_millis(2);
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     node::set_age_threshold(lab, LONG_AGE_THRESHOLD_SECS)?;
-    measure_without_and_with_rows(lab, plan, &lab.pins(), figures)?;
+    measure_empty_and_full_table(lab, plan, &lab.pins(), figures)?;
     node::set_age_threshold(lab, node::AGE_THRESHOLD_SECS)
 }
 
-fn measure_without_and_with_rows(
+fn measure_empty_and_full_table(
     lab: &Lab,
     plan: &Plan,
     pins: &Path,
@@ -64,7 +64,9 @@ fn insert_source_rows(lab: &Lab, count: u16) -> anyhow::Result<()> {
         let filter = json!([["logical_port", "==", port]]);
         southbound.select("Port_Binding", filter, &["datapath"])
     })?;
-    let datapath = &port_bindings.first().context("the source has no port")?["datapath"];
+    let datapath = &port_bindings
+        .first()
+        .context("the source router has no port binding")?["datapath"];
     let inserts = (0..count).map(|number| {
         let [high, low] = number.to_be_bytes();
         json!({"op": "insert", "table": "MAC_Binding", "row": {
@@ -124,13 +126,13 @@ fn time_startup_phases(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[D
     let start = Instant::now();
     let mut agent = node::spawn_agent(lab, &[])?;
     let uplink = lab.uplink();
-    wait_until(TIMEOUT, "a counted frame", || {
+    wait_until(TIMEOUT, "the agent to count a frame", || {
         let frame_counters = counters(&uplink, pins).map_err(|error| error.to_string())?;
         let is_counted = frame_counters.iter().any(|counter| counter.packets > 0);
         if is_counted {
             Ok(())
         } else {
-            Err("none".to_owned())
+            Err("all counters are zero".to_owned())
         }
     })?;
     let time_to_count = start.elapsed();

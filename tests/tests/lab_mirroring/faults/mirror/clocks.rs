@@ -50,7 +50,10 @@ async fn slow_clock_does_not_shorten_row_lifetime() {
             .find(|row| row.ip == mirrored_rows[0].ip && !mirrored_rows.contains(row))
             .unwrap();
         for row in mirrored_rows {
-            assert!(row.timestamp >= source.timestamp, "{row:?} {source:?}");
+            assert!(
+                row.timestamp >= source.timestamp,
+                "{row:?} is older than {source:?}"
+            );
         }
     }
     let is_behind =
@@ -126,6 +129,6 @@ async fn agent_catches_up_after_rows_expire_during_downtime() {
     assert_eq!(
         writes,
         3 * FOLLOWERS as u64,
-        "only rows that differ are written"
+        "only rows that differ should be written"
     );
 }

@@ -1,6 +1,7 @@
 //! Tests that the mirror converges while other clients insert, update and delete rows.
 //!
-//! The mirror copies MAC binding rows from one router, the *source*, to the others, its *followers*.
+//! The mirror copies MAC binding rows from one router, the *source*, to the others, its
+//! *followers*.
 
 use std::time::{Duration, Instant};
 
@@ -186,7 +187,10 @@ async fn mirror_converges_after_random_concurrent_writes() {
     while !other_client.is_finished() {
         mirror.run_for(Duration::from_millis(20)).await;
     }
-    println!("{} of {OPERATIONS} refused", other_client.await.unwrap());
+    println!(
+        "{} of {OPERATIONS} operations were rejected",
+        other_client.await.unwrap()
+    );
     // Source rows with a malformed MAC are never mirrored, so remove them before checking.
     let rows = mirror.rows().await;
     let delete_malformed: Vec<_> = rows

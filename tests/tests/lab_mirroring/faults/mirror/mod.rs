@@ -1,5 +1,7 @@
 //! Fault injection tests for the mirror, and the fixture they share. The mirror runs in its default
 //! mode, and every follower is treated as actively using every neighbour.
+//!
+//! The mirror copies MAC binding rows from one router (the *source*) to the others (*followers*).
 
 mod clocks;
 mod clusters;

@@ -66,7 +66,7 @@ fn connection_resets_do_not_lose_writes() {
             let disconnects_before = mirror.disconnects;
             cable.reset().unwrap();
             mirror
-                .run_until("lost connection", |mirror| {
+                .run_until("the connection to drop", |mirror| {
                     mirror.disconnects > disconnects_before
                 })
                 .await;

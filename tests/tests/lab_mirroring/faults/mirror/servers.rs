@@ -25,7 +25,7 @@ async fn only_missing_rows_are_written_after_server_crash() {
         mirror.server.kill().unwrap();
         let disconnects_before = mirror.disconnects;
         mirror
-            .run_until("lost connection", |mirror| {
+            .run_until("the connection to drop", |mirror| {
                 mirror.disconnects > disconnects_before
             })
             .await;
@@ -41,7 +41,7 @@ async fn only_missing_rows_are_written_after_server_crash() {
     let before = mirror.rows().await;
     mirror.server.kill().unwrap();
     mirror
-        .run_until("lost connection", |mirror| !mirror.status().synced)
+        .run_until("the connection to drop", |mirror| !mirror.status().synced)
         .await;
     mirror.restart_server().await;
     let after = mirror.converge().await;
@@ -89,7 +89,7 @@ async fn stale_writes_do_not_undo_changes_after_reconnect() {
         .await;
     mirror.server.kill().unwrap();
     mirror
-        .run_until("lost connection", |mirror| mirror.disconnects > 0)
+        .run_until("the connection to drop", |mirror| mirror.disconnects > 0)
         .await;
     // Before the mirror runs again, the source's MAC changes and a follower's row is deleted.
     mirror.restart_server().await;
@@ -157,7 +157,7 @@ async fn follower_added_during_outage_is_populated_after_restart() {
     mirror.write(&deletions).await;
     mirror.server.kill().unwrap();
     mirror
-        .run_until("lost connection", |mirror| mirror.disconnects > 0)
+        .run_until("the connection to drop", |mirror| mirror.disconnects > 0)
         .await;
 
     mirror.group.followers = followers;

@@ -20,7 +20,7 @@ async fn standby_agent_takes_over_when_lock_holder_exits() {
     // Replace the harness's mirror with one that takes the lock. This is the first agent.
     mirror.mirroring = mirror.start_second_mirror(Some(LOCK)).await;
     mirror
-        .run_until("lock", |mirror| {
+        .run_until("the lock to be acquired", |mirror| {
             mirror.mirroring.mirrors.lock_state() == Some(LockState::Held)
         })
         .await;
@@ -40,7 +40,7 @@ async fn standby_agent_takes_over_when_lock_holder_exits() {
     mirror.mirroring = second;
     mirror.source_learns(&["10.0.0.3"]).await;
     mirror
-        .run_until("lock", |mirror| {
+        .run_until("the lock to be acquired", |mirror| {
             mirror.mirroring.mirrors.lock_state() == Some(LockState::Held)
         })
         .await;

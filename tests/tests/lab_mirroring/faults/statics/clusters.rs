@@ -25,7 +25,7 @@ async fn lock_holder_finishes_writes_after_leader_is_killed() {
     let leader = harness.server.leader().unwrap();
     harness.server.members[leader].kill().unwrap();
     harness
-        .run_until("lost connection", |harness| harness.disconnects > 0)
+        .run_until("the connection to drop", |harness| harness.disconnects > 0)
         .await;
 
     // Whichever agent reaches the new leader first acquires the lock.
@@ -42,7 +42,9 @@ async fn lock_holder_finishes_writes_after_leader_is_killed() {
     }
 
     harness
-        .run_until("lock", |harness| harness.lock_state() == LockState::Held)
+        .run_until("the lock to be acquired", |harness| {
+            harness.lock_state() == LockState::Held
+        })
         .await;
     harness.reconnect_to_leader().await;
     harness.set_node_mac(1, MacVersion(1));
@@ -54,7 +56,9 @@ async fn lock_holder_finishes_writes_after_leader_is_killed() {
     harness.nodes.insert(node_ip(2), node_mac(2, MacVersion(2)));
     harness.plan();
     harness
-        .run_until("lock", |harness| harness.lock_state() == LockState::Held)
+        .run_until("the lock to be acquired", |harness| {
+            harness.lock_state() == LockState::Held
+        })
         .await;
     let before = harness.status().counters.writes;
     harness.converge().await;
@@ -73,13 +77,13 @@ async fn leadership_transfer_does_not_lose_or_duplicate_rows() {
         let disconnects_before = harness.disconnects;
         harness.server.transfer_leadership().unwrap();
         harness
-            .run_until("lost connection", |harness| {
+            .run_until("the connection to drop", |harness| {
                 harness.disconnects > disconnects_before
             })
             .await;
         harness.reconnect_to_leader().await;
         harness
-            .run_until("connection to the next leader", |harness| {
+            .run_until("a connection to the new leader", |harness| {
                 harness.status().synced
             })
             .await;

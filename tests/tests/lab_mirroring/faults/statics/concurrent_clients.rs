@@ -25,7 +25,8 @@ async fn conflicting_insert_affects_only_one_row() {
     harness.wait_until_due().await;
     let port = &harness.gateways[2].port;
     let ip = node_ip(2).to_string();
-    let foreign_insert = northbound::insert(port, &ip, FOREIGN_MAC, false);
+    let override_dynamic_mac = false;
+    let foreign_insert = northbound::insert(port, &ip, FOREIGN_MAC, override_dynamic_mac);
     let results = harness.write(&[foreign_insert]).await;
     let [OperationResult::Inserted(uuid)] = results[..] else {
         panic!("{results:?}");
@@ -155,7 +156,10 @@ async fn writer_converges_after_random_writes_and_mode_changes() {
         }
     }
 
-    println!("{} of {OPERATIONS} refused", other_client.await.unwrap());
+    println!(
+        "{} of {OPERATIONS} operations were rejected",
+        other_client.await.unwrap()
+    );
     for mode in [Mode::Withdraw, Mode::Write] {
         harness.mode = mode;
         harness.plan();
@@ -196,7 +200,7 @@ async fn last_mode_wins_when_mode_changes_during_writes() {
     harness.plan();
     let inserted = harness.status().counters.writes.inserted;
     harness
-        .run_until("correction", |harness| {
+        .run_until("the existing rows to be corrected", |harness| {
             harness.status().counters.writes.updated == FOLLOWERS as u64
         })
         .await;

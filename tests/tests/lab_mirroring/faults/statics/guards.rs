@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use neighsteer::{
     ovsdb::{Aborted, ErrorKind, Operation, TransactError, Uuid},
-    statics::{Batch, Reason, RowOperation, RowWrite},
+    statics::{Batch, Reason, RowOperation, RowWrite, StaticRow},
     writer::{BatchId, Guard},
 };
 use neighsteer_tests::northbound::{self, Gateway};
@@ -59,7 +59,7 @@ async fn rows_are_removed_promptly_when_router_is_deleted() {
     harness.notify_router_deleted(5);
     let rows = harness.converge().await;
     let port = Arc::clone(&harness.gateways[5].port);
-    assert_eq!(harness.rows_on_port(&rows, &port), Vec::<&_>::new());
+    assert_eq!(harness.rows_on_port(&rows, &port), Vec::<&StaticRow>::new());
     assert!(
         harness.history().insert_count(&port) > MASQUERADE_ROWS,
         "expected the agent to have inserted rows for this port"
@@ -126,7 +126,7 @@ async fn batch_aborts_if_port_is_deleted_recreated_or_renamed() {
                 assert_eq!(error.kind, ErrorKind::TimedOut);
                 position.unwrap()
             }
-            other => panic!("{other:?}"),
+            other => panic!("expected the transaction to abort, but got {other:?}"),
         };
     let before = harness.rows().await;
     let first = &harness.gateways[0];

@@ -179,10 +179,16 @@ impl<S> StaticsHarness<S> {
                 ));
             }
         }
+        let override_dynamic_mac = false;
         for port in FOREIGN_PORTS.iter().chain([&SOURCE]) {
             for node in [1, 2, 9_999] {
                 let ip = node_ip(node).to_string();
-                inserts.push(northbound::insert(port, &ip, "0a:58:00:00:00:01", false));
+                inserts.push(northbound::insert(
+                    port,
+                    &ip,
+                    "0a:58:00:00:00:01",
+                    override_dynamic_mac,
+                ));
             }
         }
         self.write(&inserts).await;
@@ -216,14 +222,16 @@ impl<S> StaticsHarness<S> {
     /// will not see later updates.
     pub async fn wait_until_due(&mut self) {
         let next_deadline = |harness: &Self| harness.writer.rows.next_deadline();
-        self.run_until("deadline", |harness| next_deadline(harness).is_some())
-            .await;
+        self.run_until("a write to be scheduled", |harness| {
+            next_deadline(harness).is_some()
+        })
+        .await;
         tokio::time::sleep_until(next_deadline(self).unwrap().into()).await;
     }
 
     /// Runs the agent's loop until it has committed `transactions` transactions in total.
     pub async fn run_until_committed(&mut self, transactions: u64) {
-        self.run_until("transactions", |harness| {
+        self.run_until("the transactions to be committed", |harness| {
             harness.status().counters.transactions >= transactions
         })
         .await;
@@ -246,6 +254,29 @@ impl Statics {
             bridges: [(BRIDGE.into(), bridge)].into(),
             warnings: BTreeSet::new(),
         }
+    }
+
+    /// Returns the port, IP and MAC of each row that the writer should own after convergence.
+    fn expected_bindings(&self, added_rows: &[StaticRow]) -> BTreeSet<(Arc<str>, IpAddr, Mac)> {
+        let mut expected = BTreeSet::new();
+        if self.mode == Mode::Write {
+            for target in &self.targets {
+                if target.treatment != Treatment::Follower {
+                    continue;
+                }
+                for (ip, mac) in &self.nodes {
+                    expected.insert((Arc::clone(&target.port), *ip, *mac));
+                }
+            }
+        }
+
+        for row in added_rows {
+            // Rows written by the test's client are preserved and take precedence over ours.
+            if row.owner == Owner::Foreign {
+                expected.retain(|(port, ip, _)| *port != row.port || Some(*ip) != row.ip);
+            }
+        }
+        expected
     }
 
     /// Passes the current desired state to the writer.
@@ -346,25 +377,8 @@ impl Subject for Statics {
             assert_eq!(self.foreign_rows[&row.uuid], row);
         }
 
-        let mut expected = BTreeSet::new();
-        if self.mode == Mode::Write {
-            for target in &self.targets {
-                if target.treatment != Treatment::Follower {
-                    continue;
-                }
-                for (ip, mac) in &self.nodes {
-                    expected.insert((Arc::clone(&target.port), *ip, *mac));
-                }
-            }
-        }
-
+        let expected = self.expected_bindings(&added_rows);
         let mut found = BTreeSet::new();
-        for row in &added_rows {
-            // Rows written by the test's client are preserved and take precedence over ours.
-            if row.owner == Owner::Foreign {
-                expected.retain(|(port, ip, _)| *port != row.port || Some(*ip) != row.ip);
-            }
-        }
         for row in added_rows
             .into_iter()
             .filter(|row| row.owner == Owner::Ours)

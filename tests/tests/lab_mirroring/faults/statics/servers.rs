@@ -22,7 +22,7 @@ async fn only_missing_rows_are_written_after_server_crash() {
         harness.server.kill().unwrap();
         let disconnects_before = harness.disconnects;
         harness
-            .run_until("lost connection", |harness| {
+            .run_until("the connection to drop", |harness| {
                 harness.disconnects > disconnects_before
             })
             .await;
@@ -34,11 +34,11 @@ async fn only_missing_rows_are_written_after_server_crash() {
     let committed = harness.history().static_row_transactions().len();
     harness.server.kill().unwrap();
     harness
-        .run_until("lost connection", |harness| !harness.status().synced)
+        .run_until("the connection to drop", |harness| !harness.status().synced)
         .await;
     harness.restart_server().await;
     harness
-        .run_until("connection", |harness| harness.status().synced)
+        .run_until("the writer to reconnect", |harness| harness.status().synced)
         .await;
     harness.converge_and_check_history().await;
     assert_eq!(
@@ -75,7 +75,7 @@ async fn only_net_changes_are_written_after_outage() {
     let committed = harness.history().static_row_transactions().len();
     harness.server.kill().unwrap();
     harness
-        .run_until("lost connection", |harness| harness.disconnects > 0)
+        .run_until("the connection to drop", |harness| harness.disconnects > 0)
         .await;
 
     for node in 1..=10 {
@@ -91,7 +91,7 @@ async fn only_net_changes_are_written_after_outage() {
     harness.set_node_mac(NODES + 1, MacVersion(0));
     harness.restart_server().await;
     harness
-        .run_until("connection", |harness| harness.status().synced)
+        .run_until("the writer to reconnect", |harness| harness.status().synced)
         .await;
     harness.converge_and_check_history().await;
     let after = harness.status().counters.writes;
@@ -119,8 +119,9 @@ async fn follower_rejoining_during_server_hang_is_not_rewritten() {
     harness.server.pause().unwrap();
     harness.targets.push(target);
     harness.plan();
+    let batching_window_ms = harness.settings.gather_ms;
     harness
-        .run_for(Duration::from_millis(3 * harness.settings.gather_ms))
+        .run_for(Duration::from_millis(3 * batching_window_ms))
         .await;
     harness.server.resume().unwrap();
     harness.converge_and_check_history().await;

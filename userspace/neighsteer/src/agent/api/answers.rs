@@ -30,6 +30,7 @@ pub(crate) fn mirror_mode<T: From<String>>(mode: &ModeStatus) -> status::MirrorM
     }
 }
 
+/// Converts a neighbour. `routers_not_read` and `record` fill the fields that the original lacks.
 pub(crate) fn neighbor(
     original: ListedNeighbour,
     routers_not_read: usize,
@@ -124,7 +125,7 @@ pub(crate) const fn why_outcome(outcome: Outcome) -> why::Outcome {
 /// string.
 fn variant_name(variant: impl Serialize) -> String {
     match serde_json::to_value(variant) {
-        Ok(Value::String(word)) => word,
+        Ok(Value::String(name)) => name,
         _ => String::new(),
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     mirror::{self, Recipients},
     ovsdb::LockState,
     plural::count,
-    statics::Warning,
+    statics::{self, Warning},
 };
 
 /// Advice shown when no known Node object matches this node.
@@ -31,11 +31,12 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (bridge, reason) in &status.suspended {
         let message = format!(
-            "bridge {bridge} is not steered, and ARP and NDP fan out, because the agent cannot \
-             mirror: {reason}"
+            "bridge {bridge} is not steered, so ARP and NDP frames are flooded, because the agent \
+             cannot mirror: {reason}"
         );
         problems.push(
-            Problem::new(message).with_advice("fix the cause; steering then resumes by itself"),
+            Problem::new(message)
+                .with_advice("fix the cause; steering will then resume automatically"),
         );
     }
     for (name, database) in status
@@ -70,8 +71,8 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     for (bridge, mirror) in &status.mirror {
         if lacks_packet_ins(mirror) && status.settled {
             problems.push(Problem::new(format!(
-                "bridge {bridge} accepts no OpenFlow connection for packet-ins: followers that \
-                 resolve one neighbour at the same time wait for each other"
+                "bridge {bridge} is not accepting OpenFlow connections for packet-ins, so \
+                 followers that resolve the same neighbour at once have to wait for each other"
             )));
         }
     }
@@ -129,8 +130,8 @@ fn lacks_packet_ins(mirror: &mirror::Status) -> bool {
         // Older agents don't report `mode`. The first release didn't use packet-ins, and can be
         // recognised by its lack of a neighbour limit.
         None => {
-            let has_neighbour_limit = mirror.most_neighbours > 0;
-            mirror.recipients == Recipients::All && has_neighbour_limit
+            let neighbour_limit = mirror.most_neighbours;
+            mirror.recipients == Recipients::All && neighbour_limit > 0
         }
     }
 }
@@ -139,11 +140,11 @@ fn lock_problem(purpose: &str, lock: LockState) -> Option<Problem> {
     Some(Problem::new(match lock {
         LockState::Waiting => format!(
             "another client, such as a second agent of this chassis, holds the OVSDB lock for the \
-             {purpose}; this agent waits for it"
+             {purpose}; this agent is waiting for the lock"
         ),
         LockState::Stolen => format!(
-            "another client took the OVSDB lock for the {purpose}; this agent writes nothing there \
-             until it has the lock again"
+            "another client took the OVSDB lock for the {purpose}; this agent has suspended those \
+             writes until it regains the lock"
         ),
         LockState::Unknown | LockState::Held => return None,
     }))
@@ -158,7 +159,7 @@ fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
         if !source.synced {
             add("the nodes have not been read yet, so no static bindings are written for them");
         } else if !source.nodes.current {
-            add("the nodes cannot be read now, so the agent uses the last known ones");
+            add("the nodes cannot be read, so the agent is using the last known list");
         }
         let bad_objects = source.nodes.bad_objects + source.uplink_states.bad_objects;
         if bad_objects > 0 {
@@ -169,8 +170,12 @@ fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
         }
     }
 
-    let rows = &nodes.static_rows;
-    let awaiting_retry = rows.held;
+    let statics::Status {
+        held: awaiting_retry,
+        in_the_way: conflicting,
+        unreadable: with_invalid_ip,
+        ..
+    } = nodes.static_rows;
     if awaiting_retry > 0 {
         problems.push(Problem::new(format!(
             "the agent will retry {} later, because the database refused the write or another \
@@ -178,21 +183,21 @@ fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
             count(awaiting_retry, "static binding")
         )));
     }
-    let conflicting = rows.in_the_way;
     if conflicting > 0 {
         let conflicting_rows = count(conflicting, "static binding");
         let message = format!(
-            "followers get a wrong MAC for a node from {conflicting_rows} that neighsteer did not write"
+            "followers get a wrong MAC for a node from {conflicting_rows} that neighsteer did \
+             not write"
         );
         problems.push(
             Problem::new(message)
-                .with_advice("`neighsteer doctor` prints the command that deletes such a row"),
+                .with_advice("`neighsteer doctor` prints the command that deletes each one"),
         );
     }
-    if rows.unreadable > 0 {
+    if with_invalid_ip > 0 {
         problems.push(Problem::new(format!(
-            "the agent ignores {} with an invalid IP address at this node's gateway routers",
-            count(rows.unreadable, "static binding")
+            "the agent ignores {} with an invalid IP address on this node's gateway routers",
+            count(with_invalid_ip, "static binding")
         )));
     }
 
@@ -206,7 +211,7 @@ fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
     }
     if let Some(error) = &nodes.state_error {
         problems.push(Problem::with_cause(
-            "no static binding is written",
+            "static bindings cannot be written",
             Some(error),
         ));
     }

@@ -181,7 +181,8 @@ pub enum ControlError {
         reason: String,
     },
     /// The connection was lost, the request timed out, or this version can't parse the response.
-    #[error("the agent on {path} sent no readable answer ({source}); it may be hung or an incompatible version", path = .path.display())]
+    #[error("the agent on {path} did not send a valid response ({source}); \
+             it may be hung or running an incompatible version", path = .path.display())]
     Answer {
         /// The socket's path.
         path: PathBuf,
@@ -223,7 +224,7 @@ impl Control {
                 Err(LockError::Io { path, source }) if is_full(&source) => {
                     if !warned {
                         let path = path.display();
-                        tracing::warn!(%path, error = %source, "the file system is full: the agent starts when there is free space");
+                        tracing::warn!(%path, error = %source, "the file system is full: the agent will start once there is free space");
                     }
                     warned = true;
                     sleep(DISK_FULL_RETRY).await;
@@ -234,7 +235,7 @@ impl Control {
         let path = socket_path(state_directory);
         let mut listener = match listen(&path) {
             Err(error) if is_full(&error) => {
-                tracing::warn!(%error, "the file system is full: `neighsteer status`, `pause` and `resume` do not work until there is free space");
+                tracing::warn!(%error, "the file system is full: `neighsteer status`, `pause` and `resume` will not work until there is free space");
                 None
             }
             result => Some(result.with_context(|| format!("cannot listen on {}", path.display()))?),
@@ -421,19 +422,18 @@ pub(crate) async fn send<T: DeserializeOwned>(
         Ok(serde_json::from_slice::<serde_json::Value>(&answer)?)
     };
     let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in 5 s"));
-    match timeout(TIMEOUT, exchange).await.unwrap_or_else(timed_out) {
-        Ok(value) => match value.get("error").and_then(serde_json::Value::as_str) {
-            Some(reason) => Err(ControlError::Refused {
-                path,
-                reason: reason.to_owned(),
-            }),
-            None => T::deserialize(value).map_err(|error| ControlError::Answer {
-                path,
-                source: error.into(),
-            }),
-        },
-        Err(source) => Err(ControlError::Answer { path, source }),
+    let response = match timeout(TIMEOUT, exchange).await.unwrap_or_else(timed_out) {
+        Ok(response) => response,
+        Err(source) => return Err(ControlError::Answer { path, source }),
+    };
+    if let Some(reason) = response.get("error").and_then(serde_json::Value::as_str) {
+        let reason = reason.to_owned();
+        return Err(ControlError::Refused { path, reason });
     }
+    T::deserialize(response).map_err(|error| ControlError::Answer {
+        path,
+        source: error.into(),
+    })
 }
 
 #[cfg(test)]

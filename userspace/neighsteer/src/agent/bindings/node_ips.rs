@@ -74,7 +74,7 @@ pub struct NodeBindings {
     could_write: bool,
     /// Whether to skip IPv6 bindings, for example on a DPU.
     ipv4_only: bool,
-    /// Whether any of our rows were found at startup or by a later survey.
+    /// Whether any of our rows were found at startup or by a later survey (a scan of the table).
     has_inherited_rows: bool,
     /// At most one task, which rescans for rows written by an earlier release.
     survey: JoinSet<Option<InheritedRows>>,
@@ -159,8 +159,8 @@ impl NodeBindings {
     /// Starts a background survey, which looks for static bindings that an earlier release wrote
     /// on the `recorded_ports` from the state file.
     ///
-    /// Does nothing if `recorded_ports` is empty, a survey is already running, or a previous one was
-    /// conclusive.
+    /// Does nothing if `recorded_ports` is empty, a survey is already running, or a previous one
+    /// was conclusive.
     pub(crate) fn retry_inherited_row_survey(
         &mut self,
         connection: &Connection,
@@ -286,11 +286,18 @@ impl NodeBindings {
         } else {
             match &self.strategy {
                 Some((Strategy::Static, _)) => Mode::Write,
+                // Followers resolve node IPs on demand, so they need no static bindings.
                 Some((Strategy::Asked, _)) => Mode::Withdraw,
                 // No strategy has been chosen yet, so leave the rows as they are.
                 None => Mode::Retain,
             }
         };
+        self.plan_rows(&targets, mode, is_active);
+    }
+
+    /// Narrows `wanted` to the confirmed addresses, applies failovers and passes the result to the
+    /// row writer.
+    fn plan_rows(&mut self, targets: &[Target], mode: Mode, is_active: impl Fn(&str) -> bool) {
         let gets_static_rows = |bridge: &str| mode == Mode::Write && is_active(bridge);
         // Adopting rows from a previous run takes two passes: one to confirm the address and one to
         // adopt its MAC. Both must finish before anything is written.
@@ -304,7 +311,7 @@ impl NodeBindings {
                 .as_ref()
                 .map(|confirmed| self.probes.plan(confirmed, gets_static_rows));
             self.rows
-                .plan(targets.clone(), after_failovers.as_ref(), mode);
+                .plan(targets.to_vec(), after_failovers.as_ref(), mode);
             let needs_replan = self
                 .rows
                 .seed_inherited_macs(&mut self.confirmations, &mut self.probes.failovers);
@@ -342,11 +349,11 @@ impl NodeBindings {
         let current = self.strategy.as_ref().map(|(strategy, _)| *strategy);
         let configured = self.config.bindings;
         let max_rows = self.config.static_rows;
-        let (next, why) = statics::strategy(configured, version, row_count, max_rows, current);
-        if current != Some(next) {
-            tracing::info!(strategy = %next, %why, "chose how followers resolve node IPs");
+        let (chosen, why) = statics::strategy(configured, version, row_count, max_rows, current);
+        if current != Some(chosen) {
+            tracing::info!(strategy = %chosen, %why, "chose how followers resolve node IPs");
         }
-        self.strategy = Some((next, why));
+        self.strategy = Some((chosen, why));
     }
 
     /// Returns the node IPs that the mirror on `bridge` doesn't copy to all followers. Empty until
@@ -428,7 +435,7 @@ impl NodeBindings {
         if further > 0 {
             tracing::warn!(
                 further,
-                "more warnings about nodes are not logged: see `neighsteer status`"
+                "further node warnings were omitted from the log; see `neighsteer status`"
             );
         }
     }
@@ -446,8 +453,8 @@ impl NodeBindings {
             let count = self.confirmations.unconfirmed();
             if count > 0 && *strategy == Strategy::Static {
                 format!(
-                    "{why}; addresses that get no static bindings until they resolve to the MAC \
-                     of their Node object: {count}"
+                    "{why}; static bindings are withheld for addresses that have not yet resolved \
+                     to the MAC in their Node object ({count} in total)"
                 )
             } else {
                 why.to_string()

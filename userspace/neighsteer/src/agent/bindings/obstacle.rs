@@ -22,17 +22,21 @@ pub(crate) enum Obstacle {
     Unresponsive,
     /// The server keeps rejecting writes with this error.
     Refused(String),
-    /// The bridge accepts no OpenFlow connection for packet-ins.
+    /// The bridge is not accepting OpenFlow connections for packet-ins.
     NoPacketIns,
     /// The given database is disconnected, and the bridge has a router the agent hasn't seen.
     UnknownRouter(&'static str),
 }
 
+/// Each message follows "the agent cannot mirror: ", so "it" and "its" refer to the agent.
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Disconnected => f.write_str("it has no connection to the southbound database"),
-            Self::NoLock => f.write_str("another client holds its lock in the southbound database, or the database is read-only"),
+            Self::NoLock => f.write_str(
+                "another client holds its lock in the southbound database, \
+                 or the database is read-only",
+            ),
             Self::Unresponsive => {
                 f.write_str("the southbound database is not completing its transactions")
             }
@@ -40,11 +44,12 @@ impl fmt::Display for Obstacle {
                 write!(f, "the southbound database refuses its writes: {error}")
             }
             Self::NoPacketIns => {
-                f.write_str("the bridge accepts no OpenFlow connection for packet-ins")
+                f.write_str("the bridge is not accepting OpenFlow connections for packet-ins")
             }
             Self::UnknownRouter(database) => write!(
                 f,
-                "the bridge has a new gateway router, and the agent has no connection to database {database}"
+                "the bridge has a new gateway router, and the agent has no connection to \
+                 database {database}"
             ),
         }
     }

@@ -151,12 +151,21 @@ impl Redirector {
             .map(|at| self.clock.instant(at).into());
         tokio::select! {
             () = or_pending(deadline.map(sleep_until)) => {}
-            Some((name, report)) = self.reports.recv() => match (self.bridges.get_mut(&name), report) {
-                (Some(bridge), Report::InUse(macs)) => bridge.redirects.on_counter_reading(&macs),
-                (Some(bridge), Report::Failed) => self.events.extend(with_bridge(&name, bridge.redirects.withdraw())),
-                (None, _) => {}
-            },
+            Some((name, report)) = self.reports.recv() => self.apply_report(&name, report),
             Some(completion) = self.tasks.join_next() => completion.unwrap_or_else(propagate_panic),
+        }
+    }
+
+    fn apply_report(&mut self, name: &Arc<str>, report: Report) {
+        let Some(bridge) = self.bridges.get_mut(name) else {
+            return;
+        };
+        match report {
+            Report::InUse(macs) => bridge.redirects.on_counter_reading(&macs),
+            Report::Failed => {
+                let stop_events = bridge.redirects.withdraw();
+                self.events.extend(with_bridge(name, stop_events));
+            }
         }
     }
 

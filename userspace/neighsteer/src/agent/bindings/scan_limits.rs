@@ -98,7 +98,7 @@ impl ScanLimiter {
     pub(crate) async fn wait_for_tick(&mut self) -> anyhow::Result<()> {
         tokio::select! {
             _ = self.ticker.tick() => Ok(()),
-            ended = self.writer_task.join_next() => anyhow::bail!("the task that limits scans has ended: {ended:?}"),
+            ended = self.writer_task.join_next() => anyhow::bail!("the scan limit task has exited: {ended:?}"),
         }
     }
 

@@ -240,8 +240,9 @@ fn resolve_chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<
             southbound_remotes: remotes.clone(),
         });
     }
-    let remotes = Remote::parse_list(remote.context(missing("ovn-remote"))?)
-        .context("external_ids:ovn-remote of the Open_vSwitch row; use --ovn-sb instead")?;
+    let remotes = Remote::parse_list(remote.context(missing("ovn-remote"))?).context(
+        "cannot parse external_ids:ovn-remote of the Open_vSwitch row; use --ovn-sb instead",
+    )?;
     let directory = &connection.ovs_run_directory;
     Ok(Chassis {
         name,
@@ -263,6 +264,7 @@ async fn wait_for_new_ids(connection: &Connection, ids: &ChassisIds) -> anyhow::
     }
 }
 
+/// Returns `true` if reconnecting is unlikely to fix `error`.
 fn is_fatal(error: &SessionError, wait_for_server: bool) -> bool {
     use ovsdb::ConnectError::{NoPermission, NoTlsFiles, SocketMissing};
     match error {
@@ -446,7 +448,10 @@ impl Databases {
                     && *chassis != self.chassis
                 {
                     // The monitors and locks were set up for the old chassis name.
-                    anyhow::bail!("external_ids:system-id of the Open_vSwitch row is {chassis} now: restart the agent");
+                    anyhow::bail!(
+                        "external_ids:system-id of the Open_vSwitch row has changed to {chassis}: \
+                         restart the agent"
+                    );
                 }
                 Ok((Database::OpenVSwitch, event))
             }

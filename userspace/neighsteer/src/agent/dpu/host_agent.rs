@@ -40,8 +40,8 @@ pub fn interfaces(config: &HostConfig) -> anyhow::Result<Vec<Arc<str>>> {
     }
     let routes = fs::read_to_string(ROUTES).with_context(|| format!("cannot read {ROUTES}"))?;
     let interface = default_interface(&routes).context(
-        "no interface was named and there is no IPv4 default route: name the interface that leads to \
-         the DPU with --host-interface",
+        "there is no IPv4 default route, so specify the interface that is connected to the DPU \
+         with --host-interface",
     )?;
     Ok(vec![interface.into()])
 }
@@ -141,7 +141,7 @@ pub(crate) async fn run(
         match interfaces(host) {
             Ok(interfaces) => attachments.set_interfaces(attach_targets(&interfaces, &links)),
             // Keep the programs that are attached.
-            Err(error) => tracing::debug!(%error, "no interface"),
+            Err(error) => tracing::debug!(%error, "cannot find the interface to the DPU"),
         }
         attachments.check();
     }

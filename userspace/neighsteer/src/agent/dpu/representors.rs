@@ -175,7 +175,7 @@ impl HostSide {
         };
         for (interface, reading) in readings? {
             if let Ok(Some(port)) = &reading {
-                tracing::debug!(%interface, port = %port.name, "port of an embedded switch");
+                tracing::debug!(%interface, port = %port.name, "found a port of an embedded switch");
             }
             if self.being_read.remove(&interface) {
                 self.dpu.representors.cache(&interface, reading);

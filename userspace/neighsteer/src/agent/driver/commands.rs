@@ -52,21 +52,7 @@ impl Driver {
                     .collect();
                 serde_json::to_value(neighbours)?
             }
-            Command::Incidents => {
-                let incidents = &self.monitor.incidents;
-
-                serde_json::to_value(IncidentsAnswer {
-                    open: incidents.open().cloned().collect(),
-                    over: incidents.closed().cloned().collect(),
-                    left_out: incidents.dropped_findings(),
-                    not_seen: self
-                        .monitor
-                        .detection_gaps()
-                        .into_iter()
-                        .map(|(bridge, reason)| (bridge, reason.into()))
-                        .collect(),
-                })?
-            }
+            Command::Incidents => serde_json::to_value(self.list_incidents())?,
             Command::Events(last_seen) => {
                 serde_json::to_value(self.monitor.logged_events(last_seen))?
             }
@@ -79,13 +65,32 @@ impl Driver {
         })
     }
 
+    /// Lists the open and closed incidents, with the number of findings that were dropped and
+    /// what the monitor cannot detect on each bridge.
+    fn list_incidents(&self) -> IncidentsAnswer {
+        let incidents = &self.monitor.incidents;
+        IncidentsAnswer {
+            open: incidents.open().cloned().collect(),
+            over: incidents.closed().cloned().collect(),
+            left_out: incidents.dropped_findings(),
+            not_seen: self
+                .monitor
+                .detection_gaps()
+                .into_iter()
+                .map(|(bridge, reason)| (bridge, reason.into()))
+                .collect(),
+        }
+    }
+
     /// Pauses or resumes the agent. The response includes a `warning` if the new state could not be
     /// persisted.
     fn set_paused(&mut self, paused: bool) -> PauseAnswer {
         let changed = self.state.paused() != paused;
         let saved = self.state.set_paused(paused);
         let warning = saved.err().map(|error| {
-            format!("the pause state cannot be saved, and is lost when the agent restarts: {error}")
+            format!(
+                "the pause state cannot be saved, so it is lost when the agent restarts: {error}"
+            )
         });
         if let Some(warning) = &warning {
             tracing::warn!(paused, "{warning}");
@@ -94,7 +99,7 @@ impl Driver {
             if paused {
                 log_paused();
             } else {
-                tracing::info!("resumed: the agent steers and heals again, if configured to");
+                tracing::info!("resumed: steering and healing will restart if they are enabled");
             }
             self.recompute_suspended_bridges(&self.current_operating_state());
             self.reconcile();
@@ -128,11 +133,12 @@ impl Driver {
         let lookup_statuses = self.lookup_status();
         let active_lookup_bridges = &self.lookup.report.borrow().active_bridges;
         let is_lookup_expected = |bridge: &Arc<str>| lookup_statuses.contains_key(bridge);
+        // `pause` waits for this, so it must also cover the removal of the shared lookup's flows.
+        let settled = status.settled
+            && self.suspended.is_empty()
+            && active_lookup_bridges.iter().all(is_lookup_expected);
         AgentStatus {
-            // `pause` must also wait for the shared lookup flows to be removed.
-            settled: status.settled
-                && self.suspended.is_empty()
-                && active_lookup_bridges.iter().all(is_lookup_expected),
+            settled,
             resolver: Some(self.resolvers.status()),
             resubmits: Some(self.monitor.node_checks.resubmits.clone()),
             // Whether each bridge needs steering.

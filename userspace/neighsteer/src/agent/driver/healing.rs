@@ -86,37 +86,45 @@ impl Driver {
         }
 
         for (bridge, output) in outputs {
-            // Record the healer's requests, because the mirror treats their replies specially.
-            for frame in output.frames {
-                if let Frame::Probe(ip, _) | Frame::Request(ip) = frame
-                    && let Some((mirror, now)) = self.mirror_and_time(&bridge)
-                {
-                    let is_unicast = matches!(frame, Frame::Probe(..));
-                    mirror.note_own_request(ip, is_unicast, now);
-                }
-            }
-
-            let mut unreachable = BTreeSet::new();
-            for outcome in output.outcomes {
-                match outcome {
-                    Outcome::Reachable(ip, mac) | Outcome::Unreachable(ip, mac) => {
-                        let is_reachable = matches!(outcome, Outcome::Reachable(..));
-                        if !is_reachable {
-                            unreachable.insert(ip);
-                        }
-                        self.on_probe_result(&bridge, ip, mac, is_reachable);
-                    }
-                    Outcome::Resolved(ip, mac) => {
-                        let is_old_mac_dead = unreachable.contains(&ip);
-                        self.apply_resolved_mac(&bridge, ip, mac, is_old_mac_dead);
-                    }
-                    Outcome::Repaired(repair) => self.report_repair(&bridge, repair),
-                }
-            }
+            self.record_sent_requests(&bridge, output.frames);
+            self.apply_healing_outcomes(&bridge, output.outcomes);
             self.request_probes();
         }
     }
 
+    /// Records the healer's requests in the mirror, which treats the replies to them specially.
+    fn record_sent_requests(&mut self, bridge: &str, frames: Vec<Frame>) {
+        for frame in frames {
+            if let Frame::Probe(ip, _) | Frame::Request(ip) = frame
+                && let Some((mirror, now)) = self.mirror_and_time(bridge)
+            {
+                let is_unicast = matches!(frame, Frame::Probe(..));
+                mirror.note_own_request(ip, is_unicast, now);
+            }
+        }
+    }
+
+    fn apply_healing_outcomes(&mut self, bridge: &Arc<str>, outcomes: Vec<Outcome>) {
+        let mut unreachable = BTreeSet::new();
+        for outcome in outcomes {
+            match outcome {
+                Outcome::Reachable(ip, mac) | Outcome::Unreachable(ip, mac) => {
+                    let is_reachable = matches!(outcome, Outcome::Reachable(..));
+                    if !is_reachable {
+                        unreachable.insert(ip);
+                    }
+                    self.on_probe_result(bridge, ip, mac, is_reachable);
+                }
+                Outcome::Resolved(ip, mac) => {
+                    let is_old_mac_dead = unreachable.contains(&ip);
+                    self.apply_resolved_mac(bridge, ip, mac, is_old_mac_dead);
+                }
+                Outcome::Repaired(repair) => self.report_repair(bridge, repair),
+            }
+        }
+    }
+
+    /// Starts the probes that the mirrors and the static bindings have queued.
     fn request_probes(&mut self) {
         if let Some(mirrors) = &mut self.mirrors {
             let now = mirrors.now();

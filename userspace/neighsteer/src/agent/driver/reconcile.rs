@@ -23,6 +23,18 @@ const MAX_LOGGED_REASONS: usize = 5;
 
 impl Driver {
     pub(super) fn on_groups_changed(&mut self) {
+        self.log_group_changes();
+        self.attachments.set_topology(self.model.topology());
+        self.attachments.check();
+        let source_routers = self.model.incumbents.clone();
+        if let Err(error) = self.state.set_sources(source_routers) {
+            tracing::warn!(%error, "cannot save the source routers to the state file; different ones may be chosen after a restart");
+        }
+        self.reconcile();
+    }
+
+    /// Logs the groups that have appeared, changed or disappeared since the last call.
+    fn log_group_changes(&mut self) {
         let topology = self.model.topology();
         let groups: GroupSummaries = topology
             .groups
@@ -54,7 +66,7 @@ impl Driver {
                     .take(MAX_LOGGED_REASONS)
                     .map(ToString::to_string)
                     .collect::<Vec<_>>();
-                tracing::warn!(%bridge, source = %previous.source, skipped = skipped.join("; "), "a bridge has no usable gateway router any more, and is not steered");
+                tracing::warn!(%bridge, source = %previous.source, skipped = skipped.join("; "), "a bridge is no longer steered because it has no usable gateway router");
             }
         }
         self.logged_groups = groups;
@@ -62,13 +74,6 @@ impl Driver {
         for skipped in &topology.skipped {
             tracing::debug!(object = %skipped.object, reason = %skipped.reason, "a router, port or bridge is left out of the topology");
         }
-        self.attachments.set_topology(topology);
-        self.attachments.check();
-        // The incumbents are the bridges' current source routers.
-        if let Err(error) = self.state.set_sources(self.model.incumbents.clone()) {
-            tracing::warn!(%error, "cannot save the source routers to the state file; a restart may choose others");
-        }
-        self.reconcile();
     }
 
     pub(super) fn on_steering_changed(&mut self) {

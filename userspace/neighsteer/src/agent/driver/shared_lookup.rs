@@ -50,9 +50,8 @@ impl Driver {
                 .and_then(|mirrors| mirrors.for_bridge(bridge));
             let pinned_macs = mirror.into_iter().flat_map(Mirror::kept_macs);
             group.exceptions = pinned_macs.map(|(ip, mac)| (ip, Some(mac))).collect();
-            group
-                .exceptions
-                .extend(self.config.node_addresses.iter().map(|ip| (*ip, None)));
+            let excluded_addresses = self.config.node_addresses.iter().map(|ip| (*ip, None));
+            group.exceptions.extend(excluded_addresses);
             group.muted = mirror
                 .map(Mirror::full_followers)
                 .cloned()

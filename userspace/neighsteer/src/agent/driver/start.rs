@@ -1,7 +1,11 @@
 //! Agent startup: acquires the locks, loads the initial database snapshots and builds the
 //! components that the event loop drives.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::Context as _;
 use tokio::{sync::watch, time::sleep};
@@ -20,7 +24,7 @@ use crate::{
         },
         bindings::{
             mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
-            scan_limits::ScanLimiter, shared_lookup::SharedLookup,
+            scan_limits::ScanLimiter, shared_lookup::SharedLookup, static_rows::InheritedRows,
         },
         clock::Clock,
         config::Config,
@@ -41,6 +45,8 @@ use crate::{
             stop::release_bridges,
         },
     },
+    datapath::netlink::LinkWatch,
+    openflow::Switch,
     redirect::Routing,
     sources,
 };
@@ -48,6 +54,73 @@ use crate::{
 /// How long startup may continue after SIGTERM. The Helm chart allows a 10 s grace period, and
 /// shutdown needs up to 5 s of that.
 const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(3);
+
+/// The result of the slow part of startup, which a signal can interrupt.
+struct LoadedNode {
+    databases: Databases,
+    model: Model,
+    routing: Routing,
+    attachments: Attachments,
+    link_watch: Option<LinkWatch>,
+    /// Static bindings left by earlier runs.
+    inherited: InheritedRows,
+}
+
+/// Loads the databases, builds the topology and attaches the eBPF programs.
+async fn load_node(
+    config: &Config,
+    state: &StateFile,
+    switch: &Switch,
+    mut dpu_host: Option<&mut HostSide>,
+    manages_static_rows: bool,
+) -> anyhow::Result<LoadedNode> {
+    let link_watch = match &mut dpu_host {
+        Some(host) => Some(host::watch_links(host).await?),
+        None => None,
+    };
+    let (databases, batches) = Databases::connect(&config.connection, manages_static_rows).await?;
+    let mut model = Model::default();
+    // Prefer the source routers that the previous run chose.
+    model.incumbents = state.sources();
+    let mut routing = Routing::default();
+    for batch in batches {
+        model.apply(&batch.changes);
+        routing.apply(&batch.changes);
+    }
+    representors::read_and_rebuild(&mut model, dpu_host).await?;
+    if let Err(error) = model.check_bridges() {
+        tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
+    }
+
+    let inherited = nodes::find_inherited_rows(config, &model, state).await;
+    // `--flows complete` cannot be used on a bridge that OVN-Kubernetes manages.
+    ensure_unmanaged(&model, config, switch).await?;
+    warn_if_cannot_drop(&model, config);
+    let mut attachments = Attachments::from_config(config);
+    attachments.set_topology(model.topology());
+    attachments.attach_first().await;
+    Ok(LoadedNode {
+        databases,
+        model,
+        routing,
+        attachments,
+        link_watch,
+        inherited,
+    })
+}
+
+/// Returns a connected and synced status for each database, by name.
+fn initial_statuses(databases: &Databases) -> BTreeMap<&'static str, DatabaseStatus> {
+    let monitored = [&databases.ovs, &databases.northbound, &databases.southbound];
+    let connected = DatabaseStatus {
+        synced: true,
+        connected: true,
+        ..DatabaseStatus::default()
+    };
+    monitored
+        .map(|monitored| (monitored.database.name(), connected.clone()))
+        .into()
+}
 
 /// Runs the agent until `shutdown` completes, serving `/why` requests with `why`.
 ///
@@ -89,44 +162,14 @@ pub(crate) async fn run_with(
     http::start(&config, why, &mut control);
     systemd::ready();
 
-    // Load the databases, build the topology and attach the eBPF programs.
     let switch = config.switch();
-    let start = async {
-        let link_watch = match &mut dpu_host {
-            Some(host) => Some(host::watch_links(host).await?),
-            None => None,
-        };
-        let (databases, batches) =
-            Databases::connect(&config.connection, manages_static_rows).await?;
-        let mut model = Model::default();
-        // Prefer the source routers that the previous run chose.
-        model.incumbents = state.sources();
-        let mut routing = Routing::default();
-        for batch in batches {
-            model.apply(&batch.changes);
-            routing.apply(&batch.changes);
-        }
-        representors::read_and_rebuild(&mut model, dpu_host.as_mut()).await?;
-        if let Err(error) = model.check_bridges() {
-            tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
-        }
-
-        let inherited = nodes::find_inherited_rows(&config, &model, &state).await;
-        // `--flows complete` cannot be used on a bridge that OVN-Kubernetes manages.
-        ensure_unmanaged(&model, &config, &switch).await?;
-        warn_if_cannot_drop(&model, &config);
-        let mut attachments = Attachments::from_config(&config);
-        attachments.set_topology(model.topology());
-        attachments.attach_first().await;
-        anyhow::Ok((
-            databases,
-            model,
-            routing,
-            attachments,
-            link_watch,
-            inherited,
-        ))
-    };
+    let start = load_node(
+        &config,
+        &state,
+        &switch,
+        dpu_host.as_mut(),
+        manages_static_rows,
+    );
 
     let mut is_stopping = false;
     let abort_startup = async {
@@ -145,7 +188,14 @@ pub(crate) async fn run_with(
         }
     };
     // Keep responding to health probes and signals during startup.
-    let (databases, model, routing, attachments, link_watch, inherited) = tokio::select! {
+    let LoadedNode {
+        databases,
+        model,
+        routing,
+        attachments,
+        link_watch,
+        inherited,
+    } = tokio::select! {
         started = start => started?,
         () = abort_startup => return Ok(()),
         error = control.reject_while_starting() => return Err(error),
@@ -198,14 +248,7 @@ pub(crate) async fn run_with(
         None
     };
 
-    let monitored = [&databases.ovs, &databases.northbound, &databases.southbound];
-    let connected = DatabaseStatus {
-        synced: true,
-        connected: true,
-        ..DatabaseStatus::default()
-    };
-    let database_statuses =
-        monitored.map(|monitored| (monitored.database.name(), connected.clone()));
+    let database_statuses = initial_statuses(&databases);
     let mut driver = Driver {
         lookup,
         scans: ScanLimiter::start(&config, &databases.chassis),
@@ -229,7 +272,7 @@ pub(crate) async fn run_with(
         steering_statuses,
         managers,
         flow_losses: Losses::default(),
-        database_statuses: database_statuses.into(),
+        database_statuses,
         logged_groups: GroupSummaries::new(),
         control,
         state,

@@ -138,13 +138,13 @@ impl Driver {
         }
         for (bridge, reason) in &self.suspended {
             if !previous.contains_key(bridge) {
-                tracing::warn!(%bridge, %reason, "the agent cannot mirror, and stops steering until it can");
+                tracing::warn!(%bridge, %reason, "suspending steering because the agent cannot mirror");
                 self.monitor.node_checks.on_steering_changed(bridge);
             }
         }
         for bridge in previous.keys() {
             if !self.suspended.contains_key(bridge) && operating_state.expects_steering(bridge) {
-                tracing::info!(%bridge, "the agent can mirror again, and resumes steering");
+                tracing::info!(%bridge, "resuming steering because the agent can mirror again");
                 self.monitor.node_checks.on_steering_changed(bridge);
             }
         }

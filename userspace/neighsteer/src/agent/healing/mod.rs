@@ -30,7 +30,7 @@ use crate::{
 /// Minimum interval between reads of an uplink's reports, so that a flood cannot monopolise the
 /// main loop.
 const READ_INTERVAL_MS: u64 = 20;
-/// A deadline that has always passed.
+/// A deadline that is always in the past.
 const IMMEDIATELY: Millis = Millis(0);
 
 /// Manages one healer per bridge.
@@ -62,6 +62,30 @@ struct Bridge {
     status: Status,
 }
 
+impl Bridge {
+    /// Creates an idle healer, and adds a task to `senders` that sends its frames.
+    fn start(name: &Arc<str>, switch: &Switch, senders: &mut JoinSet<()>) -> Self {
+        let (frame_queue, receiver) = mpsc::channel(1);
+        let (result_sender, send_results) = mpsc::channel(1);
+        senders.spawn(sender::run(
+            switch.clone(),
+            Arc::clone(name),
+            receiver,
+            result_sender,
+        ));
+        Self {
+            healer: Healer::default(),
+            evidence: Evidence::default(),
+            frame_queue,
+            send_results,
+            run_at: None,
+            awaited_replies: BTreeMap::new(),
+            packet_ins: BTreeMap::new(),
+            status: Status::default(),
+        }
+    }
+}
+
 impl Healers {
     pub(crate) fn new(switch: &Switch, clock: Clock) -> Self {
         Self {
@@ -87,28 +111,9 @@ impl Healers {
             let bridge = self
                 .bridges
                 .entry(Arc::clone(&group.bridge))
-                .or_insert_with(|| {
-                    let (frame_queue, receiver) = mpsc::channel(1);
-                    let (result_sender, send_results) = mpsc::channel(1);
-                    self.senders.spawn(sender::run(
-                        self.switch.clone(),
-                        Arc::clone(&group.bridge),
-                        receiver,
-                        result_sender,
-                    ));
-                    Bridge {
-                        healer: Healer::default(),
-                        evidence: Evidence::default(),
-                        frame_queue,
-                        send_results,
-                        run_at: None,
-                        awaited_replies: BTreeMap::new(),
-                        packet_ins: BTreeMap::new(),
-                        status: Status::default(),
-                    }
-                });
+                .or_insert_with(|| Bridge::start(&group.bridge, &self.switch, &mut self.senders));
 
-            // The reason why healing is unavailable on this uplink, if it is.
+            // If this fails, the error explains why healing is unavailable on this uplink.
             let reason = bridge
                 .evidence
                 .sync_maps(group, attachments, desired_state == State::Active)

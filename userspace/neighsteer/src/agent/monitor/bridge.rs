@@ -17,7 +17,7 @@ use crate::{
     datapath::Direction,
     diagnosis::incidents::{
         AgentMode, Attempts, BindingGrowth, Bindings, BlindSpot, Carrier, Destinations, FdbHistory,
-        HostTraffic, NeighborTable, OwnAddresses, RequestTable, UplinkCounts,
+        HostTraffic, NeighborTable, OwnAddresses, RequestTable, SenderCounts, UplinkCounts,
     },
     gateway::{Gateway, NextHops},
     ids::Mac,
@@ -45,6 +45,25 @@ pub(super) struct ReadingTime {
 enum ServiceCheck {
     Pending,
     Done,
+}
+
+/// The ARP and NDP traffic on all of a bridge's interfaces.
+struct MergedTraffic {
+    senders: Vec<SenderCounts>,
+    /// The number of frames received since the last reading.
+    new_frames: u64,
+}
+
+/// Moves the senders out of `counts`. Senders of incoming frames get `interface` as their port.
+fn take_senders(interface: &Arc<str>, counts: &mut InterfaceCounts) -> Vec<SenderCounts> {
+    std::mem::take(&mut counts.senders)
+        .into_iter()
+        .map(|sender| {
+            let is_incoming = sender.direction == Direction::Ingress;
+            let port = if is_incoming { Some(interface) } else { None };
+            sender_counts(&sender, port)
+        })
+        .collect()
 }
 
 /// The evidence collected for one bridge, from which its incidents are diagnosed.
@@ -158,27 +177,13 @@ impl Bridge {
             self.neighbours = NeighborTable::default();
         }
 
-        // Split each interface's reading into events, senders and totals.
         let mut interface_counts = BTreeMap::new();
         let mut senders_by_interface = Vec::new();
         for (interface, mut counts) in reading.interfaces {
-            events.record_frames(
-                &group.bridge,
-                &interface,
-                std::mem::take(&mut counts.events),
-                now,
-            );
-            let interface_senders = std::mem::take(&mut counts.senders)
-                .into_iter()
-                .map(|sender| {
-                    let port = if sender.direction == Direction::Ingress {
-                        Some(&interface)
-                    } else {
-                        None
-                    };
-                    sender_counts(&sender, port)
-                });
-            senders_by_interface.push((Arc::clone(&interface), interface_senders.collect()));
+            let frame_events = std::mem::take(&mut counts.events);
+            events.record_frames(&group.bridge, &interface, frame_events, now);
+            let senders = take_senders(&interface, &mut counts);
+            senders_by_interface.push((Arc::clone(&interface), senders));
             interface_counts.insert(interface, counts);
         }
         self.own_addresses.interfaces = reading.host_interfaces;
@@ -189,44 +194,8 @@ impl Bridge {
             &mut senders_by_interface,
         );
 
-        // Sort the senders by direction, and count the frames since the last reading.
-        let mut incoming = Vec::new();
-        let mut outgoing = Vec::new();
-        let mut frames = 0;
-        let mut uplink_member_senders = Vec::new();
-        for (interface, senders) in senders_by_interface {
-            let is_uplink = group.counted_interfaces().any(|name| *name == interface);
-            // Interfaces behind a bond or patch port are merged into one uplink below.
-            if is_uplink && group.uplink_path.is_some() {
-                uplink_member_senders.push((interface, senders));
-                continue;
-            }
-            // Ignore egress on non-uplink ports. Those frames were either counted on ingress or
-            // sent by a pod.
-            for sender in senders {
-                let is_incoming = sender.port.is_some();
-                if is_incoming {
-                    incoming.push(sender);
-                } else if is_uplink {
-                    outgoing.push(sender);
-                }
-            }
-            // Counters may reset when a program is reattached.
-            let total = interface_counts
-                .get(&interface)
-                .map_or(0, InterfaceCounts::frames);
-            let previous_total = self
-                .interface_counts
-                .get(&interface)
-                .map_or(total, InterfaceCounts::frames);
-            let new_frames = total.checked_sub(previous_total).unwrap_or(total);
-            let frames_of_host = host_frames.get(&interface).copied().unwrap_or_default();
-            frames += new_frames.saturating_sub(frames_of_host);
-        }
-        let (uplink_senders, uplink_frames) = self
-            .uplink_counts
-            .merge_senders(group, uplink_member_senders);
-        let senders = incoming.into_iter().chain(uplink_senders).chain(outgoing);
+        let traffic =
+            self.merge_traffic(group, senders_by_interface, &interface_counts, &host_frames);
 
         // Without the uplink's senders, every request would look unanswered.
         let has_all_uplink_counts = group
@@ -240,7 +209,7 @@ impl Bridge {
         };
         self.neighbours.update_requests(request_counts.as_deref());
         self.neighbours
-            .update(senders, frames + uplink_frames, read_at);
+            .update(traffic.senders, traffic.new_frames, read_at);
         // A dispute is an address that several MACs claim.
         self.neighbours
             .close_repaired_disputes(bindings, &self.kernel_neighbours, read_at);
@@ -279,6 +248,58 @@ impl Bridge {
             .destinations
             .evidence(&self.gateway, self.requests.as_ref(), read_at);
         self.interface_counts = interface_counts;
+    }
+
+    /// Merges the senders of all interfaces into one list, and counts the frames since the last
+    /// reading. `host_frames` is the number of frames on each interface that belong to the host.
+    fn merge_traffic(
+        &mut self,
+        group: &BridgeGroup,
+        senders_by_interface: Vec<(Arc<str>, Vec<SenderCounts>)>,
+        interface_counts: &BTreeMap<Arc<str>, InterfaceCounts>,
+        host_frames: &BTreeMap<Arc<str>, u64>,
+    ) -> MergedTraffic {
+        let mut incoming = Vec::new();
+        let mut outgoing = Vec::new();
+        let mut frames = 0;
+        let mut uplink_member_senders = Vec::new();
+        for (interface, senders) in senders_by_interface {
+            let is_uplink = group.counted_interfaces().any(|name| *name == interface);
+            // Interfaces behind a bond or patch port are merged into one uplink below.
+            if is_uplink && group.uplink_path.is_some() {
+                uplink_member_senders.push((interface, senders));
+                continue;
+            }
+            // Ignore egress on non-uplink ports. Those frames were either counted on ingress or
+            // sent by a pod.
+            for sender in senders {
+                let is_incoming = sender.port.is_some();
+                if is_incoming {
+                    incoming.push(sender);
+                } else if is_uplink {
+                    outgoing.push(sender);
+                }
+            }
+            // Counters may reset when a program is reattached.
+            let total = interface_counts
+                .get(&interface)
+                .map_or(0, InterfaceCounts::frames);
+            let previous_total = self
+                .interface_counts
+                .get(&interface)
+                .map_or(total, InterfaceCounts::frames);
+            let new_frames = total.checked_sub(previous_total).unwrap_or(total);
+            let ignored_frames = host_frames.get(&interface).copied().unwrap_or_default();
+            frames += new_frames.saturating_sub(ignored_frames);
+        }
+        let (uplink_senders, uplink_frames) = self
+            .uplink_counts
+            .merge_senders(group, uplink_member_senders);
+        let senders = incoming.into_iter().chain(uplink_senders).chain(outgoing);
+        MergedTraffic {
+            senders: senders.collect(),
+            new_frames: frames + uplink_frames,
+        }
     }
 
     /// Records the addresses with unanswered requests and returns how urgently the service

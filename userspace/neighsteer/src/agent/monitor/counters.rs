@@ -99,17 +99,22 @@ pub(super) const fn millis_from_ns(ns: u64) -> Millis {
 /// Converts an entry of the eBPF sender map. `port` is where the frames arrived, or `None` for
 /// outgoing frames.
 pub(super) fn sender_counts(sender: &Sender, port: Option<&Arc<str>>) -> SenderCounts {
+    let Sender {
+        asked: requests,
+        answered: replies,
+        announced: announcements,
+        ..
+    } = *sender;
+    let claimed_address = VlanAddress {
+        vlan: sender.vlan,
+        address: sender.address,
+    };
     SenderCounts {
-        // The sender's IP address and the VLAN it was seen on.
-        place: VlanAddress {
-            vlan: sender.vlan,
-            address: sender.address,
-        },
+        place: claimed_address,
         mac: sender.mac,
         is_proxied: sender.is_proxied,
         port: port.cloned(),
-        // Requests, replies and announcements.
-        frames: [sender.asked, sender.answered, sender.announced],
+        frames: [requests, replies, announcements],
         first: millis_from_ns(sender.first_seen_ns),
         last: millis_from_ns(sender.last_seen_ns),
         last_answer: (sender.last_answer_ns > 0).then(|| millis_from_ns(sender.last_answer_ns)),
@@ -256,8 +261,8 @@ fn read_destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
     );
     let destinations = entries.ok()?.into_iter().map(|entry| {
         let attempts = entry.attempts;
-        // The attempts that should have succeeded, because the service has answered before.
-        let expected = entry.expected;
+        // These attempts went to a service that has answered before.
+        let expected_to_succeed = entry.expected;
         let answered_by = if attempts.answered_by == [0; 6] {
             None
         } else {
@@ -273,13 +278,12 @@ fn read_destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
                 has_answered: answered_by.is_some(),
                 silent_since: entry.silent_ns.map(millis_from_ns),
             },
-            // Their count, and the times of the first and the last.
             expected: (
-                expected.count.into(),
-                millis_from_ns(expected.first_ns),
-                millis_from_ns(expected.last_ns),
+                expected_to_succeed.count.into(),
+                millis_from_ns(expected_to_succeed.first_ns),
+                millis_from_ns(expected_to_succeed.last_ns),
             ),
-            has_echoes: expected.echoes > 0,
+            has_echoes: expected_to_succeed.echoes > 0,
             answered_by,
         }
     });

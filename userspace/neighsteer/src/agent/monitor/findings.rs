@@ -16,7 +16,7 @@ use crate::{
     agent::bindings::node_ips::NodeBindings,
     diagnosis::incidents::{Bindings, BlindSpot, Diagnosis, Finding, Incident, RowCounts},
     plan::ServiceScope,
-    time::Millis,
+    time::{Millis, Now},
 };
 
 impl NeighbourMonitor {
@@ -116,7 +116,17 @@ impl NeighbourMonitor {
         // Update the assessment of whether each bridge needs steering.
         self.node_checks.needs.observe(&findings, &self.meters);
 
-        // Open and close incidents. Those that could not be checked stay open.
+        self.update_incidents(findings, agent, now)
+    }
+
+    /// Opens and closes incidents to match `findings`, and returns the changes that were logged.
+    /// An incident stays open if it could not be checked.
+    fn update_incidents(
+        &mut self,
+        findings: Vec<Finding>,
+        agent: AgentView<'_>,
+        now: Now,
+    ) -> Vec<Incident> {
         let unchecked = &mut self.node_checks.unchecked;
         unchecked.retain(|bridge| agent.topology.group(bridge).is_some(), now.at);
         let is_unchecked = |incident: &Incident| {
@@ -144,7 +154,8 @@ impl NeighbourMonitor {
             let bridge = &inspection.evidence.group.bridge;
             inspection.evidence.nodes = agent.nodes.and_then(|nodes| nodes.confirmed(bridge));
             let mut bridge_findings = inspection.diagnose();
-            // Don't wait for a repair on bridges with a blind spot, where we would never see it.
+            // Don't wait for a repair if some of the bridge's traffic is invisible to us (a blind
+            // spot), since we would never see the repair.
             if let Some(state) = self.bridges.get(bridge)
                 && state.blind_spot.is_none()
             {

@@ -46,13 +46,8 @@ impl Host {
                 interface.mac = link.addr().map(Mac).filter(|mac| mac.0 != [0; 6]);
                 interface.has_arp = entry.flags.contains(InterfaceFlags::IFF_RUNNING)
                     && !entry.flags.contains(InterfaceFlags::IFF_NOARP);
-            } else if let Some(address) = ip(&address) {
-                let length = match entry.netmask.as_ref().and_then(ip) {
-                    Some(IpAddr::V4(mask)) => mask.to_bits().count_ones(),
-                    Some(IpAddr::V6(mask)) => mask.to_bits().count_ones(),
-                    None => 0,
-                };
-                let length = u8::try_from(length).unwrap_or_default();
+            } else if let Some(address) = to_ip_address(&address) {
+                let length = prefix_length(entry.netmask.as_ref());
                 interface.networks.push(Prefix { address, length });
             }
         }
@@ -134,7 +129,17 @@ impl Host {
     }
 }
 
-fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
+/// Converts a netmask to a prefix length. A missing netmask yields 0.
+fn prefix_length(netmask: Option<&SockaddrStorage>) -> u8 {
+    let bits = match netmask.and_then(to_ip_address) {
+        Some(IpAddr::V4(mask)) => mask.to_bits().count_ones(),
+        Some(IpAddr::V6(mask)) => mask.to_bits().count_ones(),
+        None => 0,
+    };
+    u8::try_from(bits).unwrap_or_default()
+}
+
+fn to_ip_address(address: &SockaddrStorage) -> Option<IpAddr> {
     address
         .as_sockaddr_in()
         .map(|socket| socket.ip().into())

@@ -118,7 +118,7 @@ pub struct NeighbourMonitor {
     /// group is not steered.
     southbound: Option<Southbound>,
     tls: Option<TlsFiles>,
-    /// Whether the programs see outgoing frames. XDP programs don't.
+    /// Whether the eBPF programs see outgoing frames. XDP programs don't.
     sees_egress: bool,
     /// Each meter's drop count at the last read; `None` before the first.
     drop_totals: Option<DropTotals>,
@@ -130,7 +130,7 @@ pub struct NeighbourMonitor {
     /// time.
     last_stall: Millis,
     bridges: BTreeMap<Arc<str>, Bridge>,
-    /// The routers that fan-out fails to reach, by bridge.
+    /// The routers that a frame does not reach before Open vSwitch's resubmit limit, by bridge.
     missed_routers: MissedRouters,
     /// Findings by bridge that stay open until a repair is seen, even if pods have stopped trying
     /// to reach the affected address.
@@ -253,8 +253,8 @@ impl NeighbourMonitor {
         if let Some(missed) = self.node_checks.poll(topology, rows, &mut self.budget) {
             self.set_missed_routers(missed);
         }
-        // Ignore misses on steered bridges, where the trace may have run while the steering flows
-        // were briefly absent.
+        // Ignore missed routers on steered bridges, where the trace may have run while the steering
+        // flows were briefly absent.
         let unsteered_groups = self.unsteered_groups(topology);
         self.missed_routers
             .retain(|bridge, _| unsteered_groups.iter().any(|group| group.bridge == *bridge));
@@ -284,7 +284,9 @@ impl NeighbourMonitor {
     /// bindings that it has failed to mirror.
     fn check_rows(&mut self, agent: AgentView<'_>, rows: &Rows, routing: &Routing) {
         let mirror_faults = agent.topology.groups.iter().filter_map(|group| {
-            if self.bridges.get(&group.bridge)?.mode != AgentMode::StandingDown {
+            let is_steered_by_others =
+                self.bridges.get(&group.bridge)?.mode == AgentMode::StandingDown;
+            if !is_steered_by_others {
                 return None;
             }
             let nodes = agent
@@ -358,7 +360,7 @@ impl NeighbourMonitor {
     pub(crate) fn apply_switch_stats(&mut self, stats: SwitchStats, rows: &Rows) {
         let now = self.clock.now().at;
         self.detect_stall(now);
-        let has_read_fdb = !stats.tables.is_empty();
+        let has_read_fdb = !stats.fdbs.is_empty();
         if has_read_fdb {
             self.switch_answered_at = now;
         }
@@ -367,9 +369,9 @@ impl NeighbourMonitor {
             self.budget
                 .charge(read, cost, self.poller.switch_read_started_at);
         }
-        let fdbs = stats.tables;
-        for (name, (mut fdb, entries)) in fdbs {
-            fdb.ports = entries.map(|entries| {
+        for (name, reading) in stats.fdbs {
+            let mut fdb = reading.size;
+            fdb.ports = reading.entries.map(|entries| {
                 switch::port_names_by_key(entries, &PortNames::from_rows(rows, &name))
             });
             if let Some(bridge) = self.bridges.get_mut(&name) {

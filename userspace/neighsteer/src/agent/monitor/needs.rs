@@ -52,21 +52,7 @@ impl SteeringNeeds {
     /// Collects the result of a completed meter read and starts the next one if it is due.
     pub(super) fn poll(&mut self, groups: &[BridgeGroup], now: Millis) {
         if let Some(Ok(meters)) = self.meter_task.try_join_next() {
-            let setup_entry =
-                |group: &BridgeGroup| (Arc::clone(&group.bridge), meters.setup_for_bridge(group));
-            let previous =
-                std::mem::replace(&mut self.setups, groups.iter().map(setup_entry).collect());
-            // Forget earlier losses if the meter's rate has changed.
-            self.observed.retain(|bridge, _| {
-                let old_meter = previous
-                    .get(bridge)
-                    .map_or(Meter::NotRead, |setup| setup.meter);
-                self.setups.get(bridge).is_some_and(|new| {
-                    let is_either_unread =
-                        || old_meter == Meter::NotRead || new.meter == Meter::NotRead;
-                    new.meter == old_meter || is_either_unread()
-                })
-            });
+            self.update_setups(groups, &meters);
         }
 
         let is_steered = |group: &BridgeGroup| {
@@ -82,6 +68,26 @@ impl SteeringNeeds {
             self.meter_task
                 .spawn(async move { read(&connection).await });
         }
+    }
+
+    /// Stores each bridge's new setup. Forgets the symptoms observed on a bridge if it is gone or
+    /// its meter has changed.
+    fn update_setups(&mut self, groups: &[BridgeGroup], meters: &Meters) {
+        let setups = groups
+            .iter()
+            .map(|group| (Arc::clone(&group.bridge), meters.setup_for_bridge(group)))
+            .collect();
+        let previous = std::mem::replace(&mut self.setups, setups);
+        self.observed.retain(|bridge, _| {
+            let old_meter = previous
+                .get(bridge)
+                .map_or(Meter::NotRead, |setup| setup.meter);
+            let Some(setup) = self.setups.get(bridge) else {
+                return false;
+            };
+            // A failed read does not count as a change.
+            setup.meter == old_meter || old_meter == Meter::NotRead || setup.meter == Meter::NotRead
+        });
     }
 
     pub(super) fn setup(&self, bridge: &str) -> Setup {

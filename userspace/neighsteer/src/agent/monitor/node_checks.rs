@@ -37,17 +37,37 @@ const SETTLE_MS: u64 = 16_000;
 /// How long a busy daemon may take to answer, in ms. OVN drops a packet that has waited for 10 s.
 const DAEMON_TIMEOUT_MS: u64 = 9_000;
 
+/// A daemon client that is waiting for its next query.
+#[derive(Debug)]
+struct IdleClient {
+    client: DaemonClient,
+    next_query_at: Millis,
+}
+
+#[derive(Debug)]
+struct FinishedQuery {
+    client: DaemonClient,
+    state: DaemonState,
+    started_at: Millis,
+    finished_at: Millis,
+}
+
+#[derive(Debug)]
+struct FinishedFlowCheck {
+    results: FlowResults,
+    started_at: Millis,
+    finished_at: Millis,
+}
+
 /// Tracks the running checks and their results. Checks run independently of each other.
 #[derive(Debug)]
 pub(crate) struct NodeChecks {
     clock: Clock,
     switch: Switch,
-    /// Idle daemon clients, each with the earliest time it may be queried again.
-    idle_clients: Vec<(DaemonClient, Millis)>,
-    /// Running daemon queries. Each result includes its `[start, end]` times.
-    daemon_queries: JoinSet<(DaemonClient, DaemonState, [Millis; 2])>,
-    /// The running flow check. Its result includes its `[start, end]` times.
-    flow_task: JoinSet<(FlowResults, [Millis; 2])>,
+    idle_clients: Vec<IdleClient>,
+    daemon_queries: JoinSet<FinishedQuery>,
+    /// The running flow check, if any.
+    flow_task: JoinSet<FinishedFlowCheck>,
     /// The earliest time at which the next flow check may start.
     next_flow_check_at: Millis,
     /// Number of trace rounds completed.
@@ -82,11 +102,9 @@ impl NodeChecks {
             clock,
             switch: Switch::new(&connection.ovs_run_directory),
             idle_clients: Daemon::ALL
-                .map(|daemon| {
-                    (
-                        DaemonClient::new(daemon, connection, timeout),
-                        Millis::default(),
-                    )
+                .map(|daemon| IdleClient {
+                    client: DaemonClient::new(daemon, connection, timeout),
+                    next_query_at: Millis::default(),
                 })
                 .into(),
             daemon_queries: JoinSet::new(),
@@ -168,7 +186,11 @@ impl NodeChecks {
     }
 
     fn finish_flow_check(&mut self, budget: &mut Budget) -> Option<MissedRouters> {
-        let (results, [started_at, finished_at]) = self.flow_task.try_join_next()?.ok()?;
+        let FinishedFlowCheck {
+            results,
+            started_at,
+            finished_at,
+        } = self.flow_task.try_join_next()?.ok()?;
         budget.charge(Read::Flows, results.costs.flows, started_at);
         if let Some(cost) = results.costs.round {
             budget.charge(Read::Traces, cost, started_at);
@@ -277,15 +299,28 @@ impl NodeChecks {
         let clock = self.clock.clone();
         self.flow_task.spawn(async move {
             let results = check_flows(&switch, bridges, optional_work).await;
-            (results, [now, clock.now().at])
+            FinishedFlowCheck {
+                results,
+                started_at: now,
+                finished_at: clock.now().at,
+            }
         });
     }
 
     /// Collects completed daemon queries and starts any that are due.
     pub(super) fn poll_daemons(&mut self, southbound: &[Remote], budget: &mut Budget) {
-        while let Some(Ok((client, state, [started_at, finished_at]))) =
-            self.daemon_queries.try_join_next()
-        {
+        self.finish_daemon_queries(budget);
+        self.start_daemon_queries(southbound, budget);
+    }
+
+    fn finish_daemon_queries(&mut self, budget: &mut Budget) {
+        while let Some(Ok(query)) = self.daemon_queries.try_join_next() {
+            let FinishedQuery {
+                client,
+                state,
+                started_at,
+                finished_at,
+            } = query;
             // Charge for every daemon, since their main loop iterations also become more expensive
             // on larger nodes.
             budget.charge(Read::Daemon(client.daemon), Cost::for_dump(0), started_at);
@@ -307,23 +342,35 @@ impl NodeChecks {
                 is_unchecked,
                 [started_at, finished_at],
             );
-            self.idle_clients
-                .push((client, finished_at.after(delay_ms)));
+            self.idle_clients.push(IdleClient {
+                client,
+                next_query_at: finished_at.after(delay_ms),
+            });
         }
+    }
+
+    fn start_daemon_queries(&mut self, southbound: &[Remote], budget: &Budget) {
         let now = self.clock.now().at;
-        for (mut client, earliest) in std::mem::take(&mut self.idle_clients) {
-            let urgency = self.urgency(&Check::Daemon(client.daemon), now);
-            if now < earliest || !budget.allows(Read::Daemon(client.daemon), urgency, now) {
-                self.idle_clients.push((client, earliest));
+        for idle in std::mem::take(&mut self.idle_clients) {
+            let daemon = idle.client.daemon;
+            let urgency = self.urgency(&Check::Daemon(daemon), now);
+            if now < idle.next_query_at || !budget.allows(Read::Daemon(daemon), urgency, now) {
+                self.idle_clients.push(idle);
                 continue;
             }
+            let mut client = idle.client;
             if client.daemon == Daemon::Southbound {
                 client.remotes = southbound.to_vec();
             }
             let clock = self.clock.clone();
             self.daemon_queries.spawn(async move {
                 let state = client.state().await;
-                (client, state, [now, clock.now().at])
+                FinishedQuery {
+                    client,
+                    state,
+                    started_at: now,
+                    finished_at: clock.now().at,
+                }
             });
         }
     }

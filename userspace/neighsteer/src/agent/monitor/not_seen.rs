@@ -12,7 +12,7 @@ impl NeighbourMonitor {
     pub(super) fn record_switch_errors(&mut self, stats: &SwitchStats, now: Millis) {
         let unchecked = &mut self.node_checks.unchecked;
         for bridge in self.bridges.keys() {
-            let has_read_fdb = stats.tables.contains_key(bridge);
+            let has_read_fdb = stats.fdbs.contains_key(bridge);
             let error = if has_read_fdb {
                 None
             } else {

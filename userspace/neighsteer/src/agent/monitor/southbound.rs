@@ -171,7 +171,7 @@ impl Southbound {
         self.table.ports.retain(|port| ports.contains(port));
         self.requested_ports.clone_from(&ports);
         if let Err(error) = self.covered_ports.cover(&self.client, ports) {
-            tracing::error!(%error, "MAC bindings are not monitored");
+            tracing::error!(%error, "cannot monitor the MAC bindings");
         }
     }
 }

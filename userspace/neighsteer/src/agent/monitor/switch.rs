@@ -31,8 +31,8 @@ pub(super) type DropTotals = BTreeMap<u32, u64>;
 /// A snapshot of the bridge FDBs and ovn-controller's meters.
 #[derive(Debug, Default)]
 pub struct SwitchStats {
-    /// The forwarding tables by bridge, and their entries if they were listed.
-    pub(super) tables: BTreeMap<Arc<str>, (FdbSnapshot, Option<Vec<FdbEntry>>)>,
+    /// The FDB of each bridge that could be read.
+    pub(super) fdbs: BTreeMap<Arc<str>, BridgeFdb>,
     /// Cumulative drops per meter, or `None` if the meters were not read.
     pub(super) drop_totals: Option<DropTotals>,
     /// Rate limits in packets per second, keyed by meter name. Only includes meters that dropped
@@ -43,12 +43,21 @@ pub struct SwitchStats {
     /// External and load-balancer IPs for Kubernetes services, keyed by bridge. Bridges whose flows
     /// were not read are omitted.
     pub(super) services: super::services::Addresses,
-    /// The error that caused any FDBs to be missing from `tables`.
+    /// The error that caused any FDBs to be missing from `fdbs`.
     pub(super) fdb_error: Option<String>,
     /// The error from reading the meters or looking up their names, if any.
     pub(super) meter_error: Option<String>,
     /// The cost of each read performed.
     pub(super) costs: BTreeMap<Read, Cost>,
+}
+
+/// The result of reading one bridge's FDB.
+#[derive(Debug)]
+pub(super) struct BridgeFdb {
+    /// The current and maximum number of entries.
+    pub(super) size: FdbSnapshot,
+    /// `None` if there is no up-to-date listing.
+    pub(super) entries: Option<Vec<FdbEntry>>,
 }
 
 /// Reads FDBs, reusing the connection and cached listings between reads.
@@ -135,7 +144,9 @@ impl FdbReader {
                     },
                 );
             }
-            snapshot.tables.insert(Arc::clone(bridge), (size, entries));
+            snapshot
+                .fdbs
+                .insert(Arc::clone(bridge), BridgeFdb { size, entries });
         }
         self.session = Some(control);
         Ok(())

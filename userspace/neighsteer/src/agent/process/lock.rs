@@ -27,7 +27,10 @@ const SWITCH_LOCKS: &str = "/run/neighsteer";
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
     /// Another agent holds the lock.
-    #[error("another agent runs on this node (pid {holder}): it holds {path}; stop that one first", path = .path.display())]
+    #[error(
+        "another agent is running on this node (pid {holder}) and holds {path}; stop it first",
+        path = .path.display()
+    )]
     Held {
         /// The lock file.
         path: PathBuf,
@@ -35,7 +38,11 @@ pub enum LockError {
         holder: String,
     },
     /// The lock file cannot be created or locked.
-    #[error("cannot lock {path}: {source}; is its file system writable by this user (try root) and not full?", path = .path.display())]
+    #[error(
+        "cannot lock {path}: {source}; check that the file system is not full and is writable by \
+         this user, or try running as root",
+        path = .path.display()
+    )]
     Io {
         /// The lock file.
         path: PathBuf,
@@ -112,7 +119,8 @@ pub(crate) fn ensure_not_deleted(ovs_run_directory: &Path) -> anyhow::Result<()>
     let is_removed = fs::metadata(ovs_run_directory).is_ok_and(|metadata| metadata.nlink() == 0);
     anyhow::ensure!(
         !is_removed,
-        "the node has removed {}, which is mounted here: restart the agent to mount the new directory",
+        "the mounted directory {} was deleted on the node: restart the agent to mount the new \
+         directory",
         ovs_run_directory.display()
     );
     Ok(())

@@ -98,13 +98,17 @@ impl Damage {
         match event {
             PortEvent::Added(port) | PortEvent::Modified(port) => {
                 // A recreated port has lost its static FDB entry.
-                let points_to_port = |fdb: &StaticFdb| fdb.leads_to == Port::Number(port.ofport);
-                self.needs_comparison |= matches!(event, PortEvent::Added(_))
+                let points_to_port = |fdb: &StaticFdb| {
+                    let target_port = fdb.leads_to;
+                    target_port == Port::Number(port.ofport)
+                };
+                let lost_fdb_entry = matches!(event, PortEvent::Added(_))
                     && plan.static_fdb.as_ref().is_some_and(points_to_port);
                 let must_flood = plan.flood.contains(&port.ofport);
                 let must_not_flood = plan.no_flood.contains(&port.ofport);
-                self.needs_comparison |=
+                let has_wrong_flag =
                     (must_flood && port.no_flood) || (must_not_flood && !port.no_flood);
+                self.needs_comparison |= lost_fdb_entry || has_wrong_flag;
             }
             // Port deletions reach the plan through the database instead.
             PortEvent::Deleted(_) => {}

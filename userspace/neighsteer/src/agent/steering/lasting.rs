@@ -51,18 +51,12 @@ impl Losses {
             .iter()
             .filter(|(_, status)| status.flows_lost > 0)
             .map(|(bridge, status)| {
-                let unchanged_loss = self
-                    .by_bridge
-                    .get(bridge)
-                    .copied()
-                    .filter(|loss| loss.total == status.flows_lost);
-                (
-                    Arc::clone(bridge),
-                    unchanged_loss.unwrap_or(Loss {
-                        total: status.flows_lost,
-                        last_at: now,
-                    }),
-                )
+                let total = status.flows_lost;
+                let last_at = match self.by_bridge.get(bridge) {
+                    Some(previous) if previous.total == total => previous.last_at,
+                    _ => now,
+                };
+                (Arc::clone(bridge), Loss { total, last_at })
             })
             .collect();
     }

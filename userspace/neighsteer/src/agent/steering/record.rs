@@ -156,7 +156,7 @@ impl BridgeSteering {
             }
         } else if was_standing_down && !stands_down {
             if desired.plan.flows.is_empty() {
-                tracing::info!(bridge, "OVN-Kubernetes does not steer this bridge any more");
+                tracing::info!(bridge, "OVN-Kubernetes no longer steers this bridge");
             } else {
                 tracing::info!(bridge, "the other program's flows are gone: steering again");
             }
@@ -177,8 +177,8 @@ impl BridgeSteering {
                 bridge,
                 max = MAX_SERVICE_ADDRESSES,
                 over_max = services.over_max,
-                "too many service addresses: ARP requests and NS for the others reach every \
-                 gateway router; `neighsteer audit` lists their flows"
+                "too many service addresses: ARP requests and NS for those over the limit reach \
+                 every gateway router; `neighsteer audit` lists their flows"
             );
         }
         self.service_addresses = services.addresses;
@@ -202,8 +202,8 @@ impl BridgeSteering {
             tracing::warn!(
                 bridge,
                 flows_lost = self.flows_lost,
-                "our flows are removed more than 20 times a second: restoring them at that rate; \
-                 does another program manage this bridge?"
+                "our flows are being removed more than 20 times a second, which is as often as we \
+                 restore them; does another program manage this bridge?"
             );
         } else if !contended && self.contended {
             tracing::info!(bridge, "the bridge is no longer contended");

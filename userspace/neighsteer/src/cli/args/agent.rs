@@ -79,8 +79,8 @@ pub struct AgentSettings {
         help_heading = "Datapath"
     )]
     validate: Validate,
-    /// Serve metrics, probes and a page on this loopback address, such as 127.0.0.1:9477 [default:
-    /// none]
+    /// Serve metrics, health probes and a web page on this loopback address, such as 127.0.0.1:9477
+    /// [default: none]
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_loopback_address, env = "NEIGHSTEER_HTTP")]
     http: Option<SocketAddr>,
     /// Serve metrics, and nothing else, on this address, such as 0.0.0.0:9478 [default: none]
@@ -103,7 +103,7 @@ pub struct AgentSettings {
         value_parser = seconds(1..=3600)
     )]
     check_interval: u64,
-    /// The timeout for each database at start. On a booting node the databases may start late
+    /// How long to wait for each database at startup. They may start late while a node is booting
     #[arg(
         long,
         env = "NEIGHSTEER_STARTUP_TIMEOUT",
@@ -167,9 +167,10 @@ fn parse_loopback_address(text: &str) -> Result<SocketAddr, &'static str> {
     match text.parse::<SocketAddr>() {
         Ok(address) if address.ip().is_loopback() => Ok(address),
         Ok(_) => Err(
-            "other hosts could read it: use 127.0.0.1 or [::1], and a proxy with authentication",
+            "other hosts could reach this address: use 127.0.0.1 or [::1] behind an \
+             authenticating proxy",
         ),
-        Err(_) => Err("not ADDRESS:PORT, such as 127.0.0.1:9477"),
+        Err(_) => Err("expected ADDRESS:PORT, such as 127.0.0.1:9477"),
     }
 }
 
@@ -231,7 +232,7 @@ pub struct MirrorArgs {
     )]
     mirror_rows: usize,
     /// The maximum number of neighbours that are copied to a follower. Next hops do not count
-    /// [default: what fits 250,000 rows on a bridge, from 100 to 4000]
+    /// [default: as many as fit in 250,000 rows per bridge, between 100 and 4000]
     #[arg(
         long,
         env = "NEIGHSTEER_MIRROR_NEIGHBOURS",

@@ -312,7 +312,7 @@ mod tests {
             "colour is not a setting of the agent",
             "dry-run is not a setting of the agent",
             "'--enable-network-segmentation[=<BOOL>]': expected true or false",
-            "other hosts could read it",
+            "other hosts could reach this address",
         ] {
             assert!(error.contains(part), "{part}: {error}");
         }

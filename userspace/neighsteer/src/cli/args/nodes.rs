@@ -85,15 +85,16 @@ impl NodeArgs {
             },
             _ => SourceConfig::Files(source),
         });
+        let debounce_ms = self.node_gather;
+        let max_delay_ms = debounce_ms.saturating_mul(5);
         NodeConfig {
             source,
             name: self.node_name.clone(),
             bindings: self.node_bindings.unwrap_or(default_bindings),
             static_rows: self.node_static_rows,
             settings: Settings {
-                // The debounce time, and the longest that a change may be delayed by it.
-                gather_ms: self.node_gather,
-                most_gather_ms: self.node_gather.saturating_mul(5),
+                gather_ms: debounce_ms,
+                most_gather_ms: max_delay_ms,
                 masquerade: Masquerade::new(self.masquerade_subnet.iter().copied()),
                 ..Settings::default()
             },

@@ -80,7 +80,7 @@ pub(crate) fn parse_tag(text: &str) -> Result<u32, String> {
         Ok(tag)
     } else {
         Err(format!(
-            "more than {max:#x}, which leaves no room to add the decision code"
+            "must not be more than {max:#x}, so that the decision code can be added to it"
         ))
     }
 }

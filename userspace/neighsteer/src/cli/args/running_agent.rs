@@ -59,8 +59,8 @@ pub(crate) fn supplied_settings(
         let name = flag.get_long()?;
         let raw = matches.try_get_raw(id).ok().flatten()?;
         let values = match id {
-            // The precedence of these flags depends on their sources, which are not sent, so send
-            // the resolved values.
+            // Which of these flags wins depends on where each was set. Clients only receive the
+            // values, so resolve any conflict here.
             gates::STEER_FLAG | gates::STEERING_GATE => {
                 vec![gate(gates::STEERING_GATE).to_string()]
             }
@@ -231,18 +231,26 @@ fn resolve_paths(setting: &str, text: &str, directory: &Path) -> Option<String> 
         }
         return Some(path.display().to_string());
     }
-    // Any other value may be a list of database remotes, in which `unix:` entries contain paths.
-    let parts = text.split(',').map(|part| {
-        let Some(path) = part.strip_prefix("unix:").map(|path| directory.join(path)) else {
-            return Some(part.to_owned());
-        };
-        // Check only the directory: a stopped server has no socket.
-        if !path.parent()?.exists() {
-            return None;
-        }
-        Some(format!("unix:{}", path.display()))
-    });
-    Some(parts.collect::<Option<Vec<_>>>()?.join(","))
+    // Any other value may be a list of database remotes.
+    let remotes: Option<Vec<String>> = text
+        .split(',')
+        .map(|remote| resolve_socket_path(remote, directory))
+        .collect();
+    Some(remotes?.join(","))
+}
+
+/// Makes the path of a `unix:` remote absolute, and returns any other text unchanged. Returns
+/// `None` if the socket's directory does not exist.
+fn resolve_socket_path(remote: &str, directory: &Path) -> Option<String> {
+    let Some(path) = remote.strip_prefix("unix:") else {
+        return Some(remote.to_owned());
+    };
+    let path = directory.join(path);
+    // Check only the directory: a stopped server has no socket.
+    if !path.parent()?.exists() {
+        return None;
+    }
+    Some(format!("unix:{}", path.display()))
 }
 
 #[cfg(test)]

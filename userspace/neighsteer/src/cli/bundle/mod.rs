@@ -62,7 +62,9 @@ impl Bundle {
             if fits {
                 Ok(bytes)
             } else {
-                Err(format!("the bundle would have more than {limit_mib} MiB"))
+                Err(format!(
+                    "the bundle would take up more than {limit_mib} MiB"
+                ))
             }
         });
         match content {
@@ -118,36 +120,17 @@ impl Bundle {
             print_to_stderr(&format!("warning: not searched for bundles: {failure}"));
         }
         let [found] = &*search.bundles else {
-            // There are several bundles, so print the `--from` argument that selects each one.
-            for found in &search.bundles {
-                let time = Timestamp::from_millisecond(found.at_ms).unwrap_or_default();
-                let node = &found.node;
-                let path = found.path.to_string_lossy();
-                // Quoting only fails on NUL bytes, which could not be passed as an argument anyway.
-                let path = shlex::try_quote(&path).unwrap_or_default();
-                let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
-                let damaged = if found.is_damaged { " (damaged)" } else { "" };
-                let is_nested = |other: &BundleInfo| {
-                    other.path != found.path && other.path.starts_with(&found.path)
-                };
-                let extra_step = if search.bundles.iter().any(is_nested) {
-                    "move the other bundles out of its folder, then use "
-                } else {
-                    ""
-                };
-                print_to_stderr(&format!(
-                    "node {node} at {time}{damaged}: {extra_step}--from={path}"
-                ));
-            }
+            print_choices(&search.bundles);
             let count = search.bundles.len();
-            bail!("it has {count} bundles: choose one by its path above");
+            bail!("it has {count} bundles: select one with a --from argument shown above");
         };
 
         // Check the version first, since a newer format may change the types of other fields.
         let format = found.format;
         ensure!(
             format <= FORMAT,
-            "it has format {format}, and this release reads up to format {FORMAT}: use a newer neighsteer"
+            "it uses format {format}, but this release only supports formats up to {FORMAT}: use \
+             a newer neighsteer"
         );
 
         let mut files = input.read(found)?;
@@ -209,5 +192,30 @@ impl Bundle {
 
     fn json<T: DeserializeOwned>(&self, name: &str) -> anyhow::Result<T> {
         self.parse(name, |text| Ok(serde_json::from_str(text)?))
+    }
+}
+
+/// Lists `bundles` on standard error, each with the `--from` argument that selects it.
+fn print_choices(bundles: &[BundleInfo]) {
+    for bundle in bundles {
+        let node = &bundle.node;
+        let time = Timestamp::from_millisecond(bundle.at_ms).unwrap_or_default();
+        let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
+        let path = bundle.path.to_string_lossy();
+        // Quoting only fails on NUL bytes, which could not be passed as an argument anyway.
+        let path = shlex::try_quote(&path).unwrap_or_default();
+        let damaged = if bundle.is_damaged { " (damaged)" } else { "" };
+
+        // A folder's path is ambiguous if other bundles are nested inside it.
+        let is_nested =
+            |other: &BundleInfo| other.path != bundle.path && other.path.starts_with(&bundle.path);
+        let extra_step = if bundles.iter().any(is_nested) {
+            "move the other bundles out of its folder, then use "
+        } else {
+            ""
+        };
+        print_to_stderr(&format!(
+            "node {node} at {time}{damaged}: {extra_step}--from={path}"
+        ));
     }
 }

@@ -23,7 +23,7 @@ fn bundle() -> Bundle {
         RECORDED_AT_MS,
         Ok(br#"{"paused":true}"#.to_vec()),
     );
-    bundle.add(parts::HOST, RECORDED_AT_MS, Err("it hangs".to_owned()));
+    bundle.add(parts::HOST, RECORDED_AT_MS, Err("timed out".to_owned()));
     bundle
 }
 
@@ -57,7 +57,7 @@ fn round_trip_preserves_parts_and_missing_part_reasons() {
     assert_eq!(status, json!({ "paused": true }));
     assert_eq!(
         unpacked.host().unwrap_err().to_string(),
-        "the bundle lacks host.json, which could not be read on the node: it hangs"
+        "the bundle lacks host.json, which could not be read on the node: timed out"
     );
 }
 
@@ -97,7 +97,7 @@ fn rejects_invalid_bundles_with_reason() {
         (pack_files(&[(MANIFEST, "{}")]), "manifest.json is damaged"),
         (
             pack_files(&[(MANIFEST, r#"{"format":2,"node":[]}"#)]),
-            "it has format 2, and this release reads up to format 1",
+            "it uses format 2, but this release only supports formats up to 1",
         ),
         (
             pack_files(&[(MANIFEST, manifest_with_status)]),

@@ -122,8 +122,8 @@ pub(crate) async fn fetch(
         (Database::Northbound, _) => connection.northbound.clone(),
         (Database::Southbound, Some(remotes)) => remotes.clone(),
         (Database::Southbound, None) => {
-            let advice = "external_ids:ovn-remote does not say where the southbound database is: use \
-                 --ovn-sb";
+            let advice = "external_ids:ovn-remote has no usable address for the southbound \
+                 database: use --ovn-sb";
             let remotes = Remote::parse_list(&external_id(model, "ovn-remote").context(advice)?);
             with_alternative_sockets(remotes.context(advice)?, &connection.ovs_run_directory)
         }

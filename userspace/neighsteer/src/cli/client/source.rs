@@ -44,8 +44,8 @@ use crate::{
 /// The flag that names a bundle.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct FromArgs {
-    /// Read the bundle in this archive or folder instead of the node; `-` is standard input. Needs
-    /// no privilege
+    /// Read the bundle in this archive or folder instead of the node; `-` is standard input. No
+    /// privileges are needed
     #[arg(id = "bundle", long = "from", value_name = "FILE")]
     file: Option<PathBuf>,
 }

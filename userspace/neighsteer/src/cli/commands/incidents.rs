@@ -39,7 +39,8 @@ pub(crate) struct IncidentsArgs {
 
 /// Prints the incidents and returns [`Finding::Found`] if any are open.
 pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let caveat = "ages are relative to that time, and a bundle cannot show whether an incident is still open";
+    let caveat = "ages are relative to that time, and a bundle cannot show whether an incident \
+                  is still open";
     let (mut report, now_ms): (Answer<IncidentsAnswer>, _) = match args.from.open(caveat, output)? {
         Some(bundle) => (bundle.answer(Command::Incidents)?, bundle.manifest.at_ms),
         None => (
@@ -57,7 +58,8 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
             print(incident, now_ms, output)?;
         }
         if args.all {
-            for incident in report.over.iter() {
+            let ended_incidents = &report.over;
+            for incident in ended_incidents.iter() {
                 print(incident, now_ms, output)?;
             }
         }
@@ -72,7 +74,7 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
         if untracked > 0 {
             writeln!(
                 output,
-                "{untracked} more are not tracked: there are too many incidents at a time"
+                "{untracked} more incidents are not tracked, because there are too many at once"
             )?;
         }
         Ok(())

@@ -33,10 +33,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The flags of `neighsteer neighbors`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-An address that several MACs claim has a line for each of them, most recent first. `port` is where its frames
-come in. `routers` counts the gateway routers that have this MAC, `other` those that have another one. JSON also has
-what the host's kernel, the Node object and the bridge's forwarding table say, and the evidence by kind in `record`.
-`shared` marks MACs that serve an address together, such as routers that share load.
+If several MACs claim an address, each gets its own line, most recent first. `port` is the port on
+which the MAC's frames arrive. `routers` counts the gateway routers that have this MAC, and `other`
+counts those that have a different one. `shared` marks MACs that serve an address together, such as
+load-sharing routers.
+
+The JSON output also includes data from the host's kernel, the Node object and the bridge's
+forwarding table. Its `record` field lists the evidence by kind.
 
 Examples:
   neighsteer neighbors
@@ -97,7 +100,8 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
         if unread_routers > 0 {
             writeln!(
                 output,
-                "gateway routers that are not counted because their rows were not read: {unread_routers}"
+                "the counts exclude {unread_routers} of the gateway routers, whose rows were not \
+                 read"
             )?;
         }
         Ok(())
@@ -210,7 +214,7 @@ impl Snapshot {
             return Some(format!("is new, at {mac}"));
         };
         if old_mac != mac && !self.is_disputed {
-            Some(format!("is at {mac} now, and was at {old_mac}"))
+            Some(format!("has moved from {old_mac} to {mac}"))
         } else {
             None
         }
@@ -336,7 +340,7 @@ mod tests {
         for (before, now, expected) in [
             (None, &a, Some("is new, at a")),
             (Some(&a), &a, None),
-            (Some(&a), &b, Some("is at b now, and was at a")),
+            (Some(&a), &b, Some("has moved from a to b")),
             (Some(&a), &disputed("b"), Some("is in dispute")),
             (Some(&disputed("a")), &disputed("b"), None),
             (

@@ -176,10 +176,8 @@ impl Report {
             };
         }
         match (self.pause.paused, self.pause.changed) {
-            (true, true) => {
-                "paused: the agent steers no bridge, and mirrors and heals nothing".to_owned()
-            }
-            (true, false) => "the agent was paused already".to_owned(),
+            (true, true) => "paused: the agent is not steering, mirroring or healing".to_owned(),
+            (true, false) => "the agent was already paused".to_owned(),
             (false, true) => format!("resumed: the agent is {}", self.activity),
             (false, false) => format!("the agent was not paused; it is {}", self.activity),
         }

@@ -6,10 +6,12 @@ use std::{
     collections::{BTreeMap, VecDeque},
     io::IsTerminal as _,
     path::Path,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use anyhow::ensure;
+use neighsteer_contract::neighbors::Claim;
 use ratatui::{
     Frame,
     crossterm::event::{self, Event, KeyCode, KeyModifiers},
@@ -53,7 +55,8 @@ const HEADER: [&str; 6] = ["address", "mac", "frames", "last seen", "routers", "
 /// The flags of `neighsteer top`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Keys: up and down scroll the neighbours, q quits. 80 columns and 24 lines are enough; colours are not needed.
+Use the up and down keys to scroll through the neighbours, and q to quit. The dashboard fits an
+80x24 terminal and does not need colour.
 
 Example:
   neighsteer top")]
@@ -118,13 +121,20 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
     result
 }
 
+/// Counts the ARP and NDP frames in which one MAC has used an address.
+fn frames_from_mac(claim: &Claim<Arc<str>>) -> u64 {
+    let Claim {
+        asked: requests,
+        answered: replies,
+        announced: announcements,
+        ..
+    } = *claim;
+    requests + replies + announcements
+}
+
 /// Sums the requests, replies and announcements of every MAC that uses the address.
 fn frame_count(neighbour: &Neighbor) -> u64 {
-    neighbour
-        .claims
-        .iter()
-        .map(|claim| claim.asked + claim.answered + claim.announced)
-        .sum()
+    neighbour.claims.iter().map(frames_from_mac).sum()
 }
 
 /// Fits the [`HEADER`] columns into `max_width` characters, returning `None` for any that don't
@@ -220,7 +230,7 @@ impl View {
                 .filter(|neighbour| *neighbour.bridge == **bridge)
                 .flat_map(|neighbour| neighbour.claims.iter())
                 .filter(|claim| claim.port.is_none())
-                .map(|claim| claim.asked + claim.answered + claim.announced)
+                .map(frames_from_mac)
                 .sum();
             let samples = self.sent_samples.entry(bridge.clone()).or_default();
             samples.push_back(SentSample {

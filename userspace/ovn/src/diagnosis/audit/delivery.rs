@@ -1,9 +1,9 @@
 //! Works out which routers received a traced frame, and checks that the flow table handled the
 //! frame the way the classifier predicts.
 //!
-//! The classifier is the model of steering in `neighsteer_common`. On a steered bridge, ARP and NDP
-//! from the uplink should reach one gateway router (the source) and none of the others (the
-//! followers).
+//! The classifier in `neighsteer_common` predicts what the steering flows do with each frame.
+//! On a steered bridge, ARP and NDP from the uplink should reach one gateway router (the source)
+//! and none of the others (the followers).
 
 use std::sync::Arc;
 
@@ -49,6 +49,7 @@ pub fn deliveries(
     translation: &Translation,
 ) -> Vec<Delivery> {
     let mut deliveries: Vec<Delivery> = Vec::new();
+    // Whether the latest patch port was added to `deliveries`.
     let mut is_in_delivery = false;
     for visit in &translation.visits {
         // Depth 0 is the traced bridge, and depth 1 is directly behind one of its patch ports.
@@ -123,7 +124,10 @@ pub fn unrequested<'a>(
 #[serde(tag = "disagreement", rename_all = "kebab-case")]
 pub enum Disagreement {
     /// The frame should be steered, but did not match a steering flow.
-    #[error("the classifier says {decision}, and {}", describe_matched_flow(*priority, *none_installed))]
+    #[error(
+        "the classifier says {decision}, but {}",
+        describe_matched_flow(*priority, *none_installed)
+    )]
     NotSteered {
         /// The classifier's decision.
         decision: &'static str,
@@ -133,14 +137,14 @@ pub enum Disagreement {
         none_installed: bool,
     },
     /// The frame matched a steering flow, but should not be steered.
-    #[error("the classifier says {decision}, and a steering flow matches the frame")]
+    #[error("the classifier says {decision}, but a steering flow matches the frame")]
     Steered {
         /// The classifier's decision.
         decision: &'static str,
     },
     /// A frame classified as steered or flooded reached followers other than through a `learn`
     /// flow.
-    #[error("no follower should see the frame, and {followers} do")]
+    #[error("no follower should see the frame, but it reaches {followers} of them")]
     SeenByFollowers {
         /// The number of followers that received the frame.
         followers: usize,

@@ -277,13 +277,13 @@ fn reachable_fan_outs<'a, 'b>(
                 fan_outs.push((*entry, router_count));
             }
 
-            let leads_to = |table: &&u8| {
+            let is_next_table = |table: &&u8| {
                 entry
                     .next_tables
                     .as_ref()
                     .is_none_or(|next_tables| next_tables.contains(table))
             };
-            for table in tables.iter().filter(leads_to) {
+            for table in tables.iter().filter(is_next_table) {
                 let next = (*table, overlap.fields.protocol);
                 if !seen.contains(&next) {
                     seen.push(next);

@@ -112,7 +112,7 @@ pub enum Finding {
         ofport: OfPort,
     },
     /// The FDB has no static entry for the MAC that the host and the routers share.
-    #[error("no static entry {mac} in VLAN {vlan} to {port}")]
+    #[error("no static entry maps {mac} in VLAN {vlan} to {port}")]
     FdbMissing {
         /// The shared MAC.
         mac: Mac,
@@ -122,7 +122,7 @@ pub enum Finding {
         port: Arc<str>,
     },
     /// The static FDB entry for the shared MAC has the wrong port.
-    #[error("the static entry {mac} in VLAN {vlan} leads to {leads_to}, not to {port}")]
+    #[error("the static entry for {mac} in VLAN {vlan} points to {leads_to} instead of {port}")]
     FdbElsewhere {
         /// The shared MAC.
         mac: Mac,
@@ -142,7 +142,7 @@ pub enum Finding {
         advice: String,
     },
     /// A router's external MAC differs from the source's, so the router drops steered frames.
-    #[error("{port} of {router} has the MAC {mac}, the source has {bridge_mac}")]
+    #[error("{port} of {router} has the MAC {mac}, but the source has {bridge_mac}")]
     MacDiffers {
         /// The router.
         router: Arc<str>,
@@ -163,7 +163,11 @@ pub enum Finding {
     /// A traced frame missed the source or reached followers, and no other finding explains why.
     /// The frame matched either a flow that outranks the steering flows or a flow with an unknown
     /// action.
-    #[error("{frame} from the uplink {} the source and reaches {followers} followers: `neighsteer trace` shows its flows", if *is_seen { "reaches" } else { "misses" })]
+    #[error(
+        "{frame} from the uplink {} the source and reaches {followers} followers: \
+         `neighsteer trace` shows its flows",
+        if *is_seen { "reaches" } else { "misses" }
+    )]
     WrongReceivers {
         /// The frame.
         frame: TrafficKind,

@@ -52,13 +52,6 @@ pub(super) fn check_flows(
     let has_other_manager = is_steered_by_others(&observed.flows);
     let is_agent_only =
         |flow: &Flow| !is_steering(flow) && flow.actions.iter().any(is_for_followers);
-    let required_actions = |flow: &Flow| {
-        flow.actions
-            .iter()
-            .filter(|action| !is_for_followers(action))
-            .cloned()
-            .collect::<Vec<_>>()
-    };
 
     // An earlier release used one `learn` flow per follower instead of the resolver flows.
     let mut resolver_flows = plan.flows.iter().filter(|flow| is_for_resolver(flow));
@@ -80,8 +73,8 @@ pub(super) fn check_flows(
         let wanted = if is_legacy { &legacy } else { adapted };
 
         let Some(actual) = installed.remove(&wanted.key()) else {
-            let is_optional = (is_for_resolver(wanted)
-                && (has_other_manager || is_earlier_release))
+            let may_lack_resolver = has_other_manager || is_earlier_release;
+            let is_optional = (is_for_resolver(wanted) && may_lack_resolver)
                 || (has_other_manager && is_agent_only(wanted));
             if !is_optional {
                 findings.push(Finding::MissingFlow {
@@ -127,19 +120,33 @@ pub(super) fn check_flows(
     findings.extend(stray.map(|flow| Finding::StrayFlow { flow: flow.clone() }));
 
     for flow in installed.into_values().filter(|flow| is_steering(flow)) {
-        let is_other_router = |action: &Action| match action {
-            Action::Output(Port::Number(port)) => {
-                *port != group.source.ofport && observed.names.patches.contains(port)
-            }
-            _ => false,
-        };
-        if flow.actions.iter().any(is_other_router) {
+        if outputs_to_other_router(group, flow, observed) {
             findings.push(wrong_source(group, flow, observed));
         } else if flow.cookie == COOKIE {
             findings.push(Finding::StrayFlow { flow: flow.clone() });
         }
     }
     findings
+}
+
+/// Returns a flow's actions without those that the agent adds for followers, which OKEP-6691 does
+/// not require.
+fn required_actions(flow: &Flow) -> Vec<Action> {
+    flow.actions
+        .iter()
+        .filter(|action| !is_for_followers(action))
+        .cloned()
+        .collect()
+}
+
+/// Whether a flow outputs to a patch port other than the source's.
+fn outputs_to_other_router(group: &BridgeGroup, flow: &Flow, observed: &Observed) -> bool {
+    flow.actions.iter().any(|action| match action {
+        Action::Output(Port::Number(port)) => {
+            *port != group.source.ofport && observed.names.patches.contains(port)
+        }
+        _ => false,
+    })
 }
 
 /// Converts a planned flow to its 0.2.0 form, which resubmits after `NORMAL` instead of inside a
@@ -226,15 +233,15 @@ pub(super) fn check_forwarding_entry(plan: &BridgePlan, observed: &Observed) -> 
     else {
         return Some(Finding::FdbMissing { mac, vlan, port });
     };
-    let deleted_port = || "a port that is gone".into();
-    let leads_to = entry
+    let deleted_port = || "a deleted port".into();
+    let actual_port = entry
         .port
         .map_or_else(deleted_port, |port| observed.names.name(port));
     Some(Finding::FdbElsewhere {
         mac,
         vlan,
         port,
-        leads_to,
+        leads_to: actual_port,
     })
 }
 

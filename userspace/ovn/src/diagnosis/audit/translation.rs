@@ -147,9 +147,12 @@ impl Translation {
         visits.flat_map(|visit| &visit.steps).any(|step| {
             // If the bridge also forwards the frame, the packet-in is either metered or followed by
             // `NORMAL`.
-            matches!(step.actions.as_slice(), [only] if step.cookie == COOKIE
-                && only.starts_with("controller(")
-                && !only.contains("meter_id="))
+            let [action] = step.actions.as_slice() else {
+                return false;
+            };
+            step.cookie == COOKIE
+                && action.starts_with("controller(")
+                && !action.contains("meter_id=")
         })
     }
 

@@ -6,7 +6,7 @@
 
 use std::ops::Deref;
 
-use super::SenderCounts;
+use super::{SenderCounts, VlanAddress};
 use crate::base::time::Millis;
 
 /// How long a host is considered present after its last frame, in ms.
@@ -60,6 +60,11 @@ impl Claim {
             announced_at,
             was_sent_on_uplink: sender.port.is_none(),
         }
+    }
+
+    /// The claimed IP address and its VLAN.
+    pub(super) const fn claimed(&self) -> VlanAddress {
+        self.total.place
     }
 
     pub(crate) fn is_recent(&self, now: Millis) -> bool {

@@ -68,23 +68,19 @@ impl Dispute {
         request: BroadcastWindow,
         now: Millis,
     ) -> bool {
-        let BroadcastWindow {
-            after: window_start,
-            before: window_end,
-        } = request;
-        if now.since(window_end) < REPLY_TIMEOUT_MS {
+        if now.since(request.end) < REPLY_TIMEOUT_MS {
             return false;
         }
         let has_replied = |claim: &Claim| {
             claim
                 .last_answer
                 .max(claim.announced_at)
-                .is_some_and(|at| at >= window_start)
+                .is_some_and(|at| at >= request.start)
         };
         let active_macs: BTreeSet<_> = claims
             .iter()
             .filter(|claim| {
-                let is_active_rival = claim.last >= window_start && self.macs.contains(&claim.mac);
+                let is_active_rival = claim.last >= request.start && self.macs.contains(&claim.mac);
                 has_replied(claim) || is_active_rival
             })
             .map(|claim| claim.mac)
@@ -101,8 +97,6 @@ impl Dispute {
 /// The time window in which a broadcast ARP request or multicast NS was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BroadcastWindow {
-    /// The start of the window.
-    pub(super) after: Millis,
-    /// The end of the window.
-    pub(super) before: Millis,
+    pub(super) start: Millis,
+    pub(super) end: Millis,
 }

@@ -29,6 +29,13 @@ pub struct FdbSnapshot {
     pub ports: Option<BTreeMap<FdbKey, Arc<str>>>,
 }
 
+impl FdbSnapshot {
+    /// The maximum number of entries.
+    pub(crate) const fn capacity(&self) -> u64 {
+        self.most
+    }
+}
+
 /// A bridge's forwarding table over time: which MACs move between ports, and which are never
 /// learnt.
 #[derive(Clone, Debug, Default)]
@@ -84,25 +91,7 @@ impl FdbHistory {
         let previous = self.last.ports.take();
         self.is_listed = snapshot.ports.is_some();
         if let Some(ports) = &snapshot.ports {
-            // Find active MACs that the listing lacks.
-            let mut missing = BTreeMap::new();
-            let learnable_macs = neighbors.learnable_macs(now);
-            for (key, last_frame) in learnable_macs.filter(|(key, _)| !ports.contains_key(key)) {
-                if missing.len() < MAX_TRACKED {
-                    let tracked = self.missing.get(&key);
-                    let since = tracked.map_or(now, |tracked| tracked.since);
-                    let absence = missing.entry(key).or_insert(Absence {
-                        since,
-                        has_sent: false,
-                        had_sent_at_previous_listing: tracked
-                            .is_some_and(|tracked| tracked.has_sent),
-                    });
-                    // After a table flush, a MAC is expected to be missing until it next sends a
-                    // frame.
-                    absence.has_sent |= last_frame > since;
-                }
-            }
-            self.missing = missing;
+            self.missing = self.find_missing(ports, neighbors, now);
 
             // Find MACs whose port has changed since the previous listing.
             for (key, port) in ports {
@@ -117,6 +106,31 @@ impl FdbHistory {
             snapshot.ports = previous;
         }
         self.last = snapshot;
+    }
+
+    /// Finds the active MACs that `listing` lacks, and carries over what is known about them.
+    fn find_missing(
+        &self,
+        listing: &BTreeMap<FdbKey, Arc<str>>,
+        neighbors: &NeighborTable,
+        now: Millis,
+    ) -> BTreeMap<FdbKey, Absence> {
+        let mut missing = BTreeMap::new();
+        for (key, last_frame) in neighbors.learnable_macs(now) {
+            if listing.contains_key(&key) || missing.len() >= MAX_TRACKED {
+                continue;
+            }
+            let tracked = self.missing.get(&key);
+            let since = tracked.map_or(now, |tracked| tracked.since);
+            let absence = missing.entry(key).or_insert(Absence {
+                since,
+                has_sent: false,
+                had_sent_at_previous_listing: tracked.is_some_and(|tracked| tracked.has_sent),
+            });
+            // After a table flush, a MAC is expected to be missing until it next sends a frame.
+            absence.has_sent |= last_frame > since;
+        }
+        missing
     }
 
     /// Records that a MAC was seen on both ports.
@@ -141,7 +155,7 @@ impl FdbHistory {
     /// Returns `(entries, capacity)`.
     #[must_use]
     pub const fn size(&self) -> (u64, u64) {
-        (self.last.entries, self.last.most)
+        (self.last.entries, self.last.capacity())
     }
 
     /// The latest snapshot. Its `ports` come from the last full listing, which may be older.

@@ -75,10 +75,10 @@ impl NeighborTable {
 
         // Skip senders that have been idle since the last reading. They are either already in the
         // table or were evicted.
-        let senders = senders.into_iter();
-        for sender in
-            senders.filter(|sender| previous_reading.is_none_or(|read_at| sender.last >= read_at))
-        {
+        for sender in senders {
+            if previous_reading.is_some_and(|read_at| sender.last < read_at) {
+                continue;
+            }
             let key = sender.place;
             self.vlans.insert(key.vlan);
             let neighbour = self.neighbours.entry(key).or_default();
@@ -214,7 +214,7 @@ impl NeighborTable {
             .values()
             .flat_map(|neighbour| &neighbour.claims)
             .filter(move |claim| !claim.is_proxied && claim.port.is_some() && claim.is_recent(now))
-            .map(|claim| ((claim.place.vlan, claim.mac), claim.last))
+            .map(|claim| ((claim.claimed().vlan, claim.mac), claim.last))
     }
 
     /// Like [`recent_senders`](Self::recent_senders), but limited to frames that the bridge learns
@@ -227,13 +227,13 @@ impl NeighborTable {
             .flat_map(|neighbour| &neighbour.claims)
             .filter(|claim| !claim.is_proxied && claim.port.is_some());
         received.filter_map(move |claim| {
-            let last = if claim.place.address.is_ipv4() {
+            let last = if claim.claimed().address.is_ipv4() {
                 claim.last
             } else {
                 claim.last_announcement()?
             };
             if now.since(last) < RECENT_MS {
-                Some(((claim.place.vlan, claim.mac), last))
+                Some(((claim.claimed().vlan, claim.mac), last))
             } else {
                 None
             }

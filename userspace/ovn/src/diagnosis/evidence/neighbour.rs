@@ -129,11 +129,10 @@ impl Neighbour {
             .filter(|dispute| dispute.is_open(now))
     }
 
-    /// Records that a request for the address was broadcast between `after` and `before`.
-    pub(super) fn note_broadcast(&mut self, after: Millis, before: Millis) {
-        if self.is_disputed(before) {
-            self.broadcast
-                .get_or_insert(BroadcastWindow { after, before });
+    /// Records that a request for the address was broadcast between `start` and `end`.
+    pub(super) fn note_broadcast(&mut self, start: Millis, end: Millis) {
+        if self.is_disputed(end) {
+            self.broadcast.get_or_insert(BroadcastWindow { start, end });
         }
     }
 
@@ -150,10 +149,10 @@ impl Neighbour {
         if !is_resolved {
             self.unresolved_at = Some(now);
         }
-        if let Some((after, last)) = unresolved_at.zip(last_request)
-            && last >= after
+        if let Some((unresolved_at, sent_at)) = unresolved_at.zip(last_request)
+            && sent_at >= unresolved_at
         {
-            self.note_broadcast(after, last);
+            self.note_broadcast(unresolved_at, sent_at);
         }
         if let Some(dispute) = &mut self.dispute
             && let Some(request) = self.broadcast
@@ -335,13 +334,13 @@ impl Neighbour {
         Some((replier, &request_macs - &owners))
     }
 
-    /// Whether an existing MAC and a new one (first seen around `before` or later) replied to the
-    /// same request. In a failover, the old MAC would be silent.
-    fn has_duplicate_replies(&self, before: Millis) -> bool {
+    /// Whether an existing MAC and a new one (first seen around `last_read` or later) replied to
+    /// the same request. In a failover, the old MAC would be silent.
+    fn has_duplicate_replies(&self, last_read: Millis) -> bool {
         let mut answers = self
             .claims
             .iter()
-            .filter(|claim| before.since(claim.first) < RETRANSMIT_MS)
+            .filter(|claim| last_read.since(claim.first) < RETRANSMIT_MS)
             .filter_map(|new| Some((new, new.last_answer?)));
         answers.any(|(new, answered_at)| {
             let answers_same_request =
@@ -356,11 +355,11 @@ impl Neighbour {
     }
 
     /// Records one sender's counters. Returns the new `[requests, replies, announcements]` since
-    /// the previous reading at `before`.
+    /// the previous reading at `last_read`.
     pub(crate) fn record_sender(
         &mut self,
         sender: &SenderCounts,
-        before: Option<Millis>,
+        last_read: Option<Millis>,
     ) -> [u64; 3] {
         // Don't double-count a frame that arrived on one port and was forwarded to the uplink.
         let is_forwarded = |claim: &&mut Claim| {
@@ -379,21 +378,21 @@ impl Neighbour {
             return claim.update(sender);
         }
         if self.claims.len() < MAX_CLAIMS {
-            self.claims.push(Claim::new(sender, before));
+            self.claims.push(Claim::new(sender, last_read));
         } else if let Some(oldest) = self.claims.iter_mut().min_by_key(|claim| claim.last)
             && oldest.last <= sender.last
         {
-            *oldest = Claim::new(sender, before);
+            *oldest = Claim::new(sender, last_read);
         }
         sender.frames
     }
 
-    /// Detects MAC changes, load sharing and disputes since the previous reading at `before`. Also
-    /// sorts `claims` and resets their new-frame counters.
+    /// Detects MAC changes, load sharing and disputes since the previous reading at `last_read`.
+    /// Also sorts `claims` and resets their new-frame counters.
     pub(crate) fn detect_changes(
         &mut self,
         replies: ReplyPattern,
-        before: Option<Millis>,
+        last_read: Option<Millis>,
         now: Millis,
     ) {
         let previous_mac = self.mac();
@@ -411,11 +410,11 @@ impl Neighbour {
         {
             shared_macs.extend(requesters);
         }
-        let unsolicited = self.update_sender(FrameKind::Unsolicited, before, now, |claim| {
+        let unsolicited = self.update_sender(FrameKind::Unsolicited, last_read, now, |claim| {
             claim.new_frames[ANNOUNCEMENTS] > 0
                 || (claim.new_frames[REQUESTS] > 0 && !shared_macs.contains(&claim.mac))
         });
-        let mut reply_changes = self.update_sender(FrameKind::Reply, before, now, |claim| {
+        let mut reply_changes = self.update_sender(FrameKind::Reply, last_read, now, |claim| {
             claim.new_frames[REPLIES] > 0
         });
         for claim in &mut self.claims {
@@ -423,7 +422,7 @@ impl Neighbour {
         }
 
         // The order of frames in the first reading is unknown.
-        let Some(before) = before else { return };
+        let Some(last_read) = last_read else { return };
         let has_alternated = senders.len() > 1 && unsolicited.count + reply_changes.count > 0;
         if previous_mac != self.mac() || has_alternated {
             self.changed = Some(now);
@@ -444,9 +443,9 @@ impl Neighbour {
             ReplyPattern::Early => reply_changes = MacChanges::default(),
             ReplyPattern::TwoForOne { is_prompt } => {
                 self.duplicate_at = Some(now);
-                is_duplicate = is_prompt || was_duplicate || self.has_duplicate_replies(before);
+                is_duplicate = is_prompt || was_duplicate || self.has_duplicate_replies(last_read);
             }
-            ReplyPattern::Unsolicited => is_duplicate = self.has_duplicate_replies(before),
+            ReplyPattern::Unsolicited => is_duplicate = self.has_duplicate_replies(last_read),
         }
 
         // Record the changes, and open a dispute if they are too frequent.
@@ -487,7 +486,7 @@ impl Neighbour {
     fn update_sender(
         &mut self,
         kind: FrameKind,
-        before: Option<Millis>,
+        last_read: Option<Millis>,
         now: Millis,
         has_sent: impl Fn(&Claim) -> bool,
     ) -> MacChanges {
@@ -504,7 +503,7 @@ impl Neighbour {
 
         // In a failover, the old host stops before the new one starts.
         let is_failover = other.is_some_and(|other| other.last < newest.first);
-        let is_new = before.is_some_and(|before| newest.first >= before);
+        let is_new = last_read.is_some_and(|read_at| newest.first >= read_at);
         // A single move appears first in the announcements and again in the next reply. Only count
         // it once.
         let already_counted = self.last_move.is_some_and(|(new_mac, moved_at)| {

@@ -114,7 +114,7 @@ pub(crate) fn disagreements(
     if let Some(mac) = group.other_mac {
         mismatches.push(Disagreement {
             what: format!("the host has {mac} on {bridge}"),
-            effect: "hosts outside learn both MACs for the node's address, but one \
+            effect: "external hosts learn both MACs for the node's address, but one \
                 reaches only the host, and the other only the pods",
             mac: Some(mac),
         });
@@ -137,28 +137,13 @@ pub(crate) fn disagreements(
             }),
     );
 
-    // For each family in which `addresses` lacks one of the source router's addresses, lists what
-    // it has instead. Returns `None` if there is nothing to list.
-    let differing_addresses = |addresses: &[IpAddr]| {
-        let families: BTreeSet<_> = group
-            .node_addresses
-            .iter()
-            .filter(|own| !addresses.contains(own))
-            .map(IpAddr::is_ipv4)
-            .collect();
-        let others = addresses
-            .iter()
-            .filter(|ip| families.contains(&ip.is_ipv4()));
-        let list = names(others);
-        if list.is_empty() { None } else { Some(list) }
-    };
     let host_addresses: Vec<_> = gateway
         .host_addresses()
         .filter(|ip| matches!(gateway.role(*ip), Role::Node | Role::Host))
         .filter(|ip| !is_link_local(*ip))
         .collect();
     if group.host == HostEndpoint::Local
-        && let Some(others) = differing_addresses(&host_addresses)
+        && let Some(others) = differing_addresses(group, &host_addresses)
     {
         mismatches.push(Disagreement {
             what: format!("the host has {others} on {bridge}"),
@@ -174,7 +159,7 @@ pub(crate) fn disagreements(
             Some(node.mac)
         };
         let differing_mac = mac.iter().map(Mac::to_string);
-        for value in differing_mac.chain(differing_addresses(&node.addresses)) {
+        for value in differing_mac.chain(differing_addresses(group, &node.addresses)) {
             mismatches.push(Disagreement {
                 what: format!("the Node object {} has {value}", node.name),
                 effect: "other nodes' static bindings do not point to this node's routers",
@@ -183,6 +168,22 @@ pub(crate) fn disagreements(
         }
     }
     mismatches
+}
+
+/// Lists the `addresses` of each IP family in which one of the source router's addresses is missing
+/// from them. Returns `None` if there is nothing to list.
+fn differing_addresses(group: &BridgeGroup, addresses: &[IpAddr]) -> Option<String> {
+    let families: BTreeSet<_> = group
+        .node_addresses
+        .iter()
+        .filter(|own| !addresses.contains(own))
+        .map(IpAddr::is_ipv4)
+        .collect();
+    let differing = addresses
+        .iter()
+        .filter(|ip| families.contains(&ip.is_ipv4()));
+    let list = names(differing);
+    if list.is_empty() { None } else { Some(list) }
 }
 
 pub(crate) const fn is_link_local(address: IpAddr) -> bool {

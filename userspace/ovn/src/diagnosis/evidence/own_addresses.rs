@@ -85,7 +85,18 @@ impl OwnAddresses {
         mac: Mac,
         now: Millis,
     ) {
-        // Find the VIPs and EgressIPs that another host also claims, which may be just a failover.
+        self.update_contested(neighbors, gateway, mac, now);
+        self.update_rival_claims(neighbors, gateway, mac, now);
+    }
+
+    /// Finds the VIPs and EgressIPs that another host also claims, which may be just a failover.
+    fn update_contested(
+        &mut self,
+        neighbors: &NeighborTable,
+        gateway: &Gateway,
+        mac: Mac,
+        now: Millis,
+    ) {
         let contested = neighbors.neighbours().filter(|(key, neighbour)| {
             let mut claims = neighbour.claims.iter();
             let is_own = match gateway.role(key.address) {
@@ -103,8 +114,17 @@ impl OwnAddresses {
         self.contested_since = contested
             .map(|(key, _)| (key.address, since(key.address)))
             .collect();
+    }
 
-        // A rival takes the node's address at once, and other addresses after `FAILOVER_MS`.
+    /// Finds the addresses that another host has taken. The node's address counts as taken
+    /// immediately, and any other address once it has been contested for `FAILOVER_MS`.
+    fn update_rival_claims(
+        &mut self,
+        neighbors: &NeighborTable,
+        gateway: &Gateway,
+        mac: Mac,
+        now: Millis,
+    ) {
         let on_gateway_vlan = neighbors
             .neighbours()
             .filter(|(key, _)| key.vlan == gateway.vlan());

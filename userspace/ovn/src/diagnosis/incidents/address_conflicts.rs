@@ -176,8 +176,8 @@ impl Inspection<'_> {
                  shows whether several reply at once"
             ),
             Some(_) => format!(
-                "{}; after the repair, `neighsteer why NETWORK {address}` checks it and ends \
-                 this incident",
+                "{}; after the repair, `neighsteer why NETWORK {address}` verifies the fix and \
+                 ends this incident",
                 advice::for_dispute(address, &macs, proxy)
             ),
             None => format!(

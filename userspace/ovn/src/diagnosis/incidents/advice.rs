@@ -33,8 +33,8 @@ pub(super) fn for_dispute(
     proxy: Option<(usize, Mac)>,
 ) -> String {
     let (protocol, multihoming_rule) = match address {
-        IpAddr::V4(_) => ("ARP", "must answer on one of them (arp_ignore)"),
-        IpAddr::V6(_) => ("NDP", "must have the address on one of them"),
+        IpAddr::V4(_) => ("ARP", "must answer on only one of them (arp_ignore)"),
+        IpAddr::V6(_) => ("NDP", "must have the address on only one of them"),
     };
     if let Some((count, mac)) = proxy {
         return format!(

@@ -36,8 +36,8 @@ impl Inspection<'_> {
                 Some(NextHop::Node | NextHop::Withdrawn) => return false,
                 Some(NextHop::Ecmp) => {
                     diagnosis.effect = format!(
-                        "the connections that ECMP sends through {address} are lost; those \
-                         through its other next hops are not"
+                        "the connections that ECMP sends through {address} are lost; connections \
+                         through the other next hops are unaffected"
                     );
                     diagnosis
                         .advice
@@ -45,8 +45,10 @@ impl Inspection<'_> {
                 }
                 // BFD has removed the route's last next hop.
                 Some(NextHop::Lost) => {
-                    diagnosis.effect =
-                        format!("BFD has withdrawn the routes for its packets: {REROUTE_EFFECT}");
+                    diagnosis.effect = format!(
+                        "BFD has withdrawn the routes that sent packets through it: \
+                            {REROUTE_EFFECT}"
+                    );
                 }
                 Some(NextHop::Gateway) | None => {}
             }
@@ -72,8 +74,8 @@ impl Inspection<'_> {
                 outage.example
             ),
             effect: REROUTE_EFFECT.to_owned(),
-            advice: "check the BFD daemon of each next hop, and that UDP port 3784 \
-                passes; `ovn-nbctl list BFD` shows the sessions"
+            advice: "check the BFD daemon of each next hop, and that UDP port 3784 is not \
+                blocked; `ovn-nbctl list BFD` shows the sessions"
                 .to_owned(),
             ..self.new_diagnosis(Cause::BfdDown, *hops.first()?)
         };

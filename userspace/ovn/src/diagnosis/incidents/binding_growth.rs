@@ -168,7 +168,8 @@ impl WrongOption {
             ),
             advice: format!(
                 "run `ovn-nbctl set Logical_Router ROUTER options:{option}={correct_value}` for \
-                 each, as OVN-Kubernetes sets it, and find out what has changed it"
+                 each router to restore the value that OVN-Kubernetes sets, and find out what \
+                 changed it"
             ),
         };
         let networks = routers

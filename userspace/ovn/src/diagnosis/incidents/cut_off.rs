@@ -140,10 +140,10 @@ impl Inspection<'_> {
         );
         "all networks on this bridge are cut off from the external network"
             .clone_into(&mut diagnosis.effect);
-        let vlans_agree = "the switch port's VLAN and the gateway VLAN of ovnkube-node agree";
+        let vlans_match = "the switch port's VLAN matches the gateway VLAN of ovnkube-node";
         diagnosis.advice = match on_other_vlan {
-            Some((ip, vlan)) => format!("make {vlans_agree}: {ip} sends {vlan}"),
-            None => format!("check that {vlans_agree}, and that the switch and the gateway are up"),
+            Some((ip, vlan)) => format!("make sure that {vlans_match}: {ip} sends {vlan}"),
+            None => format!("check that {vlans_match}, and that the switch and the gateway are up"),
         };
         others.truncate(MAX_LISTED);
         primary.figures.get_or_insert_default().addresses = others;

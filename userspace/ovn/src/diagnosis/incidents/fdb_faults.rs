@@ -1,7 +1,7 @@
 //! Checks a bridge's forwarding table (FDB) and reports `forwarding-table-full`, `mac-moves` and
 //! `not-learnt`.
 
-use super::{Cause, Diagnosis, Evidence, FdbSnapshot, Figures, Finding, Inspection};
+use super::{Cause, Diagnosis, FdbSnapshot, Figures, Finding, Inspection};
 use crate::base::{text::names, time::Millis};
 
 /// FDB utilisation threshold for `forwarding-table-full`, in percent.
@@ -15,7 +15,7 @@ impl FdbSnapshot {
     #[doc(hidden)]
     #[must_use]
     pub const fn is_nearly_full(&self) -> bool {
-        let capacity = self.most;
+        let capacity = self.capacity();
         capacity > 0 && self.entries * 100 >= capacity * FULL_PERCENT
     }
 }
@@ -23,17 +23,18 @@ impl FdbSnapshot {
 impl Inspection<'_> {
     /// Adds a finding for each problem with the bridge's FDB.
     pub(super) fn check_fdb(&self, findings: &mut Vec<Finding>) {
-        let Evidence {
-            group,
-            forwarding: fdb,
-            ..
-        } = self.evidence;
-        let bridge = &group.bridge;
+        self.check_fdb_size(findings);
+        self.check_mac_moves(findings);
+        self.check_unlearnt_macs(findings);
+    }
+
+    fn check_fdb_size(&self, findings: &mut Vec<Finding>) {
+        let fdb = self.evidence.forwarding;
+        let bridge = &self.evidence.group.bridge;
         let (entries, max) = fdb.size();
-        let is_nearly_full = fdb.last().is_nearly_full();
-        if is_nearly_full {
+        if fdb.last().is_nearly_full() {
             let busiest_clause = fdb.busiest_port().map(|(port, count)| {
-                format!("; the port with the most entries is {port}: {count}")
+                format!("; the port with the most entries is {port}, which has {count}")
             });
             let effect_prefix = if entries < max {
                 "once it is full, "
@@ -57,7 +58,11 @@ impl Inspection<'_> {
             };
             findings.push(diagnosis.with_figures(Figures::for_table(entries, max)));
         }
+    }
 
+    fn check_mac_moves(&self, findings: &mut Vec<Finding>) {
+        let fdb = self.evidence.forwarding;
+        let group = self.evidence.group;
         // Ignore the node's own MAC, which every gateway router sends from until the bridge is
         // steered.
         for ((_, mac), ports) in fdb
@@ -80,12 +85,16 @@ impl Inspection<'_> {
                 ..Figures::new(ports.len(), "ports")
             }));
         }
+    }
 
+    fn check_unlearnt_macs(&self, findings: &mut Vec<Finding>) {
+        let fdb = self.evidence.forwarding;
+        let bridge = &self.evidence.group.bridge;
         // Missing entries are expected if the table is full and evicting active hosts, or if the
         // switch has stalled.
         // `has_lasted` counts from the later of the given time and the last stall.
         let has_settled_since_stall = self.has_lasted(Millis(0), SETTLE_MS);
-        let is_fdb_reliable = !is_nearly_full && has_settled_since_stall;
+        let is_fdb_reliable = !fdb.last().is_nearly_full() && has_settled_since_stall;
         // Other VLANs may never reach the bridge, because a pod's VLAN interface terminates them or
         // the port does not trunk them.
         let reaches_bridge = |vlan: u16| vlan == self.gateway.vlan() || fdb.has_vlan(vlan);

@@ -18,6 +18,12 @@ pub struct KernelTable {
     pub most: u64,
 }
 
+impl KernelTable {
+    const fn capacity(&self) -> u64 {
+        self.most
+    }
+}
+
 /// A usage breakdown for a kernel neighbour table, which is shared by all network namespaces.
 #[derive(Clone, Debug)]
 pub struct KernelTableUse {
@@ -74,7 +80,7 @@ impl KernelTableUse {
     pub fn finding(&self) -> Option<Finding> {
         let family = self.table.family;
         let entries = self.entries();
-        let limit = self.table.most;
+        let limit = self.table.capacity();
         let has_overflowed = self.overflows > 0;
         if !has_overflowed && entries * 100 < limit * FULL_PERCENT {
             return None;
@@ -128,7 +134,7 @@ impl fmt::Display for KernelTableUse {
             f,
             "{} of {} entries (gc_thresh3)",
             self.entries(),
-            self.table.most
+            self.table.capacity()
         )?;
         if self.overflows > 0 {
             write!(
@@ -148,20 +154,23 @@ impl fmt::Display for KernelTableUse {
         {
             write!(
                 f,
-                "; the interface with the most entries is {name}: {entries}"
+                "; the interface with the most entries is {name}, which has {entries}"
             )?;
             if *unresolved > 0 {
-                write!(f, ", {unresolved} of them unresolved")?;
+                write!(f, " ({unresolved} unresolved)")?;
             }
         }
         let others = self.in_other_namespaces();
         if others > 0 {
-            write!(f, "; in other network namespaces, such as pods': {others}")?;
+            write!(
+                f,
+                "; other network namespaces, such as those of pods, account for {others}"
+            )?;
         }
         if host.exempt > 0 {
             write!(
                 f,
-                "; permanent or externally learnt, and not counted: {}",
+                "; permanent and externally learnt entries ({}) are not counted",
                 host.exempt
             )?;
         }
@@ -229,8 +238,8 @@ mod tests {
         assert_eq!(
             diagnosis.what,
             "the host's IPv4 neighbour table has 1020 of 1024 entries (gc_thresh3); the \
-             interface with the most entries is br-ex: 200; in other network namespaces, such as \
-             pods': 820"
+             interface with the most entries is br-ex, which has 200; other network namespaces, \
+             such as those of pods, account for 820"
         );
         assert!(
             diagnosis.effect.starts_with("once it is full"),
@@ -257,7 +266,7 @@ mod tests {
         assert!(
             diagnosis
                 .what
-                .contains("br-ex: 1000, 990 of them unresolved")
+                .contains("br-ex, which has 1000 (990 unresolved)")
         );
         for expected in [
             "net.ipv6.neigh.default.gc_thresh3",

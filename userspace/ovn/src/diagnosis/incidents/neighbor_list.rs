@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Bindings, Inspection, VlanAddress};
 use crate::{
-    diagnosis::evidence::MAX_NEIGHBOURS,
+    diagnosis::evidence::{Claim, MAX_NEIGHBOURS},
     ids::Mac,
     model::{gateway, routes::NextHop},
 };
@@ -198,20 +198,7 @@ impl Inspection<'_> {
                     None
                 },
                 node,
-                claims: claims
-                    .map(|claim| {
-                        let [requests, replies, announcements] = claim.frames;
-                        ListedClaim {
-                            mac: claim.mac,
-                            port: claim.port.clone(),
-                            asked: requests,
-                            answered: replies,
-                            announced: announcements,
-                            first_ms: now.wall_ms_of(claim.first),
-                            last_ms: now.wall_ms_of(claim.last),
-                        }
-                    })
-                    .collect(),
+                claims: claims.map(|claim| self.listed_claim(claim)).collect(),
                 is_disputed: neighbour.is_some_and(|neighbour| neighbour.is_disputed(now.at)),
                 source,
                 host,
@@ -226,6 +213,19 @@ impl Inspection<'_> {
             }
         });
         listed.collect()
+    }
+
+    fn listed_claim(&self, claim: &Claim) -> ListedClaim {
+        let [requests, replies, announcements] = claim.frames;
+        ListedClaim {
+            mac: claim.mac,
+            port: claim.port.clone(),
+            asked: requests,
+            answered: replies,
+            announced: announcements,
+            first_ms: self.now.wall_ms_of(claim.first),
+            last_ms: self.now.wall_ms_of(claim.last),
+        }
     }
 
     /// Returns the role to show for an address on the gateway VLAN.

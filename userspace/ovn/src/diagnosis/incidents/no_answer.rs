@@ -238,7 +238,7 @@ impl Inspection<'_> {
         let (what, advice) = match (mac, self.describe_other_vlan(address)) {
             (_, Some(vlan)) => (
                 format!("{name} sends its frames {vlan}, but the gateway routers do not: {sent}"),
-                "put the host's switch port and this node's into one VLAN".to_owned(),
+                "put the host's switch port in the same VLAN as this node's".to_owned(),
             ),
             (Some(mac), _) if !rows.is_empty() => (
                 format!(
@@ -246,7 +246,7 @@ impl Inspection<'_> {
                     pluralise(rows.len(), "gateway router")
                 ),
                 format!(
-                    "{check_host_advice}; if it has a new MAC, have it announce that ({})",
+                    "{check_host_advice}; if it has a new MAC, have it announce the change ({})",
                     super::advice::announce_to_routers_command(
                         address,
                         self.gateway.learns_from_requests_of(address)
@@ -292,8 +292,8 @@ impl Inspection<'_> {
         let (what, advice) = if claim.is_some_and(|claim| claim.last_answer.is_none()) {
             (
                 format!(
-                    "{name}{mac_suffix} only announces itself, from which OVN creates no MAC \
-                     binding: {sent}"
+                    "{name}{mac_suffix} only announces itself, and OVN creates no MAC binding \
+                     from announcements: {sent}"
                 ),
                 "have the host send a reply to the requester".to_owned(),
             )
@@ -381,7 +381,7 @@ impl Inspection<'_> {
         if self.is_next_hop(address) {
             format!("whole networks are cut off from everything that is routed through {address}")
         } else {
-            format!("packets that wait for the MAC of {address} are lost")
+            format!("packets waiting for the MAC of {address} are lost")
         }
     }
 

@@ -219,8 +219,8 @@ impl Carrier {
             bridge: Some(Arc::clone(&group.bridge)),
             subject: uplink.to_string().into(),
             what: format!("the uplink {uplink}{members_suffix} {problem}"),
-            effect: "all networks on this bridge, and the host, lose their packets to \
-                and from other machines"
+            effect: "the host and all networks on this bridge lose traffic to and from other \
+                machines"
                 .to_owned(),
             advice,
         };

@@ -196,7 +196,7 @@ impl Inspection<'_> {
         } else if self.is_next_hop(address) {
             format!("these networks are cut off from everything that is routed through {address}")
         } else {
-            format!("their pods cannot reach {address}")
+            format!("pods in these networks cannot reach {address}")
         }
     }
 

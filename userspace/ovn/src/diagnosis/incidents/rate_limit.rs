@@ -80,11 +80,10 @@ impl MeterHistory {
         for MeterDrops { meter, packets } in drops {
             // Skip `nd-ra-opts`. It limits router solicitations, which routers do not learn
             // neighbours from.
-            if ["arp", "nd", "ndp"]
+            let is_arp_or_ndp = ["arp", "nd", "ndp"]
                 .iter()
-                .any(|word| has_word(meter, word))
-                && !has_word(meter, "ra")
-            {
+                .any(|word| has_word(meter, word));
+            if is_arp_or_ndp && !has_word(meter, "ra") {
                 let before = self.meters.get(meter);
                 let drops = Drops {
                     packets: before.map_or(0, |before| before.packets) + packets,
@@ -176,7 +175,7 @@ impl MeterHistory {
         for (meter, drops) in &mut self.meters {
             let limits_learning = !limits_requests(meter);
             let is_due = std::mem::take(&mut drops.is_new)
-                || limits_learning && busiest.now.at.since(drops.last) < ROW_CHECK_WINDOW_MS;
+                || (limits_learning && busiest.now.at.since(drops.last) < ROW_CHECK_WINDOW_MS);
             if !is_due || !drops.are_harmful(meter, table) {
                 continue;
             }
@@ -379,14 +378,15 @@ impl Drops {
             .rate
             .map(|rate| format!(", which allows {} a second,", pluralise(rate, "packet")));
         let (effect, advice) = if limits_requests(meter) {
-            let effect = "each is a pod's packet for which no request was sent: first \
-                packets to new neighbours are lost in all networks";
+            let effect = "each dropped packet came from a pod and should have triggered a \
+                request: first packets to new neighbours are lost in all networks";
             (effect.to_owned(), advice_for_requests(meter, others))
         } else {
             let effect = match unlearnt {
-                None => "while it drops frames, gateway routers may learn new neighbours late"
+                None => "while the meter drops frames, gateway routers may learn new neighbours \
+                    late"
                     .to_owned(),
-                Some([]) => "no gateway router lacks a MAC now; while it drops frames, \
+                Some([]) => "no gateway router lacks a MAC now; while the meter drops frames, \
                     routers may learn new neighbours late"
                     .to_owned(),
                 Some(addresses) => format!(

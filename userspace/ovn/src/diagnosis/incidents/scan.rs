@@ -27,31 +27,7 @@ impl Inspection<'_> {
         waiting: &BTreeMap<IpAddr, WaitingFollowers>,
         findings: &mut Vec<Finding>,
     ) -> BTreeSet<IpAddr> {
-        // Collect the addresses whose requests have timed out.
-        let silent: Vec<IpAddr> = match self.requests {
-            Some(requests) => {
-                // The mirror forgets who sent a request when OVN's buffer times out, so expire the
-                // address slightly before that.
-                let is_silent = |series: Series| {
-                    let first_age = self.now.at.since(series.since);
-                    let last_age = self.now.at.since(series.last);
-                    let never_had_row = series.max_rows == 0;
-                    never_had_row
-                        && first_age >= REPLY_TIMEOUT_MS
-                        && last_age < BUFFER_TIMEOUT_MS - EXPIRY_MARGIN_MS
-                };
-                requests
-                    .targets()
-                    .filter(|(_, target)| target.unanswered.is_some_and(is_silent))
-                    .map(|(address, _)| address)
-                    .collect()
-            }
-            None => waiting
-                .iter()
-                .filter(|(_, waiting)| waiting.longest_wait_ms >= REPLY_TIMEOUT_MS)
-                .map(|(address, _)| *address)
-                .collect(),
-        };
+        let silent = self.timed_out_addresses(waiting);
 
         // Keyed by the requesting follower's external port, or `None` if the sender is unknown.
         let mut by_sender = BTreeMap::<Option<&Arc<str>>, Vec<IpAddr>>::new();
@@ -121,6 +97,34 @@ impl Inspection<'_> {
         scanned
     }
 
+    /// Returns the addresses whose requests have timed out.
+    fn timed_out_addresses(&self, waiting: &BTreeMap<IpAddr, WaitingFollowers>) -> Vec<IpAddr> {
+        match self.requests {
+            Some(requests) => {
+                // The mirror forgets who sent a request when OVN's buffer times out, so expire the
+                // address slightly before that.
+                let is_silent = |series: Series| {
+                    let first_age = self.now.at.since(series.since);
+                    let last_age = self.now.at.since(series.last);
+                    let never_had_row = series.max_rows == 0;
+                    never_had_row
+                        && first_age >= REPLY_TIMEOUT_MS
+                        && last_age < BUFFER_TIMEOUT_MS - EXPIRY_MARGIN_MS
+                };
+                requests
+                    .targets()
+                    .filter(|(_, target)| target.unanswered.is_some_and(is_silent))
+                    .map(|(address, _)| address)
+                    .collect()
+            }
+            None => waiting
+                .iter()
+                .filter(|(_, waiting)| waiting.longest_wait_ms >= REPLY_TIMEOUT_MS)
+                .map(|(address, _)| *address)
+                .collect(),
+        }
+    }
+
     fn scan_finding(&self, port: Option<&Arc<str>>, addresses: &[IpAddr]) -> Finding {
         let sender = match (port, self.mode) {
             (Some(port), _) => self.evidence.network(port),
@@ -140,8 +144,8 @@ impl Inspection<'_> {
                 "find the scanning pod, or set --scan-limit to give its router its own meter"
             }
             (AgentMode::Steering { .. }, None) => {
-                "find the scanning pod or process: the default network's router gets no scan \
-                 limit"
+                "find the scanning pod or process: the scan limit does not apply to the default \
+                 network's router"
             }
             (AgentMode::Observing, _) => {
                 "find the scanning pod or process; an agent that steers names the network"

@@ -276,7 +276,10 @@ impl Inspection<'_> {
         let other_reason = if destination == address || series.destinations > 1 {
             "a new firewall rule looks the same".to_owned()
         } else {
-            format!("if this node sends to no other remote address, only {destination} may be down")
+            format!(
+                "if this node sends to no other remote address, the fault may be limited to \
+                {destination}"
+            )
         };
 
         // Choose the most specific explanation that the evidence supports.
@@ -289,19 +292,21 @@ impl Inspection<'_> {
                     group.uplink_name()
                 ),
                 format!("the pods that send them cannot reach {address}"),
-                "no flow takes their network's packets to a localnet pod or another port of the \
-                 same bridge: move one of the two to another node"
+                "no flow forwards packets from their network to a localnet pod or another port \
+                 of the same bridge: move one of the two to another node"
                     .to_owned(),
             )
         } else if self.still_resolves(address, attempts) {
             (
                 format!(
-                    "{protocol} for {name} is answered, packets are not (MAC {mac}{used_by}): {sent}"
+                    "{protocol} for {name} is answered, packets are not (MAC {mac}{used_by}): \
+                     {sent}"
                 ),
                 format!("connections to {destinations} that worked before get no answer"),
                 format!(
                     "check that {address} is up and has a working link: a switch may answer \
-                     {protocol} for it from a table (suppression, proxy); {other_reason}"
+                     {protocol} for it from a table ({protocol} suppression or proxying); \
+                     {other_reason}"
                 ),
             )
         } else if let Some(replier) = self.displaced_replier(address, mac) {

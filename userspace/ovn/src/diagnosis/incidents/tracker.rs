@@ -132,14 +132,9 @@ impl Incidents {
 
             // Make room by dropping the oldest closed incident with the same cause.
             let has_same_cause = |other: &Incident| other.cause() == incident.cause();
-            if let Some(oldest) = self.closed.iter().position(has_same_cause)
-                && self
-                    .closed
-                    .iter()
-                    .filter(|other| has_same_cause(other))
-                    .count()
-                    >= MAX_CLOSED
-            {
+            let same_cause = self.closed.iter().filter(|other| has_same_cause(other));
+            let is_full = same_cause.count() >= MAX_CLOSED;
+            if is_full && let Some(oldest) = self.closed.iter().position(has_same_cause) {
                 self.closed.remove(oldest);
             }
             self.closed.push_back(incident);

@@ -9,11 +9,18 @@ use crate::{base::time::Millis, model::constants::BINDING_AGE_MS};
 /// Maximum number of findings retained per bridge. Next hops are exempt from the limit.
 const MAX_KEPT: usize = 8;
 
+/// The latest finding for a neighbour that has stopped answering.
+#[derive(Clone, Debug)]
+struct KeptFinding {
+    finding: Finding,
+    /// The time of the reading before the last lost packet. Only later traffic proves a repair.
+    silent_from: Millis,
+}
+
 /// Retains the latest finding for each known neighbour on a bridge that has stopped answering.
 #[derive(Clone, Debug, Default)]
 pub struct Unrepaired {
-    /// Each finding is stored with the time of the reading that preceded its last lost packet.
-    findings: BTreeMap<IpAddr, (Finding, Millis)>,
+    findings: BTreeMap<IpAddr, KeptFinding>,
     last_reading: Millis,
 }
 
@@ -46,19 +53,24 @@ impl Unrepaired {
                 |finding: &Finding| finding.figures.as_ref().map(|figures| figures.count);
             let unchanged = previous
                 .remove(&address)
-                .filter(|(old, _)| lost_count(old) == lost_count(finding));
+                .filter(|old| lost_count(&old.finding) == lost_count(finding));
             let has_room =
                 self.findings.len() + previous.len() < MAX_KEPT || inspection.is_next_hop(address);
             if has_room && matches!(finding.diagnosis.cause, Cause::NoAnswer | Cause::SilentHost) {
-                let silent_from = unchanged.map_or(last_reading, |(_, silent_from)| silent_from);
-                self.findings
-                    .insert(address, (finding.clone(), silent_from));
+                let silent_from = unchanged.map_or(last_reading, |old| old.silent_from);
+                let kept = KeptFinding {
+                    finding: finding.clone(),
+                    silent_from,
+                };
+                self.findings.insert(address, kept);
             }
         }
 
         // What is left in `previous` was not detected this time. Restore it if nothing shows a
         // repair.
-        for (address, (mut finding, silent_from)) in previous {
+        for (address, mut kept) in previous {
+            let silent_from = kept.silent_from;
+            let finding = &mut kept.finding;
             let Some(figures) = &mut finding.figures else {
                 continue;
             };
@@ -79,7 +91,7 @@ impl Unrepaired {
                 // Mark the figures as describing earlier losses rather than ongoing ones.
                 figures.is_past = true;
                 findings.push(finding.clone());
-                self.findings.insert(address, (finding, silent_from));
+                self.findings.insert(address, kept);
             }
         }
     }

@@ -24,6 +24,14 @@ const POLICY: &str = "Copp";
 const METER: &str = "Meter";
 const BAND: &str = "Meter_Band";
 
+/// A row of the `Meter` table.
+#[derive(Clone, Debug)]
+struct MeterRow {
+    /// Either `pktps` (packets per second) or `kbps`.
+    unit: Arc<str>,
+    bands: Vec<Uuid>,
+}
+
 /// The northbound rows needed to look up a router's meters.
 #[derive(Clone, Debug, Default)]
 pub struct Meters {
@@ -31,8 +39,8 @@ pub struct Meters {
     routers: BTreeMap<Arc<str>, Vec<Uuid>>,
     /// The protocol-to-meter mapping for each policy.
     policies: BTreeMap<Uuid, StringMap>,
-    /// Unit and bands, keyed by meter name.
-    meters: BTreeMap<Arc<str>, (Arc<str>, Vec<Uuid>)>,
+    /// `Meter` rows, keyed by name.
+    meters: BTreeMap<Arc<str>, MeterRow>,
     bands: BTreeMap<Uuid, Meter>,
     is_local_gateway: bool,
     /// Set if the input lacks meter data, as in bundles from 0.3.0 and earlier. The standard
@@ -83,7 +91,10 @@ impl Meters {
                 self.policies.insert(uuid, row.string_map("meters")?);
             }
             METER => {
-                let meter = (row.string("unit")?, row.uuids("bands")?);
+                let meter = MeterRow {
+                    unit: row.string("unit")?,
+                    bands: row.uuids("bands")?,
+                };
                 self.meters.insert(row.string("name")?, meter);
             }
             BAND => {
@@ -162,7 +173,7 @@ impl Meters {
     fn bands_of(&self, policy: Uuid, protocol: &str) -> Option<Vec<Meter>> {
         let name = self.policies.get(&policy)?.get(protocol);
         // northd ignores references to nonexistent meters.
-        let Some((unit, bands)) = name.and_then(|name| self.meters.get(name)) else {
+        let Some(MeterRow { unit, bands }) = name.and_then(|name| self.meters.get(name)) else {
             return Some(Vec::new());
         };
         if &**unit != "pktps" {

@@ -26,6 +26,8 @@ use crate::{
     steering::plan::{MANAGER_COOKIE, ManagerSigns},
 };
 
+const OMITTED_PORT_EFFECT: &str =
+    "the affected pods cannot reach the external network through their gateway router";
 const RESTART_ADVICE: &str =
     "restart ovnkube-node on this node, so that it writes its flows for the current ports";
 
@@ -116,18 +118,7 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
         .filter(|router| ovnkube_flows.fan_out_omits(router.ofport) || lacks_egress(router.ofport))
         .collect();
 
-    // Rebuilding the databases renumbers every patch port, and ovnkube-node exits when the default
-    // network's port number changes. After restarting, it initially installs flows for only that
-    // network.
-    let is_starting = group.is_default_bridge()
-        && !group.followers.is_empty()
-        && group
-            .followers
-            .iter()
-            .all(|router| ovnkube_flows.fan_out_omits(router.ofport))
-        && (ovnkube_flows.fan_out_omits(group.source.ofport)
-            || ovnkube_flows.routers_outside(group).is_empty());
-    if is_starting {
+    if is_ovnkube_starting(group, &ovnkube_flows) {
         let networks = network_names(omitted_routers);
         faults.push(Fault {
             what: format!(
@@ -135,8 +126,7 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
                  of {}",
                 format_networks(&networks)
             ),
-            effect: "their pods cannot reach the external network through the gateway router"
-                .to_owned(),
+            effect: OMITTED_PORT_EFFECT.to_owned(),
             advice: Fault::STARTUP_ADVICE.to_owned(),
             networks,
             certainty: Certainty::ExpectedAtStartup,
@@ -150,8 +140,7 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
                 "ovnkube-node's flows on {bridge} lack the patch port ({ports}) of {}",
                 format_networks(&networks)
             ),
-            effect: "their pods cannot reach the external network through the gateway router"
-                .to_owned(),
+            effect: OMITTED_PORT_EFFECT.to_owned(),
             advice: RESTART_ADVICE.to_owned(),
             networks,
             ..Fault::for_bridge(bridge, Cause::StaleFlows, "patch ports")
@@ -166,6 +155,22 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
         });
     }
     faults
+}
+
+/// Returns `true` if the fan-out flow suggests that ovnkube-node is starting.
+///
+/// Rebuilding the databases renumbers every patch port, and ovnkube-node exits when the default
+/// network's port number changes. After restarting, it first installs flows for that network only.
+fn is_ovnkube_starting(group: &BridgeGroup, flows: &ManagerSigns) -> bool {
+    if !group.is_default_bridge() || group.followers.is_empty() {
+        return false;
+    }
+    let is_omitted = |router: &GatewayRouter| flows.fan_out_omits(router.ofport);
+    if !group.followers.iter().all(is_omitted) {
+        return false;
+    }
+    // Either every port number is stale, or only the default network has flows so far.
+    is_omitted(&group.source) || flows.routers_outside(group).is_empty()
 }
 
 /// Reports an uplink or patch port that has the no-receive or no-forward flag.
@@ -194,8 +199,8 @@ fn blocked_port_fault(subject: &Subject) -> Option<Fault> {
     let bridge = &group.bridge;
     let disabled_action = subject.blocked.get(&port)?;
     Some(Fault {
-        what: format!("on {bridge}, {name} has the flag no-{disabled_action}"),
-        effect: "the bridge drops all packets in one direction of that port".to_owned(),
+        what: format!("on {bridge}, {name} has the no-{disabled_action} flag set"),
+        effect: "the bridge drops all packets in one direction on that port".to_owned(),
         advice: format!("run `ovs-ofctl mod-port {bridge} {port} {disabled_action}`"),
         networks,
         ..Fault::for_bridge(bridge, Cause::FramesDropped, "port flags")
@@ -235,7 +240,7 @@ fn stale_uplink_fault(subject: &Subject, source_flows: &[&Flow]) -> Option<Fault
     }
     Some(Fault {
         what: format!(
-            "ovnkube-node's flows on {bridge} output to the stale port number {}, and the uplink \
+            "ovnkube-node's flows on {bridge} output to the stale port number {}, but the uplink \
              {uplink} is now port {}",
             names(&outputs),
             group.uplink.ofport
@@ -377,9 +382,10 @@ impl KnownPorts {
                     "{bridge} has lost the patch port of {}",
                     format_networks(&networks)
                 ),
-                effect: "their gateway routers are cut off from the external network".to_owned(),
+                effect: "the affected gateway routers are cut off from the external network"
+                    .to_owned(),
                 advice: "ovn-controller creates these ports from `ovn-bridge-mappings`: \
-                    see `neighsteer topology`, and its log"
+                    read its log and see `neighsteer topology`"
                     .to_owned(),
                 networks,
                 ..Fault::for_bridge(bridge, Cause::PortMissing, "patch ports")

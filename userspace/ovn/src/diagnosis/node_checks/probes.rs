@@ -80,22 +80,7 @@ impl Subject {
         lost: &BTreeSet<Probe>,
     ) -> Vec<(Probe, OfPort, Fields)> {
         let group = &self.group;
-        let mut suspects: BTreeSet<_> = installed
-            .iter()
-            .map(|installed| &installed.flow)
-            .filter(|flow| !flow.cookie.is_own() && flow.cookie != MANAGER_COOKIE)
-            .filter_map(|flow| flow.matches.in_port)
-            .collect();
-        suspects.extend(lost.iter().filter_map(|probe| probe.router.map(Port::from)));
-
-        let ports = || group.routers().map(|router| router.ofport);
-        let suspects = ports()
-            .skip(ALWAYS_TRACED_ROUTERS)
-            .filter(|port| suspects.contains(&Port::from(*port)));
-        let senders: Vec<_> = ports()
-            .take(ALWAYS_TRACED_ROUTERS)
-            .chain(suspects.take(MAX_SUSPECTS))
-            .collect();
+        let senders = self.request_senders(installed, lost);
 
         // Frames arriving on the uplink.
         let localnet_vlans: BTreeSet<_> = self
@@ -159,6 +144,27 @@ impl Subject {
             }
         }
         result
+    }
+
+    /// Returns the patch ports of the routers whose requests should be traced.
+    fn request_senders(&self, installed: &[InstalledFlow], lost: &BTreeSet<Probe>) -> Vec<OfPort> {
+        let mut suspect_ports: BTreeSet<_> = installed
+            .iter()
+            .map(|installed| &installed.flow)
+            .filter(|flow| !flow.cookie.is_own() && flow.cookie != MANAGER_COOKIE)
+            .filter_map(|flow| flow.matches.in_port)
+            .collect();
+        suspect_ports.extend(lost.iter().filter_map(|probe| probe.router.map(Port::from)));
+
+        let ports = || self.group.routers().map(|router| router.ofport);
+        let suspects = ports()
+            .skip(ALWAYS_TRACED_ROUTERS)
+            .filter(|port| suspect_ports.contains(&Port::from(*port)))
+            .take(MAX_SUSPECTS);
+        ports()
+            .take(ALWAYS_TRACED_ROUTERS)
+            .chain(suspects)
+            .collect()
     }
 }
 

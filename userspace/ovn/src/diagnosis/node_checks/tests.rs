@@ -7,7 +7,7 @@ use crate::{
         audit::{Delivery, Translation},
         incidents::{Cause, Diagnosis, Finding, Incidents},
     },
-    fixtures::{BRIDGE_MAC, Node, Recorded},
+    fixtures::{BRIDGE_MAC, Network, Node, Recorded},
     openflow::parse_dump,
     steering::plan::{Gates, Install, plan},
 };
@@ -20,7 +20,9 @@ const LONG_GRACE_SECS: u64 = 300;
 
 /// Builds a bridge with the uplink on port 1, the source on port 2 and followers on ports 3 and 4.
 fn subject() -> Subject {
-    let node = Node::with_two_followers(|_| {}, []);
+    let keep_defaults = |_: &mut Network| {};
+    let no_localnet_ports = [];
+    let node = Node::with_two_followers(keep_defaults, no_localnet_ports);
     Subject::new(node.topology().group("breth0").unwrap(), &node.rows())
 }
 

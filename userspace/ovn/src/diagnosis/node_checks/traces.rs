@@ -72,14 +72,14 @@ impl TraceSummary {
     fn advice(&self) -> String {
         const SPREAD: &str = need::SPREAD_LOCALNETS;
         if !self.is_localnet_flood() {
-            return "turn steering on, or if it is on, see `neighsteer audit`".to_owned();
+            return "turn steering on, or see `neighsteer audit` if it is already on".to_owned();
         }
         if self.follower_count == 0 {
             return format!("steering does not fix localnet floods: {SPREAD}");
         }
         format!(
-            "steering does not fix localnet floods, and saves only the UDNs' {} resubmits: \
-             {SPREAD}",
+            "steering does not fix localnet floods, and only saves the {} resubmits that the UDNs \
+             use: {SPREAD}",
             self.follower_lookups
         )
     }
@@ -483,7 +483,8 @@ fn frames_dropped_fault(
     };
     let bridge = &group.bridge;
     let networks = network_names(routers);
-    let effect = format!("their gateway routers cannot resolve new {family} neighbours themselves");
+    let effect =
+        format!("the affected gateway routers cannot resolve new {family} neighbours themselves");
     if summary.is_startup {
         return Some(Fault {
             what: format!(
@@ -517,11 +518,11 @@ fn frames_dropped_fault(
         effect,
         advice: if summary.is_lost_behind_patch {
             "the frames are lost behind the patch port: look for a foreign flow on br-int and for \
-             a disabled router port, or else read the log of ovn-controller, and restart it"
+             a disabled router port; if there is neither, read ovn-controller's log and restart it"
                 .to_owned()
         } else if let Some(flow) = &summary.flow {
             format!(
-                "they match the flow `{flow}`: remove it if it is foreign, or else restart \
+                "they match the flow `{flow}`: remove it if it is foreign, otherwise restart \
                  ovnkube-node"
             )
         } else {
@@ -554,7 +555,7 @@ fn localnet_flood_fault(
             format_networks(&localnets_on(subject, probe.vlan))
         ),
         effect: format!(
-            "ports of {} miss broadcasts, such as the announcement of a failover",
+            "ports of {} miss broadcasts, such as failover announcements",
             format_networks(&networks)
         ),
         advice: summary.advice(),

@@ -1,7 +1,7 @@
 //! Turns a bridge's traces into a verdict on whether it needs steering.
 //!
-//! The verdict depends on the most expensive frame: how many resubmits it uses, and its `room`,
-//! which is the number of networks that can be added before it reaches the resubmit limit.
+//! The verdict depends on how many resubmits the most expensive frame uses, and on the headroom:
+//! the number of networks that can be added before a frame reaches the resubmit limit.
 
 use neighsteer_contract::{
     audit::{Limit, Verdict},
@@ -17,14 +17,14 @@ pub fn load(subject: &Subject, traces: &Traces) -> Load {
     let worst = traces.resubmits(subject);
     let is_steered = traces.is_steered();
     // Without followers there is no fan-out to measure, so extrapolate from the source.
-    let estimated_room = if !is_steered && subject.group.followers.is_empty() {
+    let estimated_headroom = if !is_steered && subject.group.followers.is_empty() {
         traces.headroom_from_source_cost()
     } else {
         None
     };
     let worst_frame_cost = worst.as_ref().map(|worst| Cost {
         resubmits: worst.used,
-        room: worst.networks_left.or(estimated_room),
+        room: worst.networks_left.or(estimated_headroom),
     });
     let localnet_flood = worst.filter(|worst| !worst.localnets.is_empty());
     Load {
@@ -45,6 +45,31 @@ pub fn load(subject: &Subject, traces: &Traces) -> Load {
     }
 }
 
+/// Returns the highest resubmit count among the probes, the audit's traces and the bypasses, along
+/// with the lowest headroom among the probes and the bypasses.
+fn worst_cost(worst_probe: Cost, audit_traces: &[Lookups], bypasses: &[Lookups]) -> Cost {
+    let Cost {
+        resubmits: probe_resubmits,
+        room: probe_headroom,
+    } = worst_probe;
+    let resubmit_counts = audit_traces.iter().chain(bypasses).map(|trace| {
+        if trace.over_limit {
+            RESUBMIT_LIMIT
+        } else {
+            trace.lookups.min(RESUBMIT_LIMIT - 1)
+        }
+    });
+    // Divide the remaining resubmits by the cost per router.
+    let bypass_headrooms = bypasses.iter().filter_map(|trace| {
+        let resubmits_left = RESUBMIT_LIMIT.saturating_sub(trace.lookups);
+        (resubmits_left * trace.routers).checked_div(trace.lookups)
+    });
+    Cost {
+        resubmits: resubmit_counts.fold(probe_resubmits, usize::max),
+        room: bypass_headrooms.chain(probe_headroom).min(),
+    }
+}
+
 /// Computes the verdict for a bridge. `bypasses` holds the traced requests for service addresses,
 /// which bypass the steering flows.
 #[must_use]
@@ -55,23 +80,9 @@ pub fn verdict(
 ) -> Verdict<String> {
     let mut load = traced.map_or_else(Load::default, |(subject, traces)| load(subject, traces));
 
-    // Take the worst case across the probes, the audit's own traces and the bypasses.
     let worst_probe = load.frames.unwrap_or_default();
-    let resubmit_counts = audit.lookups.iter().chain(bypasses).map(|cost| {
-        if cost.over_limit {
-            RESUBMIT_LIMIT
-        } else {
-            cost.lookups.min(RESUBMIT_LIMIT - 1)
-        }
-    });
-    // Divide the remaining resubmits by the cost per router.
-    let bypass_headrooms = bypasses.iter().filter_map(|cost| {
-        (RESUBMIT_LIMIT.saturating_sub(cost.lookups) * cost.routers).checked_div(cost.lookups)
-    });
-    let cost = Cost {
-        resubmits: resubmit_counts.fold(worst_probe.resubmits, usize::max),
-        room: bypass_headrooms.chain(worst_probe.room).min(),
-    };
+    let cost = worst_cost(worst_probe, &audit.lookups, bypasses);
+    let Cost { room: headroom, .. } = cost;
     load.frames = if cost.resubmits > 0 { Some(cost) } else { None };
     load.is_steered = Some(audit.steered);
     if cost.resubmits > worst_probe.resubmits {
@@ -80,7 +91,7 @@ pub fn verdict(
     }
 
     // Without a headroom figure, the bridge is either steered or could not be measured.
-    let limit = match (cost.limit(), cost.room) {
+    let limit = match (cost.limit(), headroom) {
         (Limit::Below, None) if audit.steered && cost.resubmits > 0 => Limit::Steered,
         (Limit::Below, None) => Limit::Unknown,
         (limit, _) => limit,
@@ -102,7 +113,7 @@ pub fn verdict(
         room: if limit == Limit::Over {
             Some(0)
         } else {
-            cost.room
+            headroom
         },
         description: format!("{} {need}", audit.bridge),
         need: Some(need),

@@ -92,7 +92,8 @@ impl Evidence<'_> {
                 .map(|mac| format!("; the source has {mac}"))
                 .unwrap_or_default();
             return Part::Binding.ok(format!(
-                "{router} had no MAC for {ip}, and resolves it when a pod sends{source_clause}"
+                "{router} had no MAC for {ip}, and will resolve it when a pod sends \
+                 traffic{source_clause}"
             ));
         };
         let (table, mac_after_probe) = match (static_row, self.shared) {
@@ -114,8 +115,8 @@ impl Evidence<'_> {
         }
         if self.has_reply_from(mac) {
             return Part::Binding.note(format!(
-                "{router} has {mac} for {ip} ({table}): the replies come from that MAC, but advertise \
-                 {actual_mac}"
+                "{router} has {mac} for {ip} ({table}): the replies come from that MAC, but \
+                 advertise {actual_mac}"
             ));
         }
 
@@ -126,12 +127,12 @@ impl Evidence<'_> {
                 "correct or delete the row: neighsteer did not write it".to_owned()
             }
             (Some(_), Agent::Steering) if self.is_standing_down => {
-                "the agent leaves this bridge to another program and does not correct rows: delete its \
-                 rows with `neighsteer cleanup`"
+                "the agent leaves this bridge to another program and does not correct rows: \
+                 delete its rows with `neighsteer cleanup`"
                     .to_owned()
             }
             (Some(_), Agent::Steering) => {
-                "check the MAC in that node's Node object, and `neighsteer status`".to_owned()
+                "check the MAC in that node's Node object, and see `neighsteer status`".to_owned()
             }
             (Some(_), Agent::Paused) => {
                 "run `neighsteer resume`: a paused agent does not correct rows".to_owned()
@@ -166,9 +167,9 @@ impl Evidence<'_> {
         let suggests_meter_drops = has_fan_out && ip.is_ipv4() && routers_with_new_mac > 0;
         let remedy = if is_agent_passive && suggests_meter_drops {
             format!(
-                "{} of {} gateway routers had the new MAC, as when OVN's meter drops the \
-                     other copies of an announcement: start the agent with --steer, or at least \
-                     with --heal",
+                "{} of {} gateway routers had the new MAC, which suggests that OVN's meter \
+                 dropped the other copies of an announcement: start the agent with --steer, or at \
+                 least with --heal",
                 routers_with_new_mac,
                 self.group.routers().count()
             )
@@ -204,7 +205,7 @@ impl Evidence<'_> {
         let router = &self.router;
         let bridge = &self.group.bridge;
         let advice = "ovnkube-node writes the flows of its gateway routers: check its \
-            log, and `neighsteer audit`";
+            log, and run `neighsteer audit`";
         let Egress {
             ports,
             request_ports,
@@ -329,9 +330,9 @@ impl Evidence<'_> {
 
         if !has_binding && self.awaits_learning() {
             Part::Answer.unknown(
-                format!("{found}, but the reply to the probe has created no MAC_Binding row"),
-                "check that ovn-controller runs and is connected, and `neighsteer incidents` for \
-                 a meter that drops replies",
+                format!("{found}, but the reply to the probe did not create a MAC_Binding row"),
+                "check that ovn-controller is running and is connected, and look in \
+                 `neighsteer incidents` for a meter that drops replies",
             )
         } else if matches!(self.wire, OnWire::NotProbed { .. }) {
             Part::Answer.ok(found.replacen("its replies reach", "a reply would reach", 1))
@@ -399,8 +400,9 @@ impl Evidence<'_> {
             }
         };
         Some(Part::Answer.note(format!(
-            "no agent holds the resolver's lease on {}, so the request from {} goes out unmerged, \
-             and routers that resolve an address together may have to repeat it; {cause}",
+            "no agent holds the resolver's lease on {}, so the request from {} is not merged with \
+             others, and routers that resolve an address at the same time may have to retry; \
+             {cause}",
             self.group.bridge, self.router
         )))
     }

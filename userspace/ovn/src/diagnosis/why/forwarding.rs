@@ -80,8 +80,8 @@ impl Evidence<'_> {
             )));
         }
         let advice = if self.port.as_ref() == Some(current) {
-            "the probe has corrected the entry; have a machine that migrates send a RARP frame \
-             or announce its address"
+            "the probe has corrected the entry; make sure that a machine sends a RARP frame or \
+             announces its address after it migrates"
                 .to_owned()
         } else {
             format!(
@@ -109,19 +109,20 @@ impl Evidence<'_> {
             .map(|flow| format!(" ({flow})"))
             .unwrap_or_default();
         let cause = format!(
-            "the flow matching its replies lacks NORMAL{flow_suffix}, so the bridge does not learn it"
+            "the flow matching its replies lacks NORMAL{flow_suffix}, so the bridge does not \
+             learn it"
         );
 
         if !self.egress.is_switched {
             return if flow_prevents_learning {
                 Part::Forwarding.note(format!(
-                    "{bridge} floods the packets for {mac} that it switches (this router's are \
-                     not switched): {cause}"
+                    "{bridge} floods the packets for {mac} that hit NORMAL (this router's \
+                     packets bypass it): {cause}"
                 ))
             } else {
                 Part::Forwarding.ok(format!(
-                    "{bridge} has no forwarding entry for {mac}, and this router's packets need \
-                     none"
+                    "{bridge} has no forwarding entry for {mac}, and this router's packets do \
+                     not need one"
                 ))
             };
         }

@@ -270,8 +270,8 @@ impl OnWire {
                     "check that the host has the address, and replies to ARP requests on this \
                      interface"
                 } else {
-                    "check that the host has the address, and that `ip address` there shows it \
-                     neither as dadfailed nor as tentative"
+                    "check that the host has the address, and that `ip address` on the host does \
+                     not show it as dadfailed or tentative"
                 },
             ),
             Some((ReceivedFrame { mac, .. }, Err(Rejection::NoNeighbor(_)))) => {

@@ -29,7 +29,7 @@ pub(super) fn check_outage(unused: &[UnusedNextHop], fallback: &str) -> Option<C
             "OVN has withdrawn {rule} of {router}, because BFD to {hops} is down. Instead, \
              {fallback}"
         ),
-        "check the BFD daemon of each next hop, and that UDP port 3784 passes; \
+        "check the BFD daemon of each next hop, and that UDP port 3784 is not blocked; \
          `ovn-nbctl list BFD` shows the sessions",
     ))
 }
@@ -81,7 +81,7 @@ pub fn explain_dead_next_hop(
     if session.is_some_and(|session| !session.is_down) {
         clauses.push(format!(
             "the BFD row of {dead} does not say `down`: if this persists, check that \
-             ovn-controller and northd run"
+             ovn-controller and northd are running"
         ));
     } else if !others.is_empty() {
         clauses.push(format!(

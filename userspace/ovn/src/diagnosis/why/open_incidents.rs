@@ -201,8 +201,8 @@ fn silent_host_failure(address: IpAddr) -> Check {
     Part::Incident.failed(
         format!("{protocol} is answered, packets are not: silent-host is open for {address}"),
         format!(
-            "check that {address} is up and forwards: a switch may answer {protocol} for it from \
-             a table; `neighsteer incidents` shows the lost packets"
+            "check that {address} is up and forwarding packets, since a switch may answer \
+             {protocol} on its behalf; `neighsteer incidents` shows the lost packets"
         ),
     )
 }

@@ -89,8 +89,8 @@ pub fn changes_note(rows: &[RowChange], other_effect: Option<String>) -> Option<
 #[must_use]
 pub fn restored_note(ip: IpAddr, mac: Mac) -> Check {
     Part::Probe.note(format!(
-        "routers or the host may have briefly learnt another MAC from the probe, so its \
-         last request went to {mac} alone, their previous MAC for {ip}, which still answers"
+        "routers or the host may have briefly learnt another MAC from the probe, so its last \
+         request was sent only to {mac}; that is the MAC they had for {ip}, and it still answers"
     ))
 }
 

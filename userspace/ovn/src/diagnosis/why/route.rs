@@ -97,7 +97,7 @@ pub fn check_route(
         ),
         (_, Path::NoRoute(router)) => Part::Route.failed(
             format!("{router} has no route to {address}"),
-            "check the node's routes and next hops of this address family: ovnkube-node \
+            "check the node's routes and next hops for this address family: ovnkube-node \
              copies them",
         ),
         (_, Path::Dropped { router, rule }) => Part::Route.failed(
@@ -113,7 +113,8 @@ pub fn check_route(
             trace_advice,
         ),
         (_, Path::OtherNode(hop)) => Part::Route.unknown(
-            format!("a policy reroutes the packet to {hop}, off this node, as for an EgressIP"),
+            format!("a policy reroutes the packet to {hop} outside this node, as happens with an \
+                 EgressIP"),
             "run this command on the node that has the EgressIP",
         ),
         _ if let Some(pod) = pod_in_other_network => not_checked(
@@ -130,8 +131,9 @@ pub fn check_route(
             }
             Part::Route.unknown(
                 format!(
-                    "pod traffic leaves through the management port, not {router_name} (gateway mode local): the \
-                     host's routes, firewall and neighbour table are not checked"
+                    "pod traffic leaves through the management port, not {router_name} \
+                     (gateway mode local): the host's routes, firewall and neighbour table are \
+                     not checked"
                 ),
                 format!(
                     "on the node, run `ip neigh show dev {bridge}` and {}",

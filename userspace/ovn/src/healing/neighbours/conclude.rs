@@ -6,13 +6,15 @@
 
 use std::net::IpAddr;
 
-use super::{Neighbours, probe_outcome};
+use super::{Entry, Neighbours, probe_outcome};
 use crate::{
     base::time::Millis,
     healing::{
         Frame, Node, Outcome, Output, Repair,
         history::{LastResult, REACHABLE_TIME_MS, ResultKind},
+        prober::Target,
     },
+    ids::Mac,
     model::gateway::known_macs::are_forwarders,
 };
 
@@ -57,7 +59,7 @@ impl Neighbours {
             output.frames.push(Frame::ReplyToHost(ip, owner));
         }
 
-        // Without the mirror, it falls to us to undo row changes that our own probe caused.
+        // Without the mirror, the healer must undo any row changes that our own probe caused.
         let restores_rows = !node.is_mirrored();
         let corrections = entry
             .replies
@@ -177,21 +179,8 @@ impl Neighbours {
                     Some(ResultKind::Failed { successor, .. }) => successor,
                     _ => None,
                 };
-                let is_already_reported =
-                    entry.failed_since.is_some() && last_successor == Some(owner);
-                // If the host announced its move before our probes timed out, it repaired itself.
-                let is_our_repair = entry.has_timed_out || entry.replies.announcer.is_none();
-                if let Some(healed_at) = entry.replies.healed_at
-                    && is_our_repair
-                    && !is_already_reported
-                {
-                    output.outcomes.push(Outcome::Repaired(Repair {
-                        address: ip,
-                        is_egress_ip: false,
-                        old_mac: Some(old_mac),
-                        new_mac: owner,
-                        duration_ms: healed_at.since(entry.silent_since),
-                    }));
+                if let Some(repair) = entry.repair_to_report(ip, owner, last_successor) {
+                    output.outcomes.push(Outcome::Repaired(repair));
                 }
 
                 // The new owner may be a proxy for a restarting host, so retry the old MAC later.
@@ -209,21 +198,50 @@ impl Neighbours {
             }
         };
 
+        let at = entry.replies.healed_at.unwrap_or(now);
         for (mac, kind) in results {
-            let claimant = node.other_claim(ip, mac).map(|claim| claim.mac);
-            let at = entry.replies.healed_at.unwrap_or(now);
-            let is_early = self.history.get(&(ip, mac)).is_some_and(|last| {
-                matches!(last.kind, ResultKind::Healthy(_)) && at.since(last.at) < REACHABLE_TIME_MS
-            });
-            self.history.insert(
-                (ip, mac),
-                LastResult {
-                    at,
-                    kind,
-                    claimant,
-                    is_early,
-                },
-            );
+            self.record_result((ip, mac), kind, node, at);
         }
+    }
+
+    /// Stores a probe result in the history, replacing the previous one for this address and MAC.
+    fn record_result(&mut self, (ip, mac): Target, kind: ResultKind, node: &impl Node, at: Millis) {
+        let claimant = node.other_claim(ip, mac).map(|claim| claim.mac);
+        let is_early = self.history.get(&(ip, mac)).is_some_and(|last| {
+            matches!(last.kind, ResultKind::Healthy(_)) && at.since(last.at) < REACHABLE_TIME_MS
+        });
+        let result = LastResult {
+            at,
+            kind,
+            claimant,
+            is_early,
+        };
+        self.history.insert((ip, mac), result);
+    }
+}
+
+impl Entry {
+    /// Returns the repair to report after `ip` has moved to `owner`, if any. `last_successor` is
+    /// the MAC that replaced the old one after the previous probe.
+    fn repair_to_report(
+        &self,
+        ip: IpAddr,
+        owner: Mac,
+        last_successor: Option<Mac>,
+    ) -> Option<Repair> {
+        let is_already_reported = self.failed_since.is_some() && last_successor == Some(owner);
+        // If the host announced its move before our probes timed out, it repaired itself.
+        let is_our_repair = self.has_timed_out || self.replies.announcer.is_none();
+        let healed_at = self.replies.healed_at?;
+        if !is_our_repair || is_already_reported {
+            return None;
+        }
+        Some(Repair {
+            address: ip,
+            is_egress_ip: false,
+            old_mac: Some(self.replies.old_mac),
+            new_mac: owner,
+            duration_ms: healed_at.since(self.silent_since),
+        })
     }
 }

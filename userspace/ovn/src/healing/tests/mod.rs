@@ -324,7 +324,7 @@ impl World {
         self.record_packet(path, is_answered)
     }
 
-    /// Returns whether the eBPF program reports the packet.
+    /// Records an outgoing packet. Returns whether the eBPF program would report it as unanswered.
     fn record_packet(&mut self, path: Path, is_answered: bool) -> bool {
         let now_ns = self.now.0 * 1_000_000;
         let tick = (now_ns >> TICK_SHIFT) as u32;

@@ -32,6 +32,17 @@ struct Budget {
     untracked_requests: u64,
 }
 
+impl Budget {
+    /// Adds the tokens earned since the last refill, up to the bucket's capacity.
+    fn refill(&mut self, now: Millis) {
+        let elapsed_ms = now.since(self.refilled_at);
+        let earned = elapsed_ms.saturating_mul(REQUESTS_PER_SECOND);
+        let capacity = REQUEST_BURST * TOKENS_PER_REQUEST;
+        self.tokens = self.tokens.saturating_add(earned).min(capacity);
+        self.refilled_at = now;
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Request {
     first_sent: Millis,
@@ -74,14 +85,7 @@ impl Requests {
             untracked_requests: 0,
         };
         let budget = self.budgets.entry(key.slot).or_insert(full_budget);
-        let refill = now
-            .since(budget.refilled_at)
-            .saturating_mul(REQUESTS_PER_SECOND);
-        budget.tokens = budget
-            .tokens
-            .saturating_add(refill)
-            .min(REQUEST_BURST * TOKENS_PER_REQUEST);
-        budget.refilled_at = now;
+        budget.refill(now);
         let Some(tokens) = budget.tokens.checked_sub(TOKENS_PER_REQUEST) else {
             budget.untracked_requests += 1;
             return None;

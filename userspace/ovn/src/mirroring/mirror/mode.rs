@@ -10,9 +10,9 @@ use super::members::Recipients;
 /// An OVN release as year, month and patch level.
 type Release = (u32, u32, u32);
 
-/// The newest tested OVN branch. `FIRST_UNTESTED` is the first version after it, since OVN's main
-/// branch uses patch level 90 following a release.
+/// The newest tested OVN branch.
 const NEWEST_TESTED: &str = "26.09";
+/// The first version after that branch. OVN's main branch uses patch level 90 following a release.
 const FIRST_UNTESTED: Release = (26, 9, 90);
 
 /// Which followers get a new neighbour.
@@ -118,22 +118,22 @@ impl Mode {
         _followers: usize,
         _neighbours: usize,
     ) -> ModeStatus {
+        let effective_mode = match recipients {
+            Recipients::Askers => MirrorTo::Asked,
+            Recipients::All | Recipients::AskersFirst => MirrorTo::All,
+        };
+        let explanation = if effective_mode == MirrorTo::All {
+            "followers get copies of all neighbours"
+        } else if self.setting == MirrorTo::Auto {
+            "followers get copies of next hops and, if the shared lookup is in use, of the \
+             neighbours that they keep using"
+        } else {
+            "followers get copies of next hops, and resolve other neighbours"
+        };
         ModeStatus {
             setting: self.setting,
-            in_use: match recipients {
-                Recipients::Askers => MirrorTo::Asked,
-                Recipients::All | Recipients::AskersFirst => MirrorTo::All,
-            },
-            why: match (recipients, self.setting) {
-                (Recipients::Askers, MirrorTo::Auto) => {
-                    "followers get copies of next hops and, if the shared lookup is in use, of the neighbours that they keep using"
-                }
-                (Recipients::Askers, _) => {
-                    "followers get copies of next hops, and resolve other neighbours"
-                }
-                _ => "followers get copies of all neighbours",
-            }
-            .to_owned(),
+            in_use: effective_mode,
+            why: explanation.to_owned(),
             packet_ins: self.has_packet_ins,
             ..ModeStatus::default()
         }
@@ -181,7 +181,8 @@ mod tests {
             (MirrorTo::Asked, "next hops, and resolve other neighbours"),
             (
                 MirrorTo::Auto,
-                "next hops and, if the shared lookup is in use, of the neighbours that they keep using",
+                "next hops and, if the shared lookup is in use, of the neighbours that they keep \
+                 using",
             ),
         ] {
             let mode = Mode {

@@ -32,18 +32,19 @@ pub enum LookupError {
     #[error("ovn-controller has not installed the flows of the gateway routers")]
     NoRouterFlows,
     /// The source lacks a `get_arp` flow in a recognised form.
-    #[error("this OVN looks up MAC bindings in an unknown way")]
+    #[error("this OVN version looks up MAC bindings in an unknown way")]
     NoBindingTable,
     /// A table or match that we need is already in use.
     #[error("another program has flows in table {0} of the integration bridge")]
     TableTaken(u8),
     /// Our flows were deleted, for example by an ovn-controller restart. OVN's table layout may
     /// have changed.
-    #[error("its flows were deleted from the integration bridge")]
+    #[error("the lookup's flows were deleted from the integration bridge")]
     FlowsDeleted,
     /// A [`Check`] has failed.
     #[error(
-        "in a trace, table {0} of the integration bridge does not give a follower the source's binding"
+        "a trace shows that followers do not get the source's bindings from table {0} of the \
+         integration bridge"
     )]
     CheckFailed(u8),
 }
@@ -309,6 +310,15 @@ impl Lookup {
             .collect()
     }
 
+    /// Returns the match for a neighbour that `source` has learnt and that has no exception flow.
+    fn shared_neighbour_match(&self, source: PortKeys) -> Option<Fields> {
+        let learnt_ips = &self.bindings.get(&source)?.dynamic;
+        learnt_ips
+            .iter()
+            .map(|ip| lookup_fields(source, *ip, self.ipv6_register))
+            .find(|lookup| self.installed.iter().all(|flow| flow.fields != *lookup))
+    }
+
     /// Builds a trace that verifies the installed flows, using one follower and a neighbour known
     /// to its source. `random_address` serves as an address without a row. A fixed address would
     /// not work, because any host could create a row for it.
@@ -316,14 +326,7 @@ impl Lookup {
     pub fn check(&self, random_address: u32) -> Option<Check> {
         let Routers { source, followers } = self.routers.values().next()?;
         let PortKeys { datapath, port } = followers.keys().next()?;
-        // Pick a learnt neighbour that has no exception flow.
-        let neighbour_match = self
-            .bindings
-            .get(source)
-            .into_iter()
-            .flat_map(|source| &source.dynamic)
-            .map(|ip| lookup_fields(*source, *ip, self.ipv6_register))
-            .find(|lookup| self.installed.iter().all(|flow| flow.fields != *lookup));
+        let neighbour_match = self.shared_neighbour_match(*source);
 
         // The first lookup is for the random address, and must reach our flows. The
         // second skips the follower's own rows, and must reach the source's flow.
@@ -336,7 +339,8 @@ impl Lookup {
         }
         Some(Check {
             flow: format!(
-                "in_port=LOCAL,metadata={datapath},reg15={port},reg0={random_address},reg4={random_address}"
+                "in_port=LOCAL,metadata={datapath},reg15={port},\
+                 reg0={random_address},reg4={random_address}"
             ),
             actions: format!("{actions},resubmit(,{FOLLOWER_TABLE})"),
             binding_table: self.binding_table,

@@ -74,8 +74,10 @@ pub fn binding_table(flows: &[PipelineFlow]) -> Option<u8> {
 pub(super) fn matched_next_hop(fields: &Fields) -> Option<(IpAddr, u8)> {
     let register = |number| u32::try_from(*fields.get(&Field::Reg(number))?).ok();
     let ipv6 = IPV6_REGISTERS.into_iter().find_map(|first| {
-        let append = |bits: u128, number| Some(bits << 32 | u128::from(register(number)?));
-        let bits = (first..first + 4).try_fold(0, append)?;
+        let mut bits: u128 = 0;
+        for number in first..first + 4 {
+            bits = (bits << 32) | u128::from(register(number)?);
+        }
         Some((Ipv6Addr::from_bits(bits).into(), first))
     });
     if ipv6.is_some() {

@@ -48,6 +48,16 @@ struct NodeAddress {
 /// The other nodes' addresses on one bridge.
 type Addresses = BTreeMap<IpAddr, NodeAddress>;
 
+/// Returns whether an IP family has a confirmed address, and none that is contradicted or proxied.
+fn is_trusted(addresses: &Addresses, is_in_family: fn(&IpAddr) -> bool) -> bool {
+    let has_state = |state: State| {
+        addresses
+            .iter()
+            .any(|(ip, address)| is_in_family(ip) && address.state == state)
+    };
+    has_state(State::Confirmed) && !has_state(State::Contradicted) && !has_state(State::Proxied)
+}
+
 /// Withholds static bindings until ARP or NDP confirms the MACs in the Node objects, since some
 /// fabrics answer with their own MAC. Holds one entry per node address.
 #[doc(hidden)]
@@ -75,26 +85,16 @@ impl Confirmations {
         let mut planned = wanted.clone();
         for (bridge, bindings) in &mut planned.bridges {
             let previous = previous_by_bridge.remove(bridge).unwrap_or_default();
-            // An IP family is represented by the result of `is_ipv4`.
-            let families_with = |state| -> BTreeSet<bool> {
-                previous
-                    .iter()
-                    .filter(|(_, address)| address.state == state)
-                    .map(|(ip, _)| ip.is_ipv4())
-                    .collect()
-            };
-            let confirmed = families_with(State::Confirmed);
-            let contradicted = families_with(State::Contradicted);
-            let proxied = families_with(State::Proxied);
-            let is_family_trusted = |ip: &IpAddr| {
-                let family = ip.is_ipv4();
-                confirmed.contains(&family)
-                    && !contradicted.contains(&family)
-                    && !proxied.contains(&family)
+            let trusts_ipv4 = is_trusted(&previous, IpAddr::is_ipv4);
+            let trusts_ipv6 = is_trusted(&previous, IpAddr::is_ipv6);
+            let is_family_trusted = |ip: &IpAddr| match ip {
+                IpAddr::V4(_) => trusts_ipv4,
+                IpAddr::V6(_) => trusts_ipv6,
             };
 
             let addresses = self.bridges.entry(Arc::clone(bridge)).or_default();
-            // Carry over each address's state, freeze unconfirmed addresses and drop proxied ones.
+            // Carry over each address's state. Leave the rows of unconfirmed addresses unchanged,
+            // and remove proxied addresses from the plan.
             bindings.bindings.retain(|ip, binding| {
                 let mut state = previous
                     .get(ip)
@@ -231,6 +231,8 @@ mod tests {
     const A: &str = "172.18.0.4";
     const B: &str = "172.18.0.5";
     const A6: &str = "fd00::4";
+    const NOTHING_RESOLVED: &[(&str, Mac)] = &[];
+    const NO_FAILOVER: Option<(&str, Mac)> = None;
 
     /// Applies the given resolutions and an optional failover to the fabric's MAC, then returns the
     /// addresses that receive rows.
@@ -272,12 +274,15 @@ mod tests {
     #[test]
     fn one_confirmed_node_permanently_enables_its_ip_family() {
         let mut confirmations = Confirmations::default();
-        assert!(bound_addresses(&mut confirmations, &[], None).is_empty());
+        assert!(bound_addresses(&mut confirmations, NOTHING_RESOLVED, NO_FAILOVER).is_empty());
         assert_eq!(
-            bound_addresses(&mut confirmations, &[(A, MAC_A)], None),
+            bound_addresses(&mut confirmations, &[(A, MAC_A)], NO_FAILOVER),
             [A, B]
         );
-        assert_eq!(bound_addresses(&mut confirmations, &[], None), [A, B]);
+        assert_eq!(
+            bound_addresses(&mut confirmations, NOTHING_RESOLVED, NO_FAILOVER),
+            [A, B]
+        );
         assert_eq!(confirmations.unconfirmed(), 1);
     }
 
@@ -285,10 +290,16 @@ mod tests {
     fn contradicted_node_is_not_bound_until_confirmed() {
         let mut confirmations = Confirmations::default();
         let mixed = [(A, MAC_A), (B, FABRIC)];
-        assert_eq!(bound_addresses(&mut confirmations, &mixed, None), [A]);
-        assert_eq!(bound_addresses(&mut confirmations, &[], None), [A]);
         assert_eq!(
-            bound_addresses(&mut confirmations, &[(B, MAC_B)], None),
+            bound_addresses(&mut confirmations, &mixed, NO_FAILOVER),
+            [A]
+        );
+        assert_eq!(
+            bound_addresses(&mut confirmations, NOTHING_RESOLVED, NO_FAILOVER),
+            [A]
+        );
+        assert_eq!(
+            bound_addresses(&mut confirmations, &[(B, MAC_B)], NO_FAILOVER),
             [A, B]
         );
     }
@@ -297,13 +308,17 @@ mod tests {
     fn rows_are_removed_only_when_probe_finds_shared_mac() {
         let b_fails_over = Some((B, MAC_B));
         for (resolved, failed_node, expected) in [
-            (&[(NEXT_HOP, FABRIC), (B, FABRIC)][..], None, &[A, B][..]),
+            (
+                &[(NEXT_HOP, FABRIC), (B, FABRIC)][..],
+                NO_FAILOVER,
+                &[A, B][..],
+            ),
             (&[(B, FABRIC)], b_fails_over, &[A, B]),
             (&[(NEXT_HOP, FABRIC), (B, FABRIC)], b_fails_over, &[A]),
             (&[(A, FABRIC), (B, FABRIC)], b_fails_over, &[A]),
         ] {
             let mut confirmations = Confirmations::default();
-            bound_addresses(&mut confirmations, &[(A, MAC_A)], None);
+            bound_addresses(&mut confirmations, &[(A, MAC_A)], NO_FAILOVER);
             assert_eq!(
                 bound_addresses(&mut confirmations, resolved, failed_node),
                 expected

@@ -15,6 +15,9 @@ use crate::{
     ovsdb::Uuid,
 };
 
+/// The reason for deleting a row when the port has another one for the same address.
+const DUPLICATE_ROW: Reason = Reason::Double;
+
 /// The parts of a `Static_MAC_Binding` row that the agent stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StoredRow {
@@ -25,7 +28,7 @@ pub(crate) struct StoredRow {
 }
 
 impl StoredRow {
-    fn is_ours_with(&self, mac: Mac) -> bool {
+    fn is_ours_with_mac(&self, mac: Mac) -> bool {
         self.owner == Owner::Ours && self.mac == Some(mac)
     }
 }
@@ -114,11 +117,11 @@ pub(super) fn writes_for_rule<'a>(
 
     // Another program also has a row for this address. OVN could pick either one, so delete ours.
     if rows.clone().any(|row| row.owner == Owner::Foreign) {
-        return delete_all(Reason::Double);
+        return delete_all(DUPLICATE_ROW);
     }
 
     // Keep the correct row, or replace an incorrect one. All further rows are duplicates.
-    let correct_row = ours.clone().find(|row| row.is_ours_with(mac));
+    let correct_row = ours.clone().find(|row| row.is_ours_with_mac(mac));
     let Some(primary_row) = correct_row.or_else(|| ours.clone().next()) else {
         return if may_insert {
             vec![(RowWrite::Insert { mac }, Reason::Missing)]
@@ -129,7 +132,7 @@ pub(super) fn writes_for_rule<'a>(
     let mut writes: Vec<_> = ours
         .clone()
         .filter(|row| row.uuid != primary_row.uuid)
-        .map(|row| delete(row, Reason::Double))
+        .map(|row| delete(row, DUPLICATE_ROW))
         .collect();
     if correct_row.is_none() {
         let reason = if primary_row.mac == Some(mac) {
@@ -151,7 +154,7 @@ pub(super) fn is_applied(table: &Table<PortId, StoredRow>, key: Key, write: &Row
     match write {
         RowWrite::Insert { mac } | RowWrite::Update { mac, .. } => table
             .rows_at(key.port, key.ip)
-            .any(|row| row.is_ours_with(*mac)),
+            .any(|row| row.is_ours_with_mac(*mac)),
         RowWrite::Delete { uuid } => table
             .find(*uuid)
             .is_none_or(|(port, ip, _)| (port, ip) != (key.port, key.ip)),

@@ -48,6 +48,24 @@ struct Address {
 }
 
 impl Address {
+    const fn new(node_mac: Mac, now: Millis) -> Self {
+        Self {
+            node_mac,
+            failover_mac: None,
+            is_inherited: false,
+            claimant: None,
+            last_change: None,
+            hold_off_until: now,
+            due: None,
+            retries: 0,
+        }
+    }
+
+    /// The MAC that the static bindings should use.
+    fn current_mac(&self) -> Mac {
+        self.failover_mac.unwrap_or(self.node_mac)
+    }
+
     /// Schedules a probe at time `at` for `mac`, which has claimed the address. An earlier
     /// scheduled time is kept.
     fn schedule_probe(
@@ -68,8 +86,8 @@ impl Address {
 
 /// A list of MACs to probe in order for one address. The first to reply wins.
 ///
-/// The claimant is only probed once it could win, because its reply would put a possibly forged MAC
-/// into the source's row.
+/// The MAC that claimed the address is only probed if the others fail to reply, because its reply
+/// would put a possibly forged MAC into the source's row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     /// The bridge.
@@ -135,24 +153,14 @@ impl Failovers {
                 }
                 let address = match previous.remove(&key) {
                     Some(address) if address.node_mac == *mac => address,
-                    // The address is new, or its Node object now has a different MAC.
-                    outdated_entry => Address {
-                        node_mac: *mac,
-                        failover_mac: None,
-                        is_inherited: false,
-                        claimant: None,
-                        // A change to the Node object supersedes all earlier claims.
-                        last_change: if outdated_entry.is_some() {
-                            Some(now)
-                        } else {
-                            None
-                        },
-                        hold_off_until: now,
-                        due: None,
-                        retries: 0,
+                    // The Node object now has a different MAC, which supersedes all earlier claims.
+                    Some(_) => Address {
+                        last_change: Some(now),
+                        ..Address::new(*mac, now)
                     },
+                    None => Address::new(*mac, now),
                 };
-                *mac = address.failover_mac.unwrap_or(address.node_mac);
+                *mac = address.current_mac();
                 self.addresses.insert(key, address);
             }
         }
@@ -202,7 +210,7 @@ impl Failovers {
     #[must_use]
     pub fn mac(&self, bridge: &Arc<str>, ip: IpAddr) -> Option<Mac> {
         let address = self.addresses.get(&(Arc::clone(bridge), ip))?;
-        Some(address.failover_mac.unwrap_or(address.node_mac))
+        Some(address.current_mac())
     }
 
     /// The addresses that are watched, with their bridges.
@@ -220,7 +228,7 @@ impl Failovers {
         let Some(address) = self.addresses.get_mut(&key) else {
             return;
         };
-        let is_new = mac != address.failover_mac.unwrap_or(address.node_mac)
+        let is_new = mac != address.current_mac()
             && address.last_change.is_none_or(|changed_at| at > changed_at);
         if is_new && !mac.is_multicast() && !mac.is_zero() {
             address.retries = 0;
@@ -348,6 +356,7 @@ mod tests {
 
     const IP: &str = "172.18.0.4";
     const FORGED: Mac = Mac([2, 0, 0, 0, 0, 0x66]);
+    const NO_LIVE_MACS: &[Mac] = &[];
     /// When an unanswered probe that started at 1 ms is retried: it lasts 600 ms, then waits 500.
     const FIRST_RETRY_AT: u64 = 1_101;
 
@@ -404,7 +413,7 @@ mod tests {
     #[test]
     fn late_reported_claim_is_still_probed() {
         let mut failovers = watching_mac_a();
-        claim_and_probe(&mut failovers, FORGED, 1, &[]);
+        claim_and_probe(&mut failovers, FORGED, 1, NO_LIVE_MACS);
         assert!(!run_due_probe(&mut failovers, FIRST_RETRY_AT, &[MAC_B]).is_empty());
         // The monitor reads a unicast reply only some time after its arrival.
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), MAC_B, Millis(700));
@@ -459,9 +468,12 @@ mod tests {
     #[test]
     fn silent_claimant_is_retried_five_times_and_never_bound() {
         let mut failovers = watching_mac_a();
-        assert_eq!(claim_and_probe(&mut failovers, MAC_B, 1, &[]).len(), 2);
+        assert_eq!(
+            claim_and_probe(&mut failovers, MAC_B, 1, NO_LIVE_MACS).len(),
+            2
+        );
         let retries =
-            (2..60_000).filter(|now| !run_due_probe(&mut failovers, *now, &[]).is_empty());
+            (2..60_000).filter(|now| !run_due_probe(&mut failovers, *now, NO_LIVE_MACS).is_empty());
         assert_eq!(
             retries.collect::<Vec<_>>(),
             [1_101, 2_701, 5_301, 9_901, 18_501]
@@ -478,7 +490,7 @@ mod tests {
     #[test]
     fn retry_picks_up_mac_that_answers_late() {
         let mut failovers = watching_mac_a();
-        claim_and_probe(&mut failovers, MAC_B, 1, &[]);
+        claim_and_probe(&mut failovers, MAC_B, 1, NO_LIVE_MACS);
         run_due_probe(&mut failovers, FIRST_RETRY_AT, &[MAC_B]);
         assert_eq!(
             planned_binding(&mut failovers, MAC_A, FIRST_RETRY_AT),
@@ -490,9 +502,9 @@ mod tests {
     #[test]
     fn new_claim_bypasses_earlier_backoff() {
         let mut failovers = watching_mac_a();
-        claim_and_probe(&mut failovers, FORGED, 1, &[]);
+        claim_and_probe(&mut failovers, FORGED, 1, NO_LIVE_MACS);
         for now in 2..12_000 {
-            run_due_probe(&mut failovers, now, &[]);
+            run_due_probe(&mut failovers, now, NO_LIVE_MACS);
         }
         claim_and_probe(&mut failovers, MAC_B, 12_000, &[MAC_B]);
         assert_eq!(
@@ -507,7 +519,7 @@ mod tests {
         for (alive, expected_mac, active_failovers) in [
             (&[MAC_B][..], MAC_B, 1),
             (&[MAC_A, MAC_B], MAC_A, 0),
-            (&[], MAC_A, 0),
+            (NO_LIVE_MACS, MAC_A, 0),
         ] {
             let mut failovers = watching_mac_a();
             assert!(failovers.inherit(|_, _, _| Some(MAC_B)));

@@ -69,7 +69,7 @@ enum Step {
     SetMode { mode: usize },
     /// Time passes.
     Advance { ms: u32 },
-    /// The driver reads some of what the server sends.
+    /// The driver reads up to this many messages from the server.
     Read { messages: usize },
     /// A transaction's outcome is delivered ahead of its row changes.
     DeliverOutcomeEarly,

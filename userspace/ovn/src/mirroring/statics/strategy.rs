@@ -27,8 +27,8 @@ impl fmt::Display for Strategy {
     }
 }
 
-/// Default limit on static bindings before OVN 25.03. On those versions, a northd iteration takes 4
-/// s with 10,000 rows and 100 s with 50,000.
+/// Default limit on static bindings before OVN 25.03. On those versions, a northd iteration takes
+/// 4 s with 10,000 rows and 100 s with 50,000.
 pub const DEFAULT_ROW_LIMIT: usize = 5_000;
 
 /// The reason a [`Strategy`] was chosen.
@@ -36,10 +36,10 @@ pub const DEFAULT_ROW_LIMIT: usize = 5_000;
 #[serde(rename_all = "snake_case", tag = "why")]
 pub enum StrategyReason {
     /// `--node-bindings asked` is configured.
-    #[error("--node-bindings is asked")]
+    #[error("--node-bindings is set to `asked`")]
     Configured,
     /// This northd version scales linearly with the number of static bindings, so no limit applies.
-    #[error("--node-bindings is static, and OVN {version} does not need a row limit")]
+    #[error("--node-bindings is set to `static`, and OVN {version} does not need a row limit")]
     NewOvn {
         /// `northd_internal_version`.
         version: String,
@@ -54,8 +54,9 @@ pub enum StrategyReason {
     },
     /// The static bindings exceed the limit, and this northd version may scale quadratically.
     #[error(
-        "{rows} static bindings exceed the limit of {bound}, and {} slows down quadratically with their number (OVN 25.03 does not)",
-        version_text(version.as_deref())
+        "{rows} static bindings exceed the limit of {bound}, and {} quadratically as more are \
+         added (this is fixed in OVN 25.03)",
+        slowdown_text(version.as_deref())
     )]
     ManyRows {
         /// How many rows are wanted.
@@ -67,11 +68,12 @@ pub enum StrategyReason {
     },
 }
 
-fn version_text(version: Option<&str>) -> String {
-    version.map_or_else(
-        || "this unknown OVN version possibly".to_owned(),
-        |version| format!("OVN {version}"),
-    )
+/// The part of the `ManyRows` message that depends on whether the OVN version is known.
+fn slowdown_text(version: Option<&str>) -> String {
+    match version {
+        Some(version) => format!("OVN {version} slows down"),
+        None => "OVN, whose version is unknown, may slow down".to_owned(),
+    }
 }
 
 /// The version of the northd that was last active, such as `25.03.0-20.41.0-76.8`
@@ -116,12 +118,12 @@ pub fn strategy(
         (Strategy::Static, StrategyReason::FewRows { rows, bound })
     } else {
         let version = version.map(str::to_owned);
-        let why = StrategyReason::ManyRows {
+        let reason = StrategyReason::ManyRows {
             rows,
             bound,
             version,
         };
-        (Strategy::Asked, why)
+        (Strategy::Asked, reason)
     }
 }
 
@@ -198,12 +200,13 @@ mod tests {
         };
         assert_eq!(
             reason(Some("25.03.0-20.41.0-76.8")),
-            "--node-bindings is static, and OVN 25.03.0-20.41.0-76.8 does not need a row limit"
+            "--node-bindings is set to `static`, and OVN 25.03.0-20.41.0-76.8 does not need a \
+             row limit"
         );
         assert_eq!(
             reason(None),
-            "9000 static bindings exceed the limit of 5000, and this unknown OVN version possibly \
-             slows down quadratically with their number (OVN 25.03 does not)"
+            "9000 static bindings exceed the limit of 5000, and OVN, whose version is unknown, \
+             may slow down quadratically as more are added (this is fixed in OVN 25.03)"
         );
     }
 }

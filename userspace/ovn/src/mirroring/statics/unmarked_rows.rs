@@ -68,29 +68,20 @@ pub fn claim_unmarked_rows(
         if !may_be_ours {
             return None;
         }
-        let Some(local) = recorded_routers.get(&*row.port) else {
-            // The row's port is gone, so accept an address on any router's external network.
-            let is_external = local_routers.iter().any(|local| is_on_link(local, ip));
-            return if is_external {
-                Some(Candidate {
-                    bridge: None,
-                    ip,
-                    mac,
-                })
-            } else {
-                None
-            };
-        };
-        let bridge = local.bridge.as_deref()?;
-        if is_gate_off(bridge) && is_on_link(local, ip) {
-            Some(Candidate {
-                bridge: Some(bridge),
-                ip,
-                mac,
-            })
+        let bridge = if let Some(local) = recorded_routers.get(&*row.port) {
+            let bridge = local.bridge.as_deref()?;
+            if !is_gate_off(bridge) || !is_on_link(local, ip) {
+                return None;
+            }
+            Some(bridge)
         } else {
+            // The row's port is gone, so accept an address on any router's external network.
+            if !local_routers.iter().any(|local| is_on_link(local, ip)) {
+                return None;
+            }
             None
-        }
+        };
+        Some(Candidate { bridge, ip, mac })
     };
 
     // Include marked rows, since the agent may have stopped partway through replacing the unmarked

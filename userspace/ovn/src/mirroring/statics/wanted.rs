@@ -244,6 +244,8 @@ impl ExternalNetwork {
         }
 
         let group = topology.group(bridge);
+        // Take the subnets from the default network's router or the uplink's source. If the uplink
+        // has no group, take them from all of its routers.
         let defines_subnets = |local: &&LocalRouter| {
             if is_default {
                 local.network.is_none()
@@ -369,10 +371,11 @@ impl<'a> Planner<'a> {
                 }
                 // The node's MAC is unknown, so its existing rows are kept.
                 Err(problem) => {
-                    self.warnings.insert(Warning::NodeUntold {
+                    let unknown_mac = Warning::NodeUntold {
                         node: label(),
                         problem: problem.clone(),
-                    });
+                    };
+                    self.warnings.insert(unknown_mac);
                 }
                 Ok(_) => {}
             }

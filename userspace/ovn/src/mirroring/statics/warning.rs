@@ -37,7 +37,8 @@ pub enum Warning {
     },
     /// A node has one of the gateway's masquerade addresses.
     #[error(
-        "node {node} has {ip}, which is a masquerade address of the gateway: it gets no binding"
+        "node {node} has {ip}, which is a masquerade address of the gateway, so that address \
+         is not bound"
     )]
     InMasquerade {
         /// The address.
@@ -47,7 +48,8 @@ pub enum Warning {
     },
     /// A node reports a local address, a reserved subnet address, or the local bridge's MAC.
     #[error(
-        "node {node} gets no binding for {ip}: that is this node's address or a reserved one, or {node} has the MAC of this node's bridge"
+        "the agent does not bind {ip} for node {node}: either the address is reserved or \
+         belongs to this node, or {node} has the same MAC as this node's bridge"
     )]
     Unusable {
         /// The address.
@@ -57,7 +59,8 @@ pub enum Warning {
     },
     /// A node reports an address that is a local next hop.
     #[error(
-        "node {node} has {ip}, which is a next hop of this node: it gets no binding, and is mirrored like any neighbour"
+        "node {node} has {ip}, which is a next hop of this node, so the address is mirrored like \
+         any other neighbour instead of getting a static binding"
     )]
     NextHop {
         /// The address.
@@ -78,12 +81,14 @@ pub enum Warning {
     },
     /// The local node was not found in the inventory.
     #[error(
-        "no node has this chassis in k8s.ovn.org/node-chassis-id, and --node-name does not match any node"
+        "no node has this chassis in k8s.ovn.org/node-chassis-id, and --node-name does not match \
+         any node"
     )]
     OwnNodeUnknown,
     /// The local UplinkState objects do not identify exactly one uplink for a bridge.
     #[error(
-        "{count} uplinks on this node refer to bridge {bridge}: the nodes behind it are not known"
+        "{count} uplinks on this node refer to bridge {bridge} (expected exactly one), so the \
+         agent cannot determine which nodes are on its network"
     )]
     UplinkUnknown {
         /// The bridge.

@@ -51,7 +51,7 @@ pub struct ReceivedFrame {
 /// The message types that OVN's learning rules distinguish between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameKind {
-    /// Any ARP reply, or a neighbour advertisement other than [`FrameKind::UnsolicitedAdvertisement`].
+    /// Any ARP reply, or an NA other than [`FrameKind::UnsolicitedAdvertisement`].
     Reply,
     /// A neighbour advertisement from a link-local address to a multicast group.
     UnsolicitedAdvertisement,

@@ -42,12 +42,7 @@ impl Node {
         let gateway = config.and_then(|config| parse_gateway(&config, &mut problems));
         let internal_ips = internal_ips(object, gateway.as_ref().ok(), &mut problems);
 
-        let chassis = parse_text(annotation(object, CHASSIS), CHASSIS);
-        let chassis = chassis.and_then(|chassis| match chassis.filter(|text| !text.is_empty()) {
-            // The chassis ID is only required on nodes with a gateway.
-            None if gateway.is_ok() => Err(Problem::Missing(CHASSIS)),
-            chassis => Ok(chassis.map(Arc::from)),
-        });
+        let chassis = parse_chassis(object, gateway.as_ref().ok());
         let chassis = ok_or_report(chassis, &mut problems).flatten();
 
         let dpu_host =
@@ -118,6 +113,15 @@ fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a Value> {
     object.pointer("/metadata/annotations")?.get(key)
 }
 
+/// Parses the chassis ID, which is only required on nodes with a gateway.
+fn parse_chassis(object: &Value, gateway: Option<&Gateway>) -> Result<Option<Arc<str>>, Problem> {
+    let chassis = parse_text(annotation(object, CHASSIS), CHASSIS)?.filter(|text| !text.is_empty());
+    if chassis.is_none() && gateway.is_some() {
+        return Err(Problem::Missing(CHASSIS));
+    }
+    Ok(chassis.map(Arc::from))
+}
+
 /// Returns the `InternalIP` addresses that also appear in `l3-gateway-config`. If `gateway` is
 /// `None`, returns the first `MAX_ENTRIES` unfiltered.
 ///
@@ -159,7 +163,7 @@ fn internal_ips(
             0 => String::new(),
             count => format!(" and {count} more"),
         };
-        let problem = format!("{NETWORKS} lacks {first}{more} of {ADDRESSES}");
+        let problem = format!("{NETWORKS} does not include {first}{more} from {ADDRESSES}");
         problems.push(Problem::Other(problem));
     }
     gateway_ips

@@ -102,22 +102,27 @@ impl Manifest {
                 Ok(uplink) => self.uplinks.push(uplink),
                 Err(error) => self.bad.push((Kind::UplinkState, error)),
             },
-            (Some(version), Some(kind), _) => match Kind::detect_typo(version, kind) {
-                Some((intended_kind, correct_spelling)) => {
-                    // Report the correct spelling as the field that the object lacks.
-                    let error = match parse_name(object) {
-                        Ok(name) => ObjectError::Missing {
-                            name,
-                            field: correct_spelling,
-                        },
-                        Err(error) => error,
-                    };
-                    self.bad.push((intended_kind, error));
-                }
-                None => self.others = self.others.saturating_add(1),
-            },
+            (Some(version), Some(kind), _) => self.add_unknown_kind(object, version, kind),
             _ => self.not_objects = self.not_objects.saturating_add(1),
         }
+    }
+
+    /// Records an error if the object looks like a misspelled Node or `UplinkState`. Otherwise,
+    /// counts it as unrelated.
+    fn add_unknown_kind(&mut self, object: &Value, version: &str, kind: &str) {
+        let Some((intended_kind, correct_spelling)) = Kind::detect_typo(version, kind) else {
+            self.others = self.others.saturating_add(1);
+            return;
+        };
+        // Report the correct spelling as the field that the object lacks.
+        let error = match parse_name(object) {
+            Ok(name) => ObjectError::Missing {
+                name,
+                field: correct_spelling,
+            },
+            Err(error) => error,
+        };
+        self.bad.push((intended_kind, error));
     }
 
     fn add_items(&mut self, items: Option<&Value>, item_kind: Option<Kind>) {

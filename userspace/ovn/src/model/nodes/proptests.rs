@@ -104,7 +104,9 @@ proptest! {
             let (_, node) = Node::from_json(&object).unwrap();
             if let Ok(gateway) = node.gateway {
                 prop_assert!(!gateway.mac.is_zero() && !gateway.mac.is_multicast());
-                let on_gateway = |ip: &IpAddr| gateway.networks.iter().any(|network| network.address == *ip);
+                let on_gateway = |ip: &IpAddr| {
+                    gateway.networks.iter().any(|network| network.address == *ip)
+                };
                 prop_assert!(node.internal_ips.iter().all(on_gateway));
             }
             for problem in node.problems {

@@ -189,8 +189,8 @@ fn non_gateway_address_is_rejected_and_reported() {
     assert_eq!(
         problems,
         [
-            "ip-addresses of k8s.ovn.org/l3-gateway-config lacks 172.18.0.1 and 2 more of \
-             status.addresses"
+            "ip-addresses of k8s.ovn.org/l3-gateway-config does not include 172.18.0.1 and 2 more \
+             from status.addresses"
         ]
     );
 }
@@ -517,8 +517,11 @@ fn manifest_accepts_generic_and_typed_lists() {
     assert_eq!(names, ["a", "b", "c"]);
     assert_eq!(manifest.uplinks.len(), 2);
     manifest.add(&json!(7));
-    assert_eq!(manifest.others, 1, "the Pod");
-    assert_eq!(manifest.not_objects, 2, "the untyped object and the number");
+    assert_eq!(manifest.others, 1, "only the Pod has an unrelated kind");
+    assert_eq!(
+        manifest.not_objects, 2,
+        "the untyped object and the number have no kind"
+    );
     // The unnamed Node, the UplinkState without a spec, and the `v2` Node.
     let bad: Vec<Kind> = manifest.bad.iter().map(|(kind, _)| *kind).collect();
     assert_eq!(bad, [Kind::Node, Kind::UplinkState, Kind::Node]);

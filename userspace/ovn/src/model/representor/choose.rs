@@ -31,8 +31,8 @@ impl SwitchPort {
             let simulated = PortName::simulated(interface);
             return Ok(simulated.map(|name| Self { switch: None, name }));
         };
-        let port =
-            port.ok_or_else(|| format!("it is a port of switch {switch} without phys_port_name"))?;
+        let port = port
+            .ok_or_else(|| format!("it is a port of switch {switch} but has no phys_port_name"))?;
         let name = PortName::parse(port)
             .ok_or_else(|| format!("its phys_port_name {port:?} has an unknown format"))?;
         let switch = Some(switch.into());
@@ -158,13 +158,36 @@ impl Representors {
             return found.copied().ok_or_else(|| {
                 format!(
                     "the host's representor {name} (--host-representor) is not a port of this \
-                     bridge, which has {}; add {name} to the bridge, or name another one",
+                     bridge, which has {}; add {name} to the bridge, or specify another port",
                     format_ports(ports.iter().copied().map(str::to_owned))
                 )
             });
         }
 
-        // Nothing is configured, so rank the representors. Any other eswitch port is an uplink.
+        let candidates = self.ranked_candidates(ports);
+        let Some(best) = candidates.first() else {
+            return Err(format!(
+                "none of its ports leads to the host ({}): add the host's representor to the \
+                 bridge, or specify its port with --host-representor",
+                format_ports(ports.iter().map(|port| self.describe(port)))
+            ));
+        };
+
+        let tied = candidates.iter().take_while(|other| {
+            other.is_on_other_switch == best.is_on_other_switch && other.rank == best.rank
+        });
+        if best.rank == Rank::VfOrSf && tied.clone().count() > 1 {
+            let names = format_ports(tied.map(|candidate| candidate.interface.to_owned()));
+            return Err(format!(
+                "the host may be behind any of {names}: specify its port with --host-representor"
+            ));
+        }
+        Ok(best.interface)
+    }
+
+    /// Returns the representors among `ports`, best candidate first.
+    fn ranked_candidates<'a>(&self, ports: &[&'a str]) -> Vec<Candidate<'a>> {
+        // An eswitch port that isn't a representor is an uplink.
         let uplink_switches: Vec<_> = ports
             .iter()
             .filter_map(|port| self.switch_port(port))
@@ -175,7 +198,7 @@ impl Representors {
             let SwitchPort { switch, name } = self.switch_port(interface)?;
             let is_uplink_known = !uplink_switches.is_empty();
             let is_on_other_switch = is_uplink_known && !uplink_switches.contains(&switch);
-            let (rank, simulated_name) = match name.leads_to {
+            let (rank, simulated_name) = match name.endpoint() {
                 PortEndpoint::Outside(_) => return None,
                 PortEndpoint::Pf(_) => (Rank::Pf, None),
                 PortEndpoint::Vf(..) | PortEndpoint::Sf(..) => (Rank::VfOrSf, None),
@@ -191,24 +214,7 @@ impl Representors {
         });
         let mut candidates: Vec<_> = candidates.collect();
         candidates.sort_unstable();
-        let Some(best) = candidates.first() else {
-            return Err(format!(
-                "none of its ports leads to the host ({}): add the host's representor to the \
-                 bridge, or name its port with --host-representor",
-                format_ports(ports.iter().map(|port| self.describe(port)))
-            ));
-        };
-
-        let tied = candidates.iter().take_while(|other| {
-            other.is_on_other_switch == best.is_on_other_switch && other.rank == best.rank
-        });
-        if best.rank == Rank::VfOrSf && tied.clone().count() > 1 {
-            let names = format_ports(tied.map(|candidate| candidate.interface.to_owned()));
-            return Err(format!(
-                "the host may be behind any of {names}: name its port with --host-representor"
-            ));
-        }
-        Ok(best.interface)
+        candidates
     }
 
     fn describe(&self, interface: &str) -> String {

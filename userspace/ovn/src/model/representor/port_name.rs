@@ -44,7 +44,7 @@ impl PortName {
             }
             None => (None, text),
         };
-        let leads_to = if let Some(rest) = text.strip_prefix("pf") {
+        let endpoint = if let Some(rest) = text.strip_prefix("pf") {
             let (pf, rest) = leading_number(rest)?;
             if rest.is_empty() || rest == "hpf" {
                 PortEndpoint::Pf(pf)
@@ -66,7 +66,7 @@ impl PortName {
         };
         Some(Self {
             controller,
-            leads_to,
+            leads_to: endpoint,
         })
     }
 
@@ -80,16 +80,20 @@ impl PortName {
         })
     }
 
+    pub(crate) const fn endpoint(self) -> PortEndpoint {
+        self.leads_to
+    }
+
     /// Returns `true` if the port connects to the host or one of its guests.
     #[must_use]
     pub const fn is_representor(self) -> bool {
-        !matches!(self.leads_to, PortEndpoint::Outside(_))
+        !matches!(self.endpoint(), PortEndpoint::Outside(_))
     }
 }
 
 impl fmt::Display for PortName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.leads_to {
+        match self.endpoint() {
             PortEndpoint::Outside(port) => write!(f, "physical port {port}")?,
             PortEndpoint::Pf(pf) => write!(f, "PF {pf}")?,
             PortEndpoint::Vf(Some(pf), vf) => write!(f, "VF {vf} of PF {pf}")?,

@@ -128,6 +128,12 @@ impl Routing {
             return Vec::new();
         }
 
+        self.recompute_next_hops();
+        self.update_conditions()
+    }
+
+    /// Rebuilds `next_hops` and `untraceable` from the stored routes and policies.
+    fn recompute_next_hops(&mut self) {
         self.next_hops.clear();
         self.untraceable.clear();
         for route in self.routes.routes.values().filter(|route| !route.discards) {
@@ -158,8 +164,11 @@ impl Routing {
                 }
             }
         }
+    }
 
-        // Monitor only the routes and policies that the gateway routers refer to.
+    /// Selects the routes and policies that the gateway routers refer to. Returns the monitor
+    /// conditions that have changed, by table.
+    fn update_conditions(&mut self) -> Vec<(&'static str, MonitorCondition)> {
         let policies = self
             .routes
             .routers

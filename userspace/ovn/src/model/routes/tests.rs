@@ -51,6 +51,8 @@ pub(crate) const FAMILIES: [Family; 2] = [
 /// The BFD status of a next hop that has no session.
 const NO_BFD: &str = "";
 
+const NO_NODE_ADDRESSES: &[&str] = &[];
+
 const EXTERNAL_PORT: &str = "rtoe-GR_node-1";
 
 pub(crate) fn ip(text: &str) -> IpAddr {
@@ -183,14 +185,14 @@ impl Zone {
     }
 
     fn classify(&self, hop: &str) -> Option<NextHop> {
-        self.next_hops(&[]).get(ip(hop))
+        self.next_hops(NO_NODE_ADDRESSES).get(ip(hop))
     }
 }
 
 #[test]
 fn recorded_node_has_only_default_gateways() {
     let zone = Zone::new();
-    let gateway = Gateway::for_group(&zone.group).with_routes(&zone.next_hops(&[]));
+    let gateway = Gateway::for_group(&zone.group).with_routes(&zone.next_hops(NO_NODE_ADDRESSES));
     let expected = FAMILIES.map(|family| ip(family.default_gateway));
     assert_eq!(gateway.next_hops().collect::<Vec<_>>(), expected);
 }
@@ -207,10 +209,8 @@ fn bfd_state_determines_next_hop_kind() {
             (["down", "down"], [Lost, Lost], 1),
         ] {
             let mut by_policy = Zone::new();
-            by_policy.reroute(
-                &family.hops,
-                if states[0] == NO_BFD { &[] } else { &states },
-            );
+            let session_states: &[&str] = if states[0] == NO_BFD { &[] } else { &states };
+            by_policy.reroute(&family.hops, session_states);
             for zone in [Zone::with_external_gateways(family, states), by_policy] {
                 assert_eq!(
                     family.hops.map(|hop| zone.classify(hop).unwrap()),
@@ -218,7 +218,7 @@ fn bfd_state_determines_next_hop_kind() {
                     "{states:?}"
                 );
                 assert_eq!(
-                    zone.next_hops(&[]).outages().count(),
+                    zone.next_hops(NO_NODE_ADDRESSES).outages().count(),
                     outage_count,
                     "{states:?}"
                 );

@@ -198,7 +198,7 @@ impl<'a> BridgeView<'a> {
             _ if self.interfaces_by_port.contains_key(implied_name) => implied_name,
             [] if let Some(name) = self.dpdk_uplink(&host_ports) => name,
             [] if host_ports.is_empty() => {
-                let reason = "it has no uplink: name one in \
+                let reason = "it has no uplink: set one in \
                     external_ids:bridge-uplink, or add one port of type system";
                 return Err(reason.to_owned());
             }
@@ -213,7 +213,7 @@ impl<'a> BridgeView<'a> {
             several => {
                 let several = several.join(", ");
                 return Err(format!(
-                    "its uplink is one of {several}: name it in external_ids:bridge-uplink"
+                    "its uplink is one of {several}: specify which in external_ids:bridge-uplink"
                 ));
             }
         };

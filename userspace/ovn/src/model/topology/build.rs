@@ -1,8 +1,10 @@
 //! Builds the topology from database rows by following each local gateway router's external port to
 //! its bridge.
 //!
-//! Unusable objects are skipped with a reason, in which "it" is the skipped object.
-//! `SkipReason::NoFollower` means that the northbound configuration rules a router out.
+//! A router, port or row that can't be used is recorded in `Topology::skipped` with a reason. The
+//! reason is printed after the object's name, so the messages here refer to the object as "it".
+//! `SkipReason::NoFollower` is used when a router's northbound configuration makes it ineligible
+//! for any group.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -102,7 +104,7 @@ struct Datapath {
     router: Option<Uuid>,
 }
 
-/// A southbound port still belongs to a deleted router with the same name.
+/// Error returned when a southbound port still belongs to a deleted router with the same name.
 pub(super) struct StaleDatapath;
 
 /// Indexes the rows and collects the skipped objects while a topology is built.
@@ -179,8 +181,7 @@ impl<'a> Builder<'a> {
             let members = self.collect_members_by_bridge(chassis);
             self.build_groups(members, incumbents)
         } else {
-            let reason =
-                "external_ids:system-id is not set: ovn-controller has no chassis name here";
+            let reason = "external_ids:system-id is not set: ovn-controller has no chassis name";
             self.skip("Open_vSwitch", SkipReason::Other(reason.to_owned()));
             Vec::new()
         };
@@ -209,7 +210,8 @@ impl<'a> Builder<'a> {
                         .or_insert_with(|| bridge.into());
                 }
                 _ => {
-                    let reason = format!("{pair:?} in ovn-bridge-mappings is not network:bridge");
+                    let reason =
+                        format!("{pair:?} in ovn-bridge-mappings should be network:bridge");
                     self.skip("ovn-bridge-mappings", SkipReason::Other(reason));
                 }
             }
@@ -302,7 +304,7 @@ impl<'a> Builder<'a> {
         let skip_because = |reason| Err(SkipReason::Other(reason));
         if !router.name.starts_with(GATEWAY_ROUTER_PREFIX) {
             return skip_because(
-                "it is on this chassis and its name does not begin with GR_".to_owned(),
+                "it is on this chassis, but its name does not begin with GR_".to_owned(),
             );
         }
         let network = router.external_ids.get(NETWORK_KEY);
@@ -398,7 +400,7 @@ impl<'a> Builder<'a> {
     ) -> Result<&'a LogicalSwitchPort, SkipReason> {
         let Some(switch) = self.switches.get(&**external) else {
             let reason =
-                format!("no switch port of type router leads to its external port {external}");
+                format!("no switch port of type router connects to its external port {external}");
             return Err(SkipReason::NoFollower(reason));
         };
         let ports = switch
@@ -413,7 +415,7 @@ impl<'a> Builder<'a> {
             ))),
             [only] => Ok(only),
             several => Err(SkipReason::Other(format!(
-                "its external switch {name} has {} localnet ports: one is expected",
+                "its external switch {name} has {} localnet ports instead of one",
                 several.len()
             ))),
         }
@@ -425,7 +427,7 @@ impl<'a> Builder<'a> {
             match text.parse() {
                 Ok(network) => networks.push(network),
                 Err(_) => {
-                    let reason = format!("it has the address {text:?}, which cannot be read");
+                    let reason = format!("its address {text:?} cannot be parsed");
                     self.skip(&port.name, SkipReason::Other(reason));
                 }
             }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    BridgeGroup, HostEndpoint, Incumbents, OnLink, SkipReason, Skipped,
+    BridgeGroup, GatewayRouter, HostEndpoint, Incumbents, OnLink, SkipReason, Skipped,
     build::{Builder, Member},
     uplink,
 };
@@ -43,7 +43,7 @@ impl Builder<'_> {
 
             if source.is_egress_gateway && !is_default {
                 let reason = "the default network's gateway router has no usable port \
-                    on this egress-gateway bridge: without it nothing is steered";
+                    on this egress-gateway bridge, so nothing is steered";
                 self.skip(&bridge, SkipReason::Other(reason.to_owned()));
                 continue;
             }
@@ -54,7 +54,7 @@ impl Builder<'_> {
                 // If we steered to a different router, the default router would never receive
                 // replies.
                 let reason = format!(
-                    "{default}, the default network's gateway router, is left out: without it \
+                    "{default}, the default network's gateway router, is left out, so \
                      nothing is steered"
                 );
                 self.skip(&bridge, SkipReason::Other(reason));
@@ -111,7 +111,7 @@ impl Builder<'_> {
         // changes, and on a DPU they use the host's MAC instead.
         let is_valid_mac = |mac: &Mac| !mac.is_zero() && !mac.is_multicast();
         let unknown_mac_error =
-            || SkipReason::Other("its Ethernet address is not known (yet)".to_owned());
+            || SkipReason::Other("its Ethernet address is not known yet".to_owned());
         let router_mac = source.router.external_mac.filter(is_valid_mac);
         let (host, uplink, local_port_mac) = if let Some(dpu) = self.dpu {
             let (host, uplink) = dpu.ports(view, is_default)?;
@@ -154,29 +154,7 @@ impl Builder<'_> {
             None => view.other_ports(&uplink.name),
         };
 
-        // Every UDN router on the source's VLAN becomes a follower.
-        let mut followers = Vec::with_capacity(others.len());
-        for other in others {
-            let reason = if other.is_default() {
-                let source_name = &source.router.name;
-                SkipReason::Other(format!(
-                    "router {source_name} is already the default network's gateway router on this \
-                     bridge"
-                ))
-            } else if other.vlan != source.vlan {
-                let format_vlan =
-                    |id: Option<u16>| id.map_or("no VLAN".into(), |id| format!("VLAN {id}"));
-                let own_vlan = format_vlan(other.vlan);
-                let source_vlan = format_vlan(source.vlan);
-                SkipReason::NoFollower(format!(
-                    "it is in {own_vlan}, but its bridge's source is in {source_vlan}"
-                ))
-            } else {
-                followers.push(other.router);
-                continue;
-            };
-            self.skip(other.name(), reason);
-        }
+        let followers = self.select_followers(&source, others);
 
         // On a DPU, the gateway is IPv4-only and uses the host's address.
         let mut node_addresses = node_addresses(&source);
@@ -217,6 +195,33 @@ impl Builder<'_> {
         })
     }
 
+    /// Returns the UDN routers in `others` that are on the source's VLAN, and skips the rest.
+    fn select_followers(&mut self, source: &Member, others: Vec<Member>) -> Vec<GatewayRouter> {
+        let mut followers = Vec::with_capacity(others.len());
+        for other in others {
+            let reason = if other.is_default() {
+                let source_name = &source.router.name;
+                SkipReason::Other(format!(
+                    "router {source_name} is already the default network's gateway router on this \
+                     bridge"
+                ))
+            } else if other.vlan != source.vlan {
+                let format_vlan =
+                    |id: Option<u16>| id.map_or("no VLAN".into(), |id| format!("VLAN {id}"));
+                let own_vlan = format_vlan(other.vlan);
+                let source_vlan = format_vlan(source.vlan);
+                SkipReason::NoFollower(format!(
+                    "it uses {own_vlan}, but its bridge's source uses {source_vlan}"
+                ))
+            } else {
+                followers.push(other.router);
+                continue;
+            };
+            self.skip(other.name(), reason);
+        }
+        followers
+    }
+
     /// Returns the routes whose output port is in `ports`.
     fn routes_through(&self, ports: &BTreeSet<&str>) -> impl Iterator<Item = Route> {
         self.rows
@@ -239,13 +244,13 @@ impl Builder<'_> {
                 }
                 let reason = if !self.secondary_localnets.contains(localnet) {
                     format!(
-                        "it is the patch port of {localnet}, which belongs to no gateway router \
-                         and no secondary localnet network"
+                        "it is the patch port of {localnet}, which belongs to neither a gateway \
+                         router nor a secondary localnet network"
                     )
                 } else if !default_bridges.contains(*bridge) {
                     format!(
-                        "it belongs to a secondary localnet network, and bridge {bridge} is not the \
-                         default network's"
+                        "it belongs to a secondary localnet network, but {bridge} is not the \
+                         default network's bridge"
                     )
                 } else {
                     continue;

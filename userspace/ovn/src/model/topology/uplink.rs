@@ -150,7 +150,7 @@ fn path_behind_patch(
             ..not_counted(UplinkPath::DPDK.to_owned())
         },
         None if peer_view.has_system_port() => not_counted(format!(
-            "the uplink of bridge {name} is not known: name a port of type system in its \
+            "the uplink of bridge {name} is not known: specify a port of type system in its \
              external_ids:bridge-uplink"
         )),
         None => not_counted(format!("bridge {name} has no port of type system")),

@@ -20,8 +20,7 @@ pub struct UplinkPath {
     pub bond: Option<Arc<str>>,
     /// The network interfaces, sorted by name.
     pub interfaces: Vec<UplinkInterface>,
-    /// The reason eBPF counters are unavailable for this group, if they are. Steering works without
-    /// them.
+    /// Why eBPF cannot count this group's frames, or `None` if it can. Steering works either way.
     pub not_counted: Option<String>,
     /// Whether the uplink is a DPDK port, or leads to one.
     #[serde(skip)]

@@ -76,15 +76,16 @@ impl SourceCorrections {
                 .is_some_and(|target| bypassed.contains(&target))
         };
 
+        let Self(in_flight) = self;
         let mut offers = Vec::new();
         for frame in latest_frames.into_values() {
             let (ip, mac) = frame.sender();
             let key = (Arc::clone(&group.bridge), ip);
-            let previous_mac = self.0.get(&key).map(|correction| correction.mac);
+            let previous_mac = in_flight.get(&key).map(|correction| correction.mac);
             let is_needed = match previous_mac {
                 Some(previous_mac) => previous_mac != mac,
                 None => {
-                    self.0.len() < MAX_CORRECTIONS
+                    in_flight.len() < MAX_CORRECTIONS
                         && bypasses_source(frame)
                         && source_disagrees(mirror, ip, mac)
                 }
@@ -93,7 +94,7 @@ impl SourceCorrections {
                 continue;
             }
             let is_contested = previous_mac.is_some();
-            self.0.insert(
+            in_flight.insert(
                 key,
                 Correction {
                     mac,
@@ -116,9 +117,9 @@ impl SourceCorrections {
         find_bridge: impl Fn(&str) -> Option<(&'a BridgeGroup, &'a Mirror)>,
         now: Millis,
     ) -> Vec<(Arc<str>, Offer)> {
-        let expired = self
-            .0
-            .extract_if(.., |_, correction| now.since(correction.at) >= IN_FLIGHT_MS);
+        let Self(in_flight) = self;
+        let expired =
+            in_flight.extract_if(.., |_, correction| now.since(correction.at) >= IN_FLIGHT_MS);
         expired
             .filter_map(|((bridge, ip), correction)| {
                 let (group, mirror) = find_bridge(&bridge)?;

@@ -104,13 +104,14 @@ impl Inbox {
         let sender = ParsedHeaders::parse(&bytes).sender(&bytes)?;
         let ip = Ipv6Addr::from(sender.address).to_canonical();
         let frame = Frame::from(copy.bytes);
-        let is_reply = sender.act == MessageRole::Answers;
+        let role = sender.act;
+        let is_reply = role == MessageRole::Answers;
         if !is_reply && self.claims.len() < MAX_CLAIMS {
             self.claims
                 .insert(ip, (Mac(sender.mac), Arc::clone(&frame)));
         }
 
-        let is_request = sender.act == MessageRole::Asks;
+        let is_request = role == MessageRole::Asks;
         if is_request {
             return None;
         }
@@ -147,7 +148,10 @@ impl Inbox {
 
     /// Drains the queued requests, returning `None` if there are none.
     pub fn take_requests(&mut self) -> Option<RequestsByPort> {
-        (!self.requests.is_empty()).then(|| mem::take(&mut self.requests))
+        if self.requests.is_empty() {
+            return None;
+        }
+        Some(mem::take(&mut self.requests))
     }
 
     /// Drains the queued frames that OVN would learn from, in arrival order.

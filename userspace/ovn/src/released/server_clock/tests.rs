@@ -16,6 +16,11 @@ fn now(monotonic_ms: u64, wall_ms: i64) -> Now {
     }
 }
 
+/// Reads a wall clock that showed 1,000,000 ms when the monotonic clock was at zero.
+fn local_wall_ms(monotonic_ms: u64) -> i64 {
+    1_000_000 + i64::try_from(monotonic_ms).unwrap()
+}
+
 #[test]
 fn falls_back_to_local_clock_without_rows() {
     let clock = ServerClock::default();
@@ -27,18 +32,10 @@ fn falls_back_to_local_clock_without_rows() {
 fn fast_clock_is_capped_at_newest_row_plus_elapsed_time() {
     let mut clock = ServerClock::default();
     clock.observe(1_000_000, FRESH_ROW, now(50, 1_000_000 + HOUR_MS));
-    assert_eq!(
-        clock.stamp(1_000_000, now(150, 1_000_100 + HOUR_MS)),
-        1_000_100
-    );
-    assert_eq!(
-        clock.state(now(150, 1_000_100 + HOUR_MS)),
-        ClockState::Ahead(HOUR_MS)
-    );
-    assert_eq!(
-        clock.latest(now(150, 1_000_100 + HOUR_MS)),
-        1_000_100 + HOUR_MS
-    );
+    let after_100_ms = now(150, 1_000_100 + HOUR_MS);
+    assert_eq!(clock.stamp(1_000_000, after_100_ms), 1_000_100);
+    assert_eq!(clock.state(after_100_ms), ClockState::Ahead(HOUR_MS));
+    assert_eq!(clock.latest(after_100_ms), 1_000_100 + HOUR_MS);
 }
 
 #[test]
@@ -110,7 +107,10 @@ fn repeated_outlier_does_not_change_estimate() {
             clock.observe(timestamp, is_fresh, instant);
         }
         let after = [clock.earliest(instant), clock.latest(instant)];
-        assert_eq!(after, before, "{skew} after {seconds} s");
+        assert_eq!(
+            after, before,
+            "a skew of {skew} ms after {seconds} s changed the estimate"
+        );
         assert_eq!(clock.state(instant), ClockState::Agrees);
     }
 }
@@ -119,7 +119,7 @@ fn repeated_outlier_does_not_change_estimate() {
 fn outlier_is_ignored_when_local_clock_is_slow() {
     let mut clock = ServerClock::default();
     for monotonic_ms in [0, 56_000] {
-        let wall = 1_000_000 + i64::try_from(monotonic_ms).unwrap();
+        let wall = local_wall_ms(monotonic_ms);
         clock.observe(wall + HOUR_MS, FRESH_ROW, now(monotonic_ms, wall));
     }
     let instant = now(56_100, 1_056_100);
@@ -140,15 +140,15 @@ fn setting_clock_back_does_not_produce_future_timestamps() {
 fn skewed_readings_expire_after_two_windows() {
     let mut clock = ServerClock::default();
     for monotonic_ms in [0, 56_000] {
-        let wall = 1_000_000 + i64::try_from(monotonic_ms).unwrap();
+        let wall = local_wall_ms(monotonic_ms);
         clock.observe(wall + HOUR_MS, FRESH_ROW, now(monotonic_ms, wall));
     }
     for window in 1..=3_u64 {
         let monotonic_ms = window * WINDOW_MS;
-        let wall = 1_000_000 + i64::try_from(monotonic_ms).unwrap();
+        let wall = local_wall_ms(monotonic_ms);
         clock.observe(wall, FRESH_ROW, now(monotonic_ms, wall));
     }
     let monotonic_ms = 3 * WINDOW_MS;
-    let wall = 1_000_000 + i64::try_from(monotonic_ms).unwrap();
+    let wall = local_wall_ms(monotonic_ms);
     assert_eq!(clock.state(now(monotonic_ms, wall)), ClockState::Agrees);
 }

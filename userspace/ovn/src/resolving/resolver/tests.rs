@@ -135,7 +135,7 @@ fn reply_ports(replies: Vec<PacketOut>) -> Vec<u16> {
         .into_iter()
         .map(|reply| match reply {
             Reply(port, _) => port.get(),
-            Request(..) => panic!("{reply:?}"),
+            Request(..) => panic!("expected a reply, but got {reply:?}"),
         })
         .collect()
 }

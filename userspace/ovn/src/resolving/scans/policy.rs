@@ -96,20 +96,10 @@ pub fn difference(
     let mut removed_names = BTreeSet::new();
     for table in [POLICY, METER] {
         for (uuid, row) in our_rows(table).filter(|(_, row)| !kept_names.contains(&name(row))) {
-            let original = external_id(row, ORIGINAL_POLICY_KEY).and_then(|original_name| {
-                rows.rows(POLICY)
-                    .find(|(_, policy)| name(policy) == original_name)
-            });
-            let router = external_id(row, ROUTER_KEY).and_then(|uuid| uuid.parse().ok());
-            if let (Some(router), Some((original, _))) = (router, original) {
-                // `copp` is a weak reference, so it is empty if another client deleted our policy.
-                let expected_policy = if table == POLICY { Some(uuid) } else { None };
-                let is_unchanged = Clause::equal("copp", Datum::set(expected_policy));
-                let restore = Operation::update(ROUTER)
-                    .by_uuid(router)
-                    .filter(is_unchanged)
-                    .set("copp", original);
-                removals.push(restore.into());
+            // `copp` is a weak reference, so it is empty if another client deleted our policy.
+            let expected_policy = if table == POLICY { Some(uuid) } else { None };
+            if let Some(restore) = restore_operation(rows, row, expected_policy) {
+                removals.push(restore);
             }
             removals.push(Operation::delete(table).by_uuid(uuid).into());
             removed_names.insert(name(row));
@@ -124,6 +114,27 @@ pub fn difference(
         },
         removed: removed_names.len(),
     }
+}
+
+/// Builds the update that gives a router back the original policy recorded in `our_row`. It only
+/// takes effect if the router still has `expected_policy`. Returns `None` if the record is invalid
+/// or the original policy no longer exists.
+fn restore_operation(
+    rows: &Snapshot,
+    our_row: &Row,
+    expected_policy: Option<Uuid>,
+) -> Option<Operation> {
+    let original_name = external_id(our_row, ORIGINAL_POLICY_KEY)?;
+    let (original, _) = rows
+        .rows(POLICY)
+        .find(|(_, policy)| name(policy) == original_name)?;
+    let router: Uuid = external_id(our_row, ROUTER_KEY)?.parse().ok()?;
+    let is_unchanged = Clause::equal("copp", Datum::set(expected_policy));
+    let restore = Operation::update(ROUTER)
+        .by_uuid(router)
+        .filter(is_unchanged)
+        .set("copp", original);
+    Some(restore.into())
 }
 
 /// Builds the operations that switch a router to a dedicated meter and a copy of its `original`

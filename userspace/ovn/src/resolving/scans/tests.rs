@@ -11,6 +11,7 @@ use crate::{
 
 const LIVE_HOST: [u8; 4] = [10, 0, 0, 1];
 const DEAD_HOST: [u8; 4] = [10, 0, 0, 2];
+const NO_TRAFFIC: &[Traffic<'_>] = &[];
 
 const fn none_answered(_: IpAddr) -> bool {
     false
@@ -23,7 +24,7 @@ struct Traffic<'a> {
     target: [u8; 4],
 }
 
-fn unanswered(router: &str, per_second: usize) -> Traffic<'_> {
+fn unanswered_per_sec(router: &str, per_second: usize) -> Traffic<'_> {
     Traffic {
         router,
         per_second,
@@ -53,8 +54,8 @@ fn limited_after_secs(
 fn only_persistent_scanner_is_limited() {
     let scanners = &mut Scanners::default();
     let requests = [
-        unanswered("a", 21),
-        unanswered("b", 4),
+        unanswered_per_sec("a", 21),
+        unanswered_per_sec("b", 4),
         Traffic {
             router: "c",
             per_second: 50,
@@ -63,44 +64,47 @@ fn only_persistent_scanner_is_limited() {
     ];
     // Two short bursts, too far apart to add up within the detection window.
     assert!(limited_after_secs(scanners, 2, &requests).is_empty());
-    assert!(limited_after_secs(scanners, 10, &[]).is_empty());
+    assert!(limited_after_secs(scanners, 10, NO_TRAFFIC).is_empty());
     assert!(limited_after_secs(scanners, 2, &requests).is_empty());
 
     // A short pause does not hide the scan.
-    assert!(limited_after_secs(scanners, 9, &[]).is_empty());
+    assert!(limited_after_secs(scanners, 9, NO_TRAFFIC).is_empty());
     assert_eq!(limited_after_secs(scanners, 3, &requests), ["a"]);
 }
 
 #[test]
 fn routers_are_limited_only_when_combined_rate_overloads_meter() {
     let scanners = &mut Scanners::default();
-    assert!(limited_after_secs(scanners, 60, &[unanswered("a", 12)]).is_empty());
-    let both = [unanswered("a", 12), unanswered("b", 13)];
+    assert!(limited_after_secs(scanners, 60, &[unanswered_per_sec("a", 12)]).is_empty());
+    let both = [unanswered_per_sec("a", 12), unanswered_per_sec("b", 13)];
     assert_eq!(limited_after_secs(scanners, 5, &both), ["a", "b"]);
 }
 
 #[test]
 fn limit_expires_five_minutes_after_last_saturation() {
     let scanners = &mut Scanners::default();
-    limited_after_secs(scanners, 5, &[unanswered("a", 25)]);
+    limited_after_secs(scanners, 5, &[unanswered_per_sec("a", 25)]);
     assert_eq!(
-        limited_after_secs(scanners, 1_000, &[unanswered("a", 5)]),
+        limited_after_secs(scanners, 1_000, &[unanswered_per_sec("a", 5)]),
         ["a"]
     );
     assert!(scanners.is_saturated("a"));
     assert_eq!(
-        limited_after_secs(scanners, 295, &[unanswered("a", 1)]),
+        limited_after_secs(scanners, 295, &[unanswered_per_sec("a", 1)]),
         ["a"]
     );
     assert!(!scanners.is_saturated("a"));
-    assert!(limited_after_secs(scanners, 5, &[unanswered("a", 1)]).is_empty());
+    assert!(limited_after_secs(scanners, 5, &[unanswered_per_sec("a", 1)]).is_empty());
 }
 
 /// Returns how many of 500 routers are limited when each sends `rate` unanswered requests per
 /// second.
 fn count_limited_at_rate(rate: usize) -> usize {
     let names: Vec<_> = (0..500).map(|number| number.to_string()).collect();
-    let requests: Vec<_> = names.iter().map(|name| unanswered(name, rate)).collect();
+    let requests: Vec<_> = names
+        .iter()
+        .map(|name| unanswered_per_sec(name, rate))
+        .collect();
     limited_after_secs(&mut Scanners::default(), 20, &requests).len()
 }
 
@@ -117,9 +121,13 @@ fn number_of_limited_routers_is_capped() {
 #[test]
 fn burst_during_unrelated_scan_is_not_limited() {
     let scanners = &mut Scanners::default();
-    limited_after_secs(scanners, 1, &[unanswered("a", 20), unanswered("b", 64)]);
+    limited_after_secs(
+        scanners,
+        1,
+        &[unanswered_per_sec("a", 20), unanswered_per_sec("b", 64)],
+    );
     assert_eq!(
-        limited_after_secs(scanners, 20, &[unanswered("a", 20)]),
+        limited_after_secs(scanners, 20, &[unanswered_per_sec("a", 20)]),
         ["a"]
     );
 }
@@ -127,10 +135,10 @@ fn burst_during_unrelated_scan_is_not_limited() {
 #[test]
 fn late_replies_do_not_trigger_limit() {
     let scanners = &mut Scanners::default();
-    assert!(limited_after_secs(scanners, 4, &[unanswered("a", 25)]).is_empty());
+    assert!(limited_after_secs(scanners, 4, &[unanswered_per_sec("a", 25)]).is_empty());
     let all_answered = |_| true;
     assert!(scanners.tick(all_answered).is_empty());
-    assert!(limited_after_secs(scanners, 20, &[]).is_empty());
+    assert!(limited_after_secs(scanners, 20, NO_TRAFFIC).is_empty());
 }
 
 #[test]

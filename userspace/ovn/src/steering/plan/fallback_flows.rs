@@ -61,7 +61,8 @@ impl BridgePlan {
     }
 
     /// Returns the [`pcp_flow`] that lasting flows depend on, plus the fallback flows and their
-    /// overrides if only we set the no-flood flags. Empty if steering is disabled.
+    /// overrides if we set no-flood flags that ovnkube-node doesn't expect. Empty if steering is
+    /// disabled.
     ///
     /// Lasting flows are flows that survive ovnkube-node's `replace-flows`.
     #[doc(hidden)]
@@ -146,8 +147,9 @@ impl BridgePlan {
             return Vec::new();
         }
 
+        let host_port = host_entry.leads_to;
         let from_host = Match {
-            in_port: Some(host_entry.leads_to),
+            in_port: Some(host_port),
             dl_src: Some(host_entry.mac),
             ..Match::multicast()
         };

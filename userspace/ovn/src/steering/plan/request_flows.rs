@@ -6,11 +6,12 @@
 //!           priority 15  request from source, host or ingress       NORMAL
 //!           priority 14  any other request from the shared MAC      tables 54 and 55
 //! table 54  NS from a flooding follower                             packet-in, NORMAL, exit
-//!           RESOLVER_LEASE, if it is held                           set the mark
-//! table 55  priority 2   the mark is set                            packet-in only
-//!           priority 1   otherwise                                  learn reply flow, packet-in, NORMAL
-//! table 56  BROADCAST_LEASE, if it is held                          set the mark
-//! table 57  the mark is set                                         packet-in
+//!           RESOLVER_LEASE, if it is held                           mark the frame
+//! table 55  priority 2   the frame is marked                        packet-in only
+//!           priority 1   otherwise                                  learn a flow for the reply,
+//!                                                                   packet-in, NORMAL
+//! table 56  BROADCAST_LEASE, if it is held                          mark the frame
+//! table 57  the frame is marked                                     packet-in
 //! table 58  packet-out from the agent                               learn a lease
 //! ```
 //!
@@ -183,13 +184,13 @@ fn broadcast_flows(group: &BridgeGroup) -> [Flow; 3] {
     // receivers.
     let to_agent = ExtraAction::CloneResubmits([BROADCAST_LEASE.table, BROADCASTS_TABLE]);
     let actions = vec![to_agent.into(), Action::Normal];
-    let held = Lease::match_while_held(arp(&Match::default()));
+    let arp_during_lease = Lease::match_while_held(arp(&Match::default()));
     [
         flow(BROADCAST_PRIORITY, request, actions),
         flow_in_table(
             BROADCASTS_TABLE,
             BASE_PRIORITY,
-            held,
+            arp_during_lease,
             vec![packet_in(BROADCAST_METER)],
         ),
         renewal_flow(BROADCAST_LEASE),

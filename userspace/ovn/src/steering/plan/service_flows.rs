@@ -98,19 +98,20 @@ impl BridgePlan {
         }
 
         let address_count = ranked_bypasses.len().min(MAX_SERVICE_ADDRESSES);
-        let chosen = ranked_bypasses.values().take(address_count);
-        let omitting_source = chosen
-            .clone()
-            .filter(|bypass| !bypass.ports.contains(&scope.source.into()));
-        let mut flows: Vec<Flow> = chosen
-            .flat_map(|bypass| bypass.override_flows(scope.source))
-            .collect();
+        let mut flows = Vec::new();
+        let mut addresses_bypassing_source = BTreeSet::new();
+        for bypass in ranked_bypasses.values().take(address_count) {
+            flows.extend(bypass.override_flows(scope.source));
+            if !bypass.ports.contains(&scope.source.into()) {
+                addresses_bypassing_source.insert(bypass.address);
+            }
+        }
         flows.sort_by_cached_key(Flow::key);
         ServiceFlows {
             flows,
             addresses: address_count,
             over_max: ranked_bypasses.len() - address_count,
-            bypassed: omitting_source.map(|bypass| bypass.address).collect(),
+            bypassed: addresses_bypassing_source,
         }
     }
 }
@@ -181,27 +182,40 @@ impl Bypass {
     /// bypass flow omits it. Otherwise the mirror would keep copying the old MAC to the followers.
     /// The source's copy must keep its VLAN tag.
     fn override_flows(&self, source: OfPort) -> impl Iterator<Item = Flow> {
-        // `tagged_port` receives its copy before the VLAN tag is popped.
-        let actions = |tagged_port: Option<Port>| {
-            let others = self.ports.iter().filter(|port| Some(**port) != tagged_port);
-            let mut actions = vec![packet_in(BROADCAST_METER)];
-            if let Some(port) = tagged_port {
-                actions.push(Action::Output(port));
-            }
-            if self.pops_vlan {
-                actions.push(Action::PopVlan);
-            }
-            actions.extend(others.copied().map(Action::Output));
-            actions
-        };
         let announcement = self.matches.arp_tpa.map(|address| {
             let matches = Match {
                 arp_spa: Some(address),
                 ..self.matches.clone()
             };
-            flow(ANNOUNCEMENT_PRIORITY, matches, actions(Some(source.into())))
+            flow(
+                ANNOUNCEMENT_PRIORITY,
+                matches,
+                self.override_actions(Some(source.into())),
+            )
         });
-        let request = flow(REQUEST_PRIORITY, self.matches.clone(), actions(None));
+        let request = flow(
+            REQUEST_PRIORITY,
+            self.matches.clone(),
+            self.override_actions(None),
+        );
         std::iter::once(request).chain(announcement)
+    }
+
+    /// Returns a packet-in followed by an output to each port. If `tagged_port` is given, it
+    /// receives its copy before the VLAN tag is popped.
+    fn override_actions(&self, tagged_port: Option<Port>) -> Vec<Action> {
+        let mut actions = vec![packet_in(BROADCAST_METER)];
+        if let Some(port) = tagged_port {
+            actions.push(Action::Output(port));
+        }
+        if self.pops_vlan {
+            actions.push(Action::PopVlan);
+        }
+        for &port in &self.ports {
+            if Some(port) != tagged_port {
+                actions.push(Action::Output(port));
+            }
+        }
+        actions
     }
 }

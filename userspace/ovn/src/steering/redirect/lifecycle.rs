@@ -248,11 +248,8 @@ impl Redirects {
 
         let is_usable_mac =
             |mac: &Mac| !mac.is_multicast() && !mac.is_zero() && *mac != group.bridge_mac;
-        let others = || self.active.keys().filter(|other| **other != ip);
-        let hosts = others().filter(|other| !group.on_link.is_next_hop(**other));
         let are_macs_usable = from.iter().chain([&mac]).all(is_usable_mac);
-        let is_full = others().count() >= MAX_REDIRECTS
-            || (!is_next_hop && hosts.count() >= MAX_HOST_REDIRECTS);
+        let is_full = self.is_at_redirect_limit(group, ip, is_next_hop);
         if !are_macs_usable || from.len() > MAX_OLD_MACS || is_full {
             // An existing redirect would now point to an outdated MAC, so it ends too.
             return Outcome::Skipped(End::Superseded);
@@ -278,6 +275,16 @@ impl Redirects {
         self.active.insert(ip, active);
         self.started += 1;
         Outcome::Started
+    }
+
+    /// Whether the redirects for other addresses have used up the limit that applies to `ip`.
+    fn is_at_redirect_limit(&self, group: &BridgeGroup, ip: IpAddr, is_next_hop: bool) -> bool {
+        let others = || self.active.keys().filter(|other| **other != ip);
+        if others().count() >= MAX_REDIRECTS {
+            return true;
+        }
+        let other_hosts = others().filter(|other| !group.on_link.is_next_hop(**other));
+        !is_next_hop && other_hosts.count() >= MAX_HOST_REDIRECTS
     }
 
     /// Records a MAC change and returns whether it is within the `MAX_MOVES` and
@@ -323,27 +330,7 @@ impl Redirects {
         let mut hop_states = Vec::new();
         if is_any_hop_redirected {
             for (hop, routes_ipv4) in &hops {
-                let mut rows = lookup_rows(*hop);
-                let last_announced = self
-                    .next_hop_macs
-                    .get(hop)
-                    .filter(|(_, at)| now.since(*at) < FLAP_WINDOW_MS);
-                if let Some((mac, _)) = last_announced {
-                    rows.macs.insert(*mac);
-                }
-                let redirect = self.active.get(hop).map(|active| active.redirect.clone());
-                let moves = self
-                    .moves
-                    .get(hop)
-                    .map_or(0, |moves| moves.count_recent(now));
-                let is_flapping = moves > MAX_MOVES;
-                let is_mac_unknown = rows.is_static || (is_flapping && redirect.is_none());
-                hop_states.push(NextHopState {
-                    routes_ipv4: *routes_ipv4,
-                    macs: rows.macs,
-                    redirect,
-                    is_mac_unknown,
-                });
+                hop_states.push(self.next_hop_state(*hop, *routes_ipv4, lookup_rows(*hop), now));
             }
         }
 
@@ -353,13 +340,7 @@ impl Redirects {
                 hop_states
                     .iter()
                     .filter(|hop| hop.routes_ipv4 == ip.is_ipv4())
-                    .all(|hop| match &hop.redirect {
-                        // This hop also left `old`, so it must have moved to the same MAC.
-                        Some(other) if other.from.contains(old) => other.to == redirect.to,
-                        // Any other hop must not be using `old` now.
-                        Some(other) => other.to != *old,
-                        None => !hop.is_mac_unknown && !hop.macs.contains(old),
-                    })
+                    .all(|hop| hop.allows_rewrite(*old, redirect.to))
             };
             let is_routed = hops.contains(&(*ip, ip.is_ipv4()))
                 && !routing.has_untraceable_route(group, ip.is_ipv4());
@@ -373,6 +354,34 @@ impl Redirects {
             } else {
                 BTreeSet::new()
             };
+        }
+    }
+
+    /// Combines a next hop's rows with its latest announcement and its redirect, if it has one.
+    fn next_hop_state(
+        &self,
+        hop: IpAddr,
+        routes_ipv4: bool,
+        rows: Bindings,
+        now: Millis,
+    ) -> NextHopState {
+        let mut macs = rows.macs;
+        if let Some((announced_mac, announced_at)) = self.next_hop_macs.get(&hop)
+            && now.since(*announced_at) < FLAP_WINDOW_MS
+        {
+            macs.insert(*announced_mac);
+        }
+        let redirect = self.active.get(&hop).map(|active| active.redirect.clone());
+        let is_flapping = self
+            .moves
+            .get(&hop)
+            .is_some_and(|moves| moves.count_recent(now) > MAX_MOVES);
+        let is_mac_unknown = rows.is_static || (is_flapping && redirect.is_none());
+        NextHopState {
+            routes_ipv4,
+            macs,
+            redirect,
+            is_mac_unknown,
         }
     }
 
@@ -435,6 +444,19 @@ struct NextHopState {
     redirect: Option<Redirect>,
     /// Whether `macs` may be incomplete, because of a static binding or flapping.
     is_mac_unknown: bool,
+}
+
+impl NextHopState {
+    /// Whether `old_mac` can be rewritten to `new_mac` without misdirecting this hop's packets.
+    fn allows_rewrite(&self, old_mac: Mac, new_mac: Mac) -> bool {
+        match &self.redirect {
+            // This hop also left the old MAC, so it must have moved to the same new one.
+            Some(redirect) if redirect.from.contains(&old_mac) => redirect.to == new_mac,
+            // Otherwise, it must not be using the old MAC now.
+            Some(redirect) => redirect.to != old_mac,
+            None => !self.is_mac_unknown && !self.macs.contains(&old_mac),
+        }
+    }
 }
 
 /// How an announcement affected the redirect for its sender.

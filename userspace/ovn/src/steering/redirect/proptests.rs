@@ -57,32 +57,42 @@ proptest! {
         let mut latest_macs = initial_macs.map(mac);
         let mut node = Node::with_rows(&ADDRESSES.into_iter().zip(latest_macs).collect::<Vec<_>>());
         // For each address, the announced MACs that the source has yet to learn.
-        let mut unseen = ADDRESSES.map(|_| VecDeque::new());
+        let mut unlearnt_macs = ADDRESSES.map(|_| VecDeque::new());
         for (index, step) in steps {
             let address = ADDRESSES[index];
             let mut rows = node.rows[&ip(address)];
             match step {
                 Step::Announce(new) => {
                     latest_macs[index] = mac(new);
-                    unseen[index].push_back(mac(new));
+                    unlearnt_macs[index].push_back(mac(new));
                     node.announce(address, mac(new));
                 }
-                Step::Learn => rows[SOURCE] = unseen[index].pop_front().or(rows[SOURCE]),
-                Step::Drop => drop(unseen[index].pop_front()),
+                Step::Learn => {
+                    if let Some(oldest) = unlearnt_macs[index].pop_front() {
+                        rows[SOURCE] = Some(oldest);
+                    }
+                }
+                Step::Drop => {
+                    unlearnt_macs[index].pop_front();
+                }
                 Step::Mirror => rows[FOLLOWER] = rows[SOURCE].or(rows[FOLLOWER]),
                 Step::ExpireRow(router) => rows[router] = None,
-                Step::ReadCounters => node.read_counters(&[]),
+                Step::ReadCounters => node.read_idle_counters(),
                 Step::Wait(ms) => node.wait(ms),
             }
             node.set_rows(address, rows);
 
             // Send a packet to every address, and through every next hop, using each router's row.
             for (index, address) in ADDRESSES.into_iter().enumerate() {
-                let remote = if index < NEXT_HOP_COUNT { Some(REMOTE) } else { None };
+                let is_next_hop = index < NEXT_HOP_COUNT;
+                let destinations = if is_next_hop { vec![REMOTE, address] } else { vec![address] };
                 for row_mac in node.rows[&ip(address)].into_iter().flatten() {
-                    for to in remote.into_iter().chain([address]) {
-                        let final_mac = node.send(to, row_mac);
-                        prop_assert!(final_mac == row_mac || final_mac == latest_macs[index], "{to} via {address}: {final_mac}");
+                    for destination in &destinations {
+                        let final_mac = node.send(destination, row_mac);
+                        prop_assert!(
+                            final_mac == row_mac || final_mac == latest_macs[index],
+                            "a packet for {destination} via {address} was rewritten to {final_mac}"
+                        );
                     }
                 }
             }

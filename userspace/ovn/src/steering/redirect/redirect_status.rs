@@ -24,13 +24,16 @@ pub struct Redirect {
 impl fmt::Display for Redirect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ip, to, .. } = self;
-        let through = if self.routed.is_empty() {
+        let routed_note = if self.routed.is_empty() {
             ""
         } else {
-            " and through it"
+            ", and packets routed through it,"
         };
         let from = names(&self.from);
-        write!(f, "packets to {ip}{through} go to {to} instead of {from}")
+        write!(
+            f,
+            "packets to {ip}{routed_note} go to {to} instead of {from}"
+        )
     }
 }
 
@@ -74,9 +77,10 @@ impl fmt::Display for Event {
             Some(End::Superseded) => "the address now has a different binding",
             Some(End::Flapping) => "the address changes its MAC too often",
             Some(End::Withdrawn) => {
-                "the agent does not steer the bridge or cannot write to it, or the address no longer belongs to a neighbour"
+                "the agent does not steer the bridge or cannot write to it, or the address no \
+                 longer belongs to a neighbour"
             }
-            Some(End::Unknown) => "this command does not know the reason",
+            Some(End::Unknown) => "the agent gave a reason that this version does not recognise",
         };
         let Redirect { ip, to, .. } = self.redirect;
         write!(f, "the redirect of {ip} to {to} has ended: {why}")

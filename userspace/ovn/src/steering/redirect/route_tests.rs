@@ -20,6 +20,14 @@ use crate::{
 const OLD_MAC: Mac = mac(1);
 const NEW_MAC: Mac = mac(2);
 
+// Values for a static route's unset columns.
+const NO_PORT: &[&str] = &[];
+const NO_NEXT_HOP: &str = "";
+
+// The expected outcome for traffic that is routed through the gateway.
+const REDIRECTED: bool = true;
+const NOT_REDIRECTED: bool = false;
+
 /// The number from which the policy row's UUID is built.
 const POLICY_ID: u128 = 9;
 
@@ -65,6 +73,10 @@ impl Northbound {
             .collect()
     }
 
+    fn delete_row(&mut self, table: &str, id: u128) -> Vec<String> {
+        self.set_row(table, id, &[])
+    }
+
     fn set_route(&mut self, id: u128, prefix: &str, next_hop: &str, port: &[&str]) -> Vec<String> {
         let columns = [
             ("ip_prefix", text(prefix)),
@@ -92,18 +104,18 @@ impl Northbound {
 fn ambiguous_route_prevents_redirecting_routed_traffic() {
     let external = &[&*GROUP.followers[0].external_port][..];
     for (prefix, next_hop, port, is_redirected) in [
-        ("192.0.2.0/24", HOST, &[][..], false),
-        ("192.0.2.0/24", "", external, false),
-        ("192.0.2.0/24", HOST6, external, false),
-        ("2001:db8::/32", HOST6, external, true),
-        ("192.0.2.0/24", GATEWAY, &[], true),
-        ("192.0.2.0/24", "172.18.0.77", &[], true),
-        ("192.0.2.0/24", "discard", &[], true),
-        ("192.0.2.0/24", "", &["rtoj-GR_node"], true),
-        ("2001:db8::/32", "", external, true),
-        ("10.244.0.0/16", "100.64.0.1", &[], true),
+        ("192.0.2.0/24", HOST, NO_PORT, NOT_REDIRECTED),
+        ("192.0.2.0/24", NO_NEXT_HOP, external, NOT_REDIRECTED),
+        ("192.0.2.0/24", HOST6, external, NOT_REDIRECTED),
+        ("2001:db8::/32", HOST6, external, REDIRECTED),
+        ("192.0.2.0/24", GATEWAY, NO_PORT, REDIRECTED),
+        ("192.0.2.0/24", "172.18.0.77", NO_PORT, REDIRECTED),
+        ("192.0.2.0/24", "discard", NO_PORT, REDIRECTED),
+        ("192.0.2.0/24", NO_NEXT_HOP, &["rtoj-GR_node"], REDIRECTED),
+        ("2001:db8::/32", NO_NEXT_HOP, external, REDIRECTED),
+        ("10.244.0.0/16", "100.64.0.1", NO_PORT, REDIRECTED),
         // The masquerade next hop has a static binding and does not exist on the wire.
-        ("10.96.0.0/16", "169.254.0.4", &[], true),
+        ("10.96.0.0/16", "169.254.0.4", NO_PORT, REDIRECTED),
     ] {
         let mut northbound = Northbound::new();
         let route_id = 1;
@@ -124,19 +136,25 @@ fn reroute_policy_blocks_routed_redirect_until_deleted() {
         assert!(northbound.redirects_routed_traffic());
         northbound.set_policy("reroute", column, HOST);
         assert!(!northbound.redirects_routed_traffic());
-        northbound.set_row(POLICY, POLICY_ID, &[]);
+        northbound.delete_row(POLICY, POLICY_ID);
         assert!(northbound.redirects_routed_traffic());
     }
 }
 
 #[test]
 fn policy_effect_depends_on_ip_family_and_output_port() {
+    let no_port: &[_] = &[];
     for (matches, next_hop, port, is_redirected) in [
-        ("ip4.dst == 192.0.2.1", HOST6, &[][..], false),
-        ("pkt.mark == 1", HOST6, &[], false),
-        ("ip6.dst == 2001:db8::1", HOST6, &[], true),
-        ("ip4.dst == 192.0.2.1", "203.0.113.1", &[], true),
-        ("ip4.dst == 192.0.2.1", "203.0.113.1", &[uuid(1)], false),
+        ("ip4.dst == 192.0.2.1", HOST6, no_port, NOT_REDIRECTED),
+        ("pkt.mark == 1", HOST6, no_port, NOT_REDIRECTED),
+        ("ip6.dst == 2001:db8::1", HOST6, no_port, REDIRECTED),
+        ("ip4.dst == 192.0.2.1", "203.0.113.1", no_port, REDIRECTED),
+        (
+            "ip4.dst == 192.0.2.1",
+            "203.0.113.1",
+            &[uuid(1)],
+            NOT_REDIRECTED,
+        ),
     ] {
         let columns = [
             ("action", text("reroute")),
@@ -204,11 +222,11 @@ fn portless_routes_are_monitored_by_uuid_without_duplicates() {
         ]
     );
     assert_eq!(
-        northbound.set_route(portless_route_id, "192.0.2.0/24", HOST, &[]),
+        northbound.set_route(portless_route_id, "192.0.2.0/24", HOST, NO_PORT),
         Vec::<String>::new()
     );
 
     // Without the router, the conditions for routes and policies both select nothing.
-    let deleted = northbound.set_row(Table::LogicalRouter.name(), router_id, &[]);
-    assert_eq!(deleted, ["[false]"; 2]);
+    let conditions = northbound.delete_row(Table::LogicalRouter.name(), router_id);
+    assert_eq!(conditions, ["[false]"; 2]);
 }

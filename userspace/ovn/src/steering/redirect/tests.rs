@@ -71,7 +71,7 @@ fn reply_frame(address: &str, mac: Mac) -> Vec<u8> {
 #[derive(Default)]
 pub(super) struct Node {
     pub(super) rows: BTreeMap<IpAddr, [Option<Mac>; 2]>,
-    statics: BTreeSet<IpAddr>,
+    static_bindings: BTreeSet<IpAddr>,
     pub(super) redirects: Redirects,
     pub(super) routing: Routing,
     now: Millis,
@@ -79,6 +79,7 @@ pub(super) struct Node {
 }
 
 impl Node {
+    /// Creates a node on which both routers have a row for each of these neighbours.
     pub(super) fn with_rows(rows: &[(&str, Mac)]) -> Self {
         Self {
             rows: rows
@@ -86,7 +87,7 @@ impl Node {
                 .map(|(address, mac)| (ip(address), [Some(*mac); 2]))
                 .collect(),
             // Every node has a static binding for the masquerade next hop.
-            statics: [ip(MASQUERADE_NEXT_HOP)].into(),
+            static_bindings: [ip(MASQUERADE_NEXT_HOP)].into(),
             ..Self::default()
         }
     }
@@ -98,7 +99,7 @@ impl Node {
             Bindings {
                 source,
                 macs: rows.into_iter().flatten().collect(),
-                is_static: self.statics.contains(&ip),
+                is_static: self.static_bindings.contains(&ip),
             }
         };
         let events =
@@ -127,10 +128,15 @@ impl Node {
     }
 
     /// Simulates a flow counter reading that shows traffic to the MACs `in_use`.
-    pub(super) fn read_counters(&mut self, in_use: &[Mac]) {
+    fn read_counters(&mut self, in_use: &[Mac]) {
         self.redirects
             .on_counter_reading(&in_use.iter().copied().collect());
         self.wait(RENEW_MS);
+    }
+
+    /// Simulates a flow counter reading that shows no traffic.
+    pub(super) fn read_idle_counters(&mut self) {
+        self.read_counters(&[]);
     }
 
     pub(super) fn flows(&self) -> BTreeSet<RewriteFlow> {
@@ -181,7 +187,9 @@ impl Node {
                 Some(Rewrite::Once(_)) => panic!("a resubmit from table {TABLE} may loop"),
             },
             Some(other) => {
-                panic!("{other:?} in table 0 keeps the packet from ovnkube-node's flows")
+                panic!(
+                    "{other:?} in table 0 stops the packet before it reaches ovnkube-node's flows"
+                )
             }
         }
         mac
@@ -266,16 +274,16 @@ fn routed_traffic_is_not_redirected_if_old_mac_is_ambiguous() {
     assert_eq!(
         node.send(REMOTE, MAC_A),
         MAC_A,
-        "second gateway just claimed the old MAC"
+        "the second gateway just claimed the old MAC"
     );
 
     let mut node = Node::with_rows(&[(GATEWAY, MAC_A)]);
-    node.statics.insert(ip(SECOND_GATEWAY));
+    node.static_bindings.insert(ip(SECOND_GATEWAY));
     node.announce(GATEWAY, MAC_B);
     assert_eq!(
         node.send(REMOTE, MAC_A),
         MAC_A,
-        "second gateway's static MAC is unknown"
+        "the second gateway's static MAC is unknown"
     );
 }
 
@@ -306,7 +314,7 @@ fn redirect_is_removed_once_rows_converge_and_flows_are_idle() {
     node.announce(HOST, MAC_B);
     node.set_rows(HOST, [Some(MAC_B), Some(MAC_A)]);
     for _ in 0..20 {
-        node.read_counters(&[]);
+        node.read_idle_counters();
     }
     node.set_rows(HOST, [Some(MAC_B); 2]);
 
@@ -320,7 +328,7 @@ fn redirect_is_removed_once_rows_converge_and_flows_are_idle() {
         node.read_counters(&[MAC_C]);
     }
     assert_eq!(node.send(HOST, MAC_A), MAC_B);
-    node.read_counters(&[]);
+    node.read_idle_counters();
     assert_eq!(node.flows().len(), 0);
     assert_eq!(node.end_reasons, [End::Followed]);
     assert_eq!(node.redirects.next_deadline(), None);
@@ -360,7 +368,7 @@ fn flapping_address_is_not_redirected_until_stable() {
     let mut node = Node::with_rows(&[(HOST, MAC_A)]);
     // Only the first three moves within a minute are redirected.
     for round in 0..1_000 {
-        let mac = [MAC_B, MAC_A][round % 2];
+        let mac = if round % 2 == 0 { MAC_B } else { MAC_A };
         node.announce(HOST, mac);
         node.set_rows(HOST, [Some(mac); 2]);
         let is_flapping = round >= 3;
@@ -379,14 +387,14 @@ fn flapping_address_is_not_redirected_until_stable() {
 #[test]
 fn host_redirects_are_bounded_and_cannot_starve_next_hops() {
     let mut node = Node::with_rows(&[(GATEWAY, MAC_A)]);
-    let frames: Vec<_> = (0..2_000)
+    let announcements: Vec<_> = (0..2_000)
         .map(|number| Ipv4Addr::from_bits(Ipv4Addr::new(172, 18, 16, 0).to_bits() + number))
         .map(|host| {
             node.rows.insert(host.into(), [Some(MAC_C); 2]);
             Announcement::parse(&reply_frame(&host.to_string(), MAC_B)).unwrap()
         })
         .collect();
-    node.update(&frames);
+    node.update(&announcements);
     assert_eq!(node.redirects.active().len(), MAX_HOST_REDIRECTS);
     assert_eq!(node.redirects.tracked_addresses(), MAX_TRACKED_ADDRESSES);
     node.announce(GATEWAY, MAC_B);
@@ -478,7 +486,8 @@ fn frames_ignored_by_ovn_do_not_start_redirects() {
 
 #[test]
 fn unusable_macs_and_static_bindings_are_not_redirected() {
-    for unusable in [Mac([3, 0, 0, 0, 0, 1]), Mac([0; 6]), GROUP.bridge_mac] {
+    let multicast = Mac([3, 0, 0, 0, 0, 1]);
+    for unusable in [multicast, Mac([0; 6]), GROUP.bridge_mac] {
         let mut node = Node::with_rows(&[(HOST, MAC_A), (GATEWAY, unusable)]);
         node.announce(GATEWAY, MAC_B);
         node.announce(HOST, MAC_B);
@@ -489,7 +498,7 @@ fn unusable_macs_and_static_bindings_are_not_redirected() {
         assert_eq!(node.redirects.active(), [], "{unusable}");
     }
     let mut node = Node::with_rows(&[(HOST, MAC_A)]);
-    node.statics.insert(ip(HOST));
+    node.static_bindings.insert(ip(HOST));
     node.announce(HOST, MAC_B);
     assert_eq!(node.redirects.active(), []);
 }
@@ -500,7 +509,8 @@ fn event_formats_and_accepts_unknown_end_reason() {
     node.announce(GATEWAY, MAC_B);
     assert_eq!(
         node.redirects.active()[0].to_string(),
-        "packets to 172.18.0.1 and through it go to 02:aa:00:00:00:02 instead of 02:aa:00:00:00:01"
+        "packets to 172.18.0.1, and packets routed through it, go to 02:aa:00:00:00:02 \
+         instead of 02:aa:00:00:00:01"
     );
     let mut json = serde_json::to_value(&node.redirects.withdraw()[0]).unwrap();
     assert_eq!(json["ip"], GATEWAY);

@@ -79,7 +79,7 @@ impl<'de> Visitor<'de> for DatumVisitor {
     fn visit_u64<E: Error>(self, value: u64) -> Result<Datum, E> {
         i64::try_from(value)
             .map(Datum::from)
-            .map_err(|_| E::custom("integer does not fit in 63 bits"))
+            .map_err(|_| E::custom("the number is too large for a signed 64-bit integer"))
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Datum, E> {

@@ -94,13 +94,16 @@ impl Incoming {
             });
         }
         let id = envelope.id.and_then(|id| id.get().parse().ok());
-        Ok(Self::Reply {
-            id: id.ok_or_else(|| serde_json::Error::custom("neither a request nor a reply"))?,
-            result: match envelope.error {
-                Some(error) => Err(server_error(error)),
-                None => Ok(raw_bytes(envelope.result)),
-            },
-        })
+        let Some(id) = id else {
+            return Err(serde_json::Error::custom(
+                "the message is neither a request nor a reply",
+            ));
+        };
+        let result = match envelope.error {
+            Some(error) => Err(server_error(error)),
+            None => Ok(raw_bytes(envelope.result)),
+        };
+        Ok(Self::Reply { id, result })
     }
 }
 

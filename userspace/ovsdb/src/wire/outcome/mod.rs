@@ -46,7 +46,7 @@ pub struct Aborted {
 
 /// An error returned by the server for a request, an operation or a commit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}{}", self.error, self.details.as_deref().map(|text| format!(": {text}")).unwrap_or_default())]
+#[error("{}{}", self.error, self.details_suffix())]
 pub struct ServerError {
     /// The classification of `error`.
     pub kind: ErrorKind,
@@ -115,6 +115,13 @@ impl ServerError {
             details,
         }
     }
+
+    fn details_suffix(&self) -> String {
+        match &self.details {
+            Some(details) => format!(": {details}"),
+            None => String::new(),
+        }
+    }
 }
 
 impl Aborted {
@@ -122,14 +129,13 @@ impl Aborted {
     /// commit failed.
     #[must_use]
     pub fn cause(&self) -> Option<(Option<usize>, &ServerError)> {
-        self.operations
-            .iter()
-            .enumerate()
-            .find_map(|(index, outcome)| match outcome {
-                Outcome::Failed(error) => Some((Some(index), error)),
-                Outcome::Undone(_) | Outcome::Skipped => None,
-            })
-            .or_else(|| self.commit.as_ref().map(|error| (None, error)))
+        for (index, outcome) in self.operations.iter().enumerate() {
+            if let Outcome::Failed(error) = outcome {
+                return Some((Some(index), error));
+            }
+        }
+        let commit_error = self.commit.as_ref()?;
+        Some((None, commit_error))
     }
 
     fn summary(&self) -> String {
@@ -139,7 +145,7 @@ impl Aborted {
                 format!("operation {} of {total} failed: {error}", index + 1)
             }
             Some((None, error)) => format!("the commit of {total} operations failed: {error}"),
-            None => format!("{total} operations were undone"),
+            None => format!("{total} operations were rolled back"),
         }
     }
 }

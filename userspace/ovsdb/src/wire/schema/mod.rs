@@ -311,9 +311,10 @@ pub fn layouts(
 
         let mut columns = Vec::new();
         let mut types = Vec::new();
-        for (column, required) in &table_request.columns {
+        for column_request in &table_request.columns {
+            let column = &column_request.name;
             let Some(raw) = table.columns.get(&**column) else {
-                if !required {
+                if !column_request.is_required {
                     continue;
                 }
                 return Err(SchemaError::Missing(format!(

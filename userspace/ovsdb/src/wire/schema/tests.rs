@@ -131,23 +131,31 @@ fn invalid_schema_is_reported_as_malformed() {
     }
 }
 
-/// Returns a column type with `count` integers. With a `value` type, they are the keys of a map.
-fn integer_column(value: Option<AtomicType>, count: RangeInclusive<u64>) -> ColumnType {
+/// Returns the type of a column that holds `count` integers.
+fn integer_column(count: RangeInclusive<u64>) -> ColumnType {
     let (min, max) = count.into_inner();
     ColumnType {
         key: AtomicType::Integer,
-        value,
+        value: None,
         min,
         max,
     }
 }
 
+/// Returns the type of a column that holds `count` pairs of integers.
+fn integer_map_column(count: RangeInclusive<u64>) -> ColumnType {
+    ColumnType {
+        value: Some(AtomicType::Integer),
+        ..integer_column(count)
+    }
+}
+
 #[test]
 fn values_are_converted_to_column_type() {
-    let scalar = integer_column(None, 1..=1);
-    let optional = integer_column(None, 0..=1);
-    let set = integer_column(None, 0..=u64::MAX);
-    let map = integer_column(Some(AtomicType::Integer), 0..=u64::MAX);
+    let scalar = integer_column(1..=1);
+    let optional = integer_column(0..=1);
+    let set = integer_column(0..=u64::MAX);
+    let map = integer_map_column(0..=u64::MAX);
     let one = || Datum::from(1);
     assert_eq!(scalar.conform(one()), Ok(one()));
     assert_eq!(scalar.conform(Datum::set([1])), Ok(one()));
@@ -173,26 +181,22 @@ fn values_are_converted_to_column_type() {
 fn integer_in_real_column_is_converted() {
     let real = ColumnType {
         key: AtomicType::Real,
-        ..integer_column(None, 1..=1)
+        ..integer_column(1..=1)
     };
     assert_eq!(real.conform(Datum::from(5)), Ok(Datum::from(5.0)));
 }
 
 #[test]
 fn default_is_empty_if_optional_and_zero_if_required() {
-    assert_eq!(integer_column(None, 1..=1).default_datum(), Datum::from(0));
+    assert_eq!(integer_column(1..=1).default_datum(), Datum::from(0));
+    assert_eq!(integer_column(0..=1).default_datum(), Datum::Set(vec![]));
+    assert_eq!(integer_column(1..=9).default_datum(), Datum::set([0]));
     assert_eq!(
-        integer_column(None, 0..=1).default_datum(),
-        Datum::Set(vec![])
-    );
-    assert_eq!(integer_column(None, 1..=9).default_datum(), Datum::set([0]));
-    let value = Some(AtomicType::Integer);
-    assert_eq!(
-        integer_column(value, 0..=9).default_datum(),
+        integer_map_column(0..=9).default_datum(),
         Datum::Map(vec![])
     );
     assert_eq!(
-        integer_column(value, 1..=9).default_datum(),
+        integer_map_column(1..=9).default_datum(),
         Datum::map([(0, 0)])
     );
 }

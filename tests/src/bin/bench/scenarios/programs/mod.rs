@@ -22,7 +22,8 @@ use neighsteer_tests::{
 use crate::plan::Plan;
 use clock::thread_cpu_time;
 
-/// The frame tag. The benchmark enables every feature, including tagging and node address matching.
+/// The value with which the program tags frames. The benchmark enables every feature, including
+/// tagging and node address matching.
 const TAG: u32 = 0x50;
 const TCP_PAYLOAD_LEN: usize = 100;
 const RUNS_PER_ROUND: u32 = 100_000;
@@ -43,7 +44,7 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
     let mut c_object = Ebpf::load(&compile(include_str!("program.c"))?)?;
     let c_program: &mut SchedClassifier = c_object
         .program_mut("in_c")
-        .context("program.c has no in_c")?
+        .context("program.c does not define the program `in_c`")?
         .try_into()?;
     c_program.load()?;
 

@@ -144,8 +144,8 @@ impl Resolvers {
         }
     }
 
-    /// Updates which requests would reach the followers without steering. That depends on the flows
-    /// of each bridge's manager (ovnkube-node).
+    /// Sets `filters_requests` on each resolver. It is true if, even without steering, the flows of
+    /// the bridge's manager (ovnkube-node) would deliver requests for the node only to the source.
     pub(crate) fn set_managers(&self, managers: &Managers) {
         for (name, bridge) in &self.bridges {
             let filters_requests = !managers

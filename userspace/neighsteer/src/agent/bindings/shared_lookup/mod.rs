@@ -22,6 +22,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// bridges to steer.
 type DesiredLookup = Option<(Arc<str>, Groups)>;
 
+/// The state of the lookup, as published by the background task.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     /// The external bridges whose followers use the lookup.
@@ -67,8 +68,11 @@ impl SharedLookup {
     /// binding) and muted followers (which send no packet-ins, as they have no room for more rows).
     pub(crate) fn update_groups(&self, update: impl Fn(&str, &mut Group)) {
         self.desired.send_if_modified(|desired| {
+            let Some((_, groups)) = desired else {
+                return false;
+            };
             let mut has_changed = false;
-            for (bridge, group) in desired.iter_mut().flat_map(|(_, groups)| groups) {
+            for (bridge, group) in groups {
                 let old_exceptions = group.exceptions.clone();
                 let old_muted = group.muted.clone();
                 update(bridge, group);
@@ -85,7 +89,7 @@ impl SharedLookup {
         let completion = self.report.wait_for(|report| !report.needs_mirror);
         if timeout(STOP_TIMEOUT, completion).await.is_err() {
             tracing::warn!(
-                "ovs-vswitchd has not answered in time; the shared lookup keeps old MACs until \
+                "ovs-vswitchd did not respond in time; the shared lookup will keep old MACs until \
                  its lease expires"
             );
         }

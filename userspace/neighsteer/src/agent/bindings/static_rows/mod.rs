@@ -322,7 +322,7 @@ impl StaticRows {
             && self.machine.may_transact()
         {
             if let Err(error) = self.writer.request_lock(lock) {
-                tracing::error!(%error, "cannot request the northbound lock; no static binding is written");
+                tracing::error!(%error, "cannot request the northbound lock; static bindings cannot be written");
                 return;
             }
             self.lock_to_request = None;

@@ -139,7 +139,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p0"],
     },
     Layout {
-        description: "two PFs on one bridge: the first by name",
+        description: "two PFs on one bridge: the first in name order wins",
         files: TWO_PFS,
         ports: &["pf1hpf", "p1", "pf0hpf", "p0"],
         configured: &[],
@@ -163,7 +163,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["bond0"],
     },
     Layout {
-        description: "SR-IOV: the only VF",
+        description: "SR-IOV: a lone VF is the host port",
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_3"],
         configured: &[],
@@ -171,11 +171,11 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["enp3s0f0"],
     },
     Layout {
-        description: "SR-IOV: several VFs",
+        description: "SR-IOV: several VFs are ambiguous",
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_2", "enp3s0f0_3"],
         configured: &[],
-        host_port: Err("any of enp3s0f0_2, enp3s0f0_3: name its port with --host-representor"),
+        host_port: Err("any of enp3s0f0_2, enp3s0f0_3: specify its port with --host-representor"),
         uplinks: &["enp3s0f0"],
     },
     Layout {
@@ -199,7 +199,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["eth0"],
     },
     Layout {
-        description: "a simulator's lane by its phys_port_name",
+        description: "a simulator's lane is recognised by its phys_port_name",
         files: &[
             Text("sim3/phys_switch_id", "00"),
             Text("sim3/phys_port_name", "rep0-3"),
@@ -210,7 +210,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["eth0"],
     },
     Layout {
-        description: "no sysfs at all, as in a container: nothing is known",
+        description: "without sysfs, as in a container, no port can be identified",
         files: &[],
         ports: &["p0", "pf0hpf"],
         configured: &[],
@@ -226,7 +226,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p0"],
     },
     Layout {
-        description: "legacy mode: port names, no switch",
+        description: "legacy mode: the ports have names but no switch ID",
         files: &[
             Text("p0/phys_port_name", "p0\n"),
             Text("pf0vf0/phys_port_name", "pf0vf0\n"),
@@ -238,11 +238,11 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p0", "pf0vf0"],
     },
     Layout {
-        description: "a switch's port without a name",
+        description: "a switch port without a name",
         files: &[Text("pf0hpf/phys_switch_id", SWITCH_0)],
         ports: &["pf0hpf"],
         configured: &[],
-        host_port: Err("pf0hpf: it is a port of switch 1c34da0003a1b2c0 without phys_port_name"),
+        host_port: Err("pf0hpf: it is a port of switch 1c34da0003a1b2c0 but has no phys_port_name"),
         uplinks: &["pf0hpf"],
     },
     Layout {
@@ -329,7 +329,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["../..", "..", "", "a/b", "far-too-long-for-an-interface"],
     },
     Layout {
-        description: "the configured representor is on no bridge",
+        description: "the configured representor is not on the bridge",
         files: BLUEFIELD_2,
         ports: &["p0", "pf0vf0"],
         configured: &["pf0hpf"],
@@ -383,7 +383,7 @@ fn each_layout_yields_host_port_or_actionable_error() {
             .copied()
             .filter(|port| !representors.faces_host(port))
             .collect();
-        assert_eq!(uplinks, layout.uplinks, "uplinks of: {description}");
+        assert_eq!(uplinks, layout.uplinks, "{description}: wrong uplinks");
     }
 }
 

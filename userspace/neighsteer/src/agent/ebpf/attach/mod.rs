@@ -331,7 +331,7 @@ impl Attachments {
         loop {
             match self.tasks.join_next().await? {
                 Ok(outcome) => return Some(outcome),
-                Err(error) => tracing::error!(%error, "an attachment's task ended early"),
+                Err(error) => tracing::error!(%error, "an eBPF background job ended unexpectedly"),
             }
         }
     }

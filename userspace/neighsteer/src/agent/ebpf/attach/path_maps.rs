@@ -57,7 +57,7 @@ impl Attachments {
             .and_then(|path| path.not_counted.as_deref());
         maps.ok_or_else(|| {
             unsupported_reason
-                .unwrap_or("it has no interface")
+                .unwrap_or("the uplink has no interface")
                 .to_owned()
         })
     }
@@ -73,7 +73,7 @@ impl Attachments {
         } else if self.hook == Some(Hook::Xdp) {
             Some("--datapath xdp sees no outgoing packets")
         } else if warnings.any(|warning| matches!(warning, Warning::LeavingNotCounted { .. })) {
-            Some("the eBPF program is not attached to its egress")
+            Some("the eBPF program is not attached to the uplink's egress hook")
         } else {
             None
         }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, mem, path::PathBuf};
 
-use crate::datapath::{self, State};
+use crate::datapath::{self, DatapathError, State, read::Attachment};
 
 /// The input and result of [`Survey::run`], which checks in the kernel which interfaces still have
 /// their eBPF program.
@@ -25,6 +25,16 @@ impl Survey {
     /// Moves pins for renamed interfaces, marks interfaces without a program as `lost`, and removes
     /// the pins for lost interfaces that are no longer wanted. This call blocks.
     pub(super) fn run(mut self) -> Self {
+        self.apply_queued_renames();
+        match self.list_pins_following_renames() {
+            Ok(pinned) => self.handle_lost_programs(&pinned),
+            Err(error) => tracing::warn!(%error, "cannot list the attached eBPF programs"),
+        }
+        self
+    }
+
+    /// Applies the renames that netlink has reported.
+    fn apply_queued_renames(&mut self) {
         let mut renames = mem::take(&mut self.renames).into_iter();
         while let Some((from, to)) = renames.next() {
             let is_target_renamed_later = renames
@@ -35,8 +45,8 @@ impl Survey {
                 && self.attached.contains(&from)
                 && self.attached.contains(&to);
             if is_swap {
-                // The two names were swapped, so both interfaces are reattached. With TCX, that
-                // moves their pins. With clsact, each continues with the counters under its current
+                // Mark both as lost, so that they are reattached. With TCX, reattaching moves the
+                // pins. With clsact, each interface takes over the counters pinned under its new
                 // name.
                 self.attached.remove(&to);
                 self.attached.remove(&from);
@@ -45,36 +55,35 @@ impl Survey {
                 self.rename(&from, &to);
             }
         }
+    }
 
-        // List the pins, repeating until no renamed interface is left to handle.
-        let pinned = loop {
-            let pinned = match datapath::attachments(&self.bpffs) {
-                Ok(pinned) => pinned,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot list the attached eBPF programs");
-                    return self;
-                }
-            };
-            // An interface may have its new name before the netlink event arrives.
-            let mut attached_pins = pinned
+    /// Lists the pinned programs. The list can reveal a rename that netlink has not reported yet.
+    /// In that case, handles the rename and lists them again.
+    fn list_pins_following_renames(&mut self) -> Result<Vec<Attachment>, DatapathError> {
+        loop {
+            let pinned = datapath::attachments(&self.bpffs)?;
+            let unreported_rename = pinned
                 .iter()
-                .filter(|pin| self.attached.contains(&pin.interface));
-            let Some((from, to)) =
-                attached_pins.find_map(|pin| Some((&pin.interface, pin.renamed.as_ref()?)))
-            else {
-                break pinned;
+                .filter(|pin| self.attached.contains(&pin.interface))
+                .find_map(|pin| Some((&pin.interface, pin.renamed.as_ref()?)));
+            let Some((from, to)) = unreported_rename else {
+                return Ok(pinned);
             };
             let is_target_renamed = pinned
                 .iter()
                 .any(|pin| pin.interface == *to && pin.renamed.is_some());
             if is_target_renamed {
-                // Names may have been swapped: the next attempt moves all their pins.
+                // The names may have been swapped. Leave the pins for the next attach to move.
                 self.attached.remove(from);
             } else {
                 self.rename(from, to);
             }
-        };
+        }
+    }
 
+    /// Updates `attached` and `lost` to match `pinned`, and removes the pins of lost interfaces
+    /// that are no longer wanted.
+    fn handle_lost_programs(&mut self, pinned: &[Attachment]) {
         let is_lost = |name: &String| {
             !pinned
                 .iter()
@@ -91,14 +100,13 @@ impl Survey {
         for interface in self.lost.extract_if(.., |name| !self.wanted.contains(name)) {
             match datapath::detach(&interface, &self.bpffs) {
                 Ok(_) => {
-                    tracing::info!(%interface, "an interface is gone; its counters were removed")
+                    tracing::info!(%interface, "removed the counters of a deleted interface")
                 }
                 Err(error) => {
-                    tracing::warn!(%interface, %error, "cannot remove the pins of an interface that is gone")
+                    tracing::warn!(%interface, %error, "cannot remove the pins of a deleted interface")
                 }
             }
         }
-        self
     }
 
     fn rename(&mut self, from: &str, to: &str) {

@@ -52,7 +52,10 @@ async fn failed_attach_is_retried_with_exponential_backoff() {
         );
         tokio::time::advance(Duration::from_secs(1)).await;
         attachments.check();
-        assert!(attachments.next_outcome().await.is_some(), "{backoff_secs}");
+        assert!(
+            attachments.next_outcome().await.is_some(),
+            "not retried after {backoff_secs} s"
+        );
     }
     assert!(attachments.status(&[])[0].error.is_some());
     // New options are tried without waiting for the backoff.
@@ -116,7 +119,11 @@ fn reporting_requires_visibility_of_all_frames_and_tags() {
         ..MAPS
     };
     mark_attached(&mut attachments, "eth0", same_ring);
-    assert_eq!(report_ring(&attachments).unwrap(), first, "the same ring");
+    assert_eq!(
+        report_ring(&attachments).unwrap(),
+        first,
+        "the ring should be unchanged"
+    );
     let new_ring = MacChangeMaps {
         ring: 4,
         last_macs: 5,
@@ -203,6 +210,6 @@ fn failure_is_cleared_when_uplink_is_removed() {
     assert_eq!(
         attachments.status(&[]).len(),
         0,
-        "a late failure is ignored"
+        "a late failure should be ignored"
     );
 }

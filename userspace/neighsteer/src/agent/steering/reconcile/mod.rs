@@ -52,6 +52,7 @@ pub(crate) struct AwaitsManager;
 /// Why a bridge is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
+    /// A regular pass of the running agent.
     Agent,
     /// `cleanup` also clears harmful no-flood flags on a bridge that shows no other trace of an
     /// agent.
@@ -175,8 +176,8 @@ impl Bridge<'_> {
             ..Difference::default()
         };
         if difference.deletes_lease() {
-            // Deleting a previous agent's lease also deletes our flows, even though this agent does
-            // not use a lease, so add them back.
+            // This agent uses no lease, but a previous one left its lease behind. Deleting that
+            // lease also deletes our flows, so add them back.
             let mut remaining = installed.clone();
             remaining.retain(|entry| entry.flow.cookie != COOKIE);
             difference.flows.add = plan::diff(&difference.wanted, &remaining).add;
@@ -262,7 +263,7 @@ impl Bridge<'_> {
 
     /// Whether to wait for ovnkube-node to install its flows first. This applies in overlay mode on
     /// the default network's bridge.
-    const fn is_bootstrapped_by_manager(&self) -> bool {
+    const fn must_install_after_manager(&self) -> bool {
         let carries_default_network = self.desired.plan.shares_no_flood;
         let is_overlay_mode = !self.desired.alone;
         carries_default_network && is_overlay_mode
@@ -271,7 +272,7 @@ impl Bridge<'_> {
     /// Whether ovnkube-node has yet to install its flows; see [`awaits_manager`]. The flows from the
     /// source router's port usually show that it has, which avoids a full dump.
     async fn awaits_manager(&self) -> anyhow::Result<bool> {
-        if !self.is_bootstrapped_by_manager() {
+        if !self.must_install_after_manager() {
             return Ok(false);
         }
         // The source router's port is the one that the plan keeps flooding to.
@@ -283,8 +284,11 @@ impl Bridge<'_> {
             .switch
             .dump_flows_matching(self.name, &from_source)
             .await?;
-        Ok(awaits_manager(&flows)
-            && awaits_manager(&self.switch.dump_flows(self.name, None).await?))
+        if !awaits_manager(&flows) {
+            return Ok(false);
+        }
+        let all_flows = self.switch.dump_flows(self.name, None).await?;
+        Ok(awaits_manager(&all_flows))
     }
 
     /// Returns the wanted flows whose meter is missing, for example because flows were restored

@@ -64,12 +64,12 @@ pub(super) struct BridgeTask {
     managers: watch::Sender<Managers>,
     /// How long the last comparison took.
     comparison_time: Duration,
-    /// Damage awaiting repair.
+    /// The lost flows and other drift that have yet to be repaired.
     damage: Damage,
     repair_rate: WriteRate,
     /// When to run a repair that was deferred by the rate limit.
     repair_at: Option<Instant>,
-    /// The bridge is reported as contended until this time.
+    /// Until this time, the status reports that another program keeps undoing our changes.
     contended_until: Option<Instant>,
     /// Flows restored since the last comparison started. The comparison may still report them as
     /// missing.
@@ -164,8 +164,12 @@ impl BridgeTask {
         if plan.flows != self.desired.plan.flows {
             self.is_installed = false;
         }
-        self.watches
-            .set_matches((!plan.flows.is_empty()).then(|| damage::covering_matches(plan)));
+        let watched_matches = if plan.flows.is_empty() {
+            None
+        } else {
+            Some(damage::covering_matches(plan))
+        };
+        self.watches.set_matches(watched_matches);
         self.desired = desired.clone();
         self.next_pass_at = Some(Instant::now());
     }

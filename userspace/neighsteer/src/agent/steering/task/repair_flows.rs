@@ -70,46 +70,47 @@ impl BridgeTask {
         self.schedule_pass_by(Instant::now());
     }
 
-    /// Adds `first` and the queued flow and port events to `damage`.
-    async fn record_events(&mut self, first: Event) {
-        let mut first = Some(first);
-        for _ in 0..MAX_EVENTS_AT_ONCE {
-            let next = match first.take() {
-                Some(event) => Some(event),
-                None => self.watches.try_next().await,
-            };
-            let Some(event) = next else { break };
-            match event {
-                // We deleted these flows ourselves.
-                Event::Flow(FlowEvent::Deleted(flow))
-                    if self.is_withdrawn && flow.cookie.is_own() => {}
-                Event::Flow(event) => {
-                    // On expiry, the lease is deleted before its flows. By contrast, a program
-                    // deleting all flows starts with table 0.
-                    if self.damage.lost.is_empty()
-                        && matches!(&event, FlowEvent::Deleted(flow) if flow.cookie == LEASE_COOKIE)
-                    {
-                        self.on_lease_expired();
-                    }
-                    self.damage.record_flow_event(&self.wanted_flows, &event);
-                    self.damage
-                        .check_dependencies(&self.desired.plan, &self.manager, &event);
+    fn record_event(&mut self, event: Event) {
+        match event {
+            // We deleted these flows ourselves.
+            Event::Flow(FlowEvent::Deleted(flow)) if self.is_withdrawn && flow.cookie.is_own() => {}
+            Event::Flow(event) => {
+                // If the lease is the first flow to go, it has expired. A program that deletes all
+                // flows would have started with those in table 0.
+                if self.damage.lost.is_empty()
+                    && matches!(&event, FlowEvent::Deleted(flow) if flow.cookie == LEASE_COOKIE)
+                {
+                    self.on_lease_expired();
                 }
-                Event::Port(event) => self.damage.record_port_event(&self.desired.plan, &event),
-                // Events may have been missed.
-                Event::Connected => self.schedule_full_rewrite(),
-                Event::Ended(error) => {
-                    // An exiting ovs-vswitchd reports every flow as deleted; those are not losses.
-                    self.damage.losses = 0;
-                    let bridge = &self.bridge;
-                    let error = chain(&error);
-                    if self.status.watched {
-                        tracing::warn!(%bridge, %error, "lost the flow monitor of a bridge; reconnecting");
-                    } else {
-                        tracing::debug!(%bridge, %error, "cannot start a bridge's flow monitor yet");
-                    }
+                self.damage.record_flow_event(&self.wanted_flows, &event);
+                self.damage
+                    .check_dependencies(&self.desired.plan, &self.manager, &event);
+            }
+            Event::Port(event) => self.damage.record_port_event(&self.desired.plan, &event),
+            // Events may have been missed.
+            Event::Connected => self.schedule_full_rewrite(),
+            Event::Ended(error) => {
+                // An exiting ovs-vswitchd reports every flow as deleted; those are not losses.
+                self.damage.losses = 0;
+                let bridge = &self.bridge;
+                let error = chain(&error);
+                if self.status.watched {
+                    tracing::warn!(%bridge, %error, "the flow monitor disconnected; reconnecting");
+                } else {
+                    tracing::debug!(%bridge, %error, "cannot start a bridge's flow monitor yet");
                 }
             }
+        }
+    }
+
+    /// Adds `first` and the queued flow and port events to `damage`.
+    async fn record_events(&mut self, first: Event) {
+        self.record_event(first);
+        for _ in 1..MAX_EVENTS_AT_ONCE {
+            let Some(event) = self.watches.try_next().await else {
+                break;
+            };
+            self.record_event(event);
         }
 
         // Flows that expired with the lease were not removed by another program.

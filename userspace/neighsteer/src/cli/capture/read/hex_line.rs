@@ -24,6 +24,13 @@ fn is_hex(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
+/// Whether `text` is as wide as the ASCII column for `byte_count` bytes: one character per byte,
+/// optionally between two delimiters.
+fn has_ascii_column_width(text: &str, byte_count: usize) -> bool {
+    let width = text.chars().count();
+    width == byte_count || width == byte_count + 2
+}
+
 impl<'a> Row<'a> {
     /// Parses `line` as a dump row. Returns `None` if it looks more like plain hex, such as the
     /// VRRP MAC `0000 5e00 0101`. Set `in_dump` if the previous line was a row.
@@ -56,10 +63,8 @@ impl<'a> Row<'a> {
             // 32-bit words from od.
             8 => offset.len() == OD_HEX_OFFSET_DIGITS && (in_dump || is_zero_offset),
             // 16-bit groups, as in tcpdump and od.
-            4 => {
-                (has_wide_gap && (in_dump || is_zero_offset))
-                    || (offset.len() == OD_HEX_OFFSET_DIGITS && is_zero_offset)
-            }
+            4 if has_wide_gap => in_dump || is_zero_offset,
+            4 => offset.len() == OD_HEX_OFFSET_DIGITS && is_zero_offset,
             _ => false,
         };
         if is_row {
@@ -86,9 +91,7 @@ impl<'a> Row<'a> {
             let (group, after) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
             if !is_hex(group) || !group.len().is_multiple_of(2) {
                 // Pasting through a web page or chat can collapse the gap before the ASCII column.
-                let count = rest.chars().count();
-                // That column has one character per byte, and may have two delimiters.
-                if count == bytes.len() || count == bytes.len() + 2 {
+                if has_ascii_column_width(rest, bytes.len()) {
                     break;
                 }
                 return Err(format!("byte {} of the row is not hex", bytes.len() + 1));
@@ -133,11 +136,11 @@ pub(super) fn parse_plain(text: &str) -> Result<Vec<u8>, String> {
                 Some(high) => bytes.push(u8::try_from(high * 16 + digit).unwrap_or(u8::MAX)),
             }
         } else if !is_separator {
-            return Err(format!("column {column} holds {character:?}"));
+            return Err(format!("column {column} contains {character:?}"));
         } else if high_nibble.is_some() {
             let digit_column: usize = column - 1;
             return Err(format!(
-                "the byte that ends at column {digit_column} has one digit"
+                "the byte that ends at column {digit_column} has only one digit"
             ));
         }
     }

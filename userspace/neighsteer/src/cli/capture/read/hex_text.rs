@@ -80,6 +80,19 @@ enum Layout {
     BareArray,
 }
 
+impl Layout {
+    /// Whether `line` ends a dump with this layout. `text` is the line without its comment.
+    fn is_last_line(self, line: &str, text: &str) -> bool {
+        match self {
+            // Only the next line can show that these dumps have ended.
+            Self::Rows(_) => false,
+            Self::Wrapped(_) => WrapStyle::detect_full_line(text).is_none() && text.trim() != "*",
+            Self::Array => line.contains('}'),
+            Self::BareArray => !text.trim_end().ends_with(','),
+        }
+    }
+}
+
 impl<'a> HexText<'a> {
     pub(super) fn new(input: Input<'a>, start: &[u8]) -> Result<Self, CaptureError> {
         let encoding = Encoding::detect(start).map_err(|error| unknown_format(&error))?;
@@ -119,28 +132,18 @@ impl<'a> HexText<'a> {
     }
 
     fn push_line(&mut self, line: &str) {
-        // `text` lacks the comment. Rows need the whole `line`: their ASCII column may contain `#`.
+        // `text` is the line without its comment. Dump rows are parsed from the whole `line`,
+        // because their ASCII column may contain `#`.
         let text = line.split('#').next().unwrap_or_default();
         let previous_layout = self.current_dump.as_ref().map(|dump| dump.layout);
-        // `tcpdump -vv` prints some options as separate dumps, indented further than the frame.
-        let is_option = line.trim_start().starts_with("0x")
-            && (line.starts_with("\t ") || line.starts_with(&" ".repeat(12)));
         let is_in_option_description = self.after_option_heading && !self.pending_errors.is_empty();
-        if is_option && is_in_option_description {
+        if is_option_row(line) && is_in_option_description {
             return;
         }
         if let Some(dump) = &mut self.current_dump
             && dump.push_line(line, text, self.line_number)
         {
-            let is_last = match dump.layout {
-                Layout::Rows(_) => false,
-                Layout::Wrapped(_) => {
-                    WrapStyle::detect_full_line(text).is_none() && text.trim() != "*"
-                }
-                Layout::Array => line.contains('}'),
-                Layout::BareArray => !text.trim_end().ends_with(','),
-            };
-            if is_last {
+            if dump.layout.is_last_line(line, text) {
                 self.finish_dump();
             }
             return;
@@ -204,7 +207,9 @@ impl<'a> HexText<'a> {
             Ok(bytes) if bytes.len() <= MAX_FRAME => {
                 self.may_be_other_format = false;
                 self.report_pending_errors();
-                if let Some(line) = self.short_line.filter(|line| line + 1 == self.line_number) {
+                if let Some(line) = self.short_line
+                    && line + 1 == self.line_number
+                {
                     self.warn(format_args!(
                         "line {line} is too short for ARP or NDP, and is read as a frame of its \
                          own; if one frame is wrapped over several lines, join them"
@@ -254,7 +259,7 @@ impl<'a> HexText<'a> {
         {
             let line = dump.first_line;
             self.warn(format_args!(
-                "the lines from {line} on are read as one ARP frame, but are too long for one; \
+                "the dump at line {line} is read as one ARP frame, but is too long for one; \
                  put a blank line between frames"
             ));
         }
@@ -360,7 +365,7 @@ impl Dump {
                 let offset = row.offset;
                 let length = frame.len();
                 return Err(format!(
-                    "its offset is {offset}, but {length} bytes come before"
+                    "its offset is {offset}, but {length} bytes precede it"
                 ));
             }
         }
@@ -405,6 +410,13 @@ fn is_summary(line: &str) -> bool {
     let line = line.trim_start_matches("^C");
     let after_count = line.trim_start_matches(|c: char| c.is_ascii_digit());
     line.is_empty() || after_count.starts_with(" packet") || line.starts_with("unsigned int ")
+}
+
+/// Whether `line` looks like a row of an NDP option. `tcpdump -vv` prints some options as separate
+/// dumps, indented further than the frame.
+fn is_option_row(line: &str) -> bool {
+    line.trim_start().starts_with("0x")
+        && (line.starts_with("\t ") || line.starts_with(&" ".repeat(12)))
 }
 
 /// Whether `text` is a full line of `xxd -i` output, with more bytes to follow.

@@ -71,7 +71,8 @@ impl<'a> RecordReader<'a> {
         let available = self.record.len();
         if available > 0 && available < needed {
             return Err(CaptureError::File(format!(
-                "the {} file is cut short: the record at offset {} needs {needed} bytes, {available} are left",
+                "the {} file is cut short: the record at offset {} needs {needed} bytes, but \
+                 only {available} are left",
                 self.format, self.offset
             )));
         }

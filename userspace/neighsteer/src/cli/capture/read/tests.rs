@@ -181,7 +181,7 @@ fn reads_pcapng_with_mixed_byte_order_sections() {
         section(LITTLE),
         ethernet_interface(LITTLE),
         packet_block(LITTLE, FRAME_ONE),
-        block(LITTLE, 0x0bad, b"a block that nobody knows"),
+        block(LITTLE, 0x0bad, b"a block of an unknown type"),
         section(BIG),
         ethernet_interface(BIG),
         packet_block(BIG, FRAME_TWO),
@@ -266,9 +266,9 @@ fn invalid_hex_lines_are_reported_and_skipped() {
     assert_eq!(
         errors,
         [
-            "line 2 is not a frame in hex: the byte that ends at column 3 has one digit",
-            "line 4 is not a frame in hex: column 1 holds 'x'",
-            "line 5 is not a frame in hex: the byte that ends at column 4 has one digit",
+            "line 2 is not a frame in hex: the byte that ends at column 3 has only one digit",
+            "line 4 is not a frame in hex: column 1 contains 'x'",
+            "line 5 is not a frame in hex: the byte that ends at column 4 has only one digit",
         ]
     );
 }
@@ -344,18 +344,27 @@ fn truncated_file_yields_complete_frames_then_error() {
     assert_eq!(frames, [FRAME_ONE]);
     assert_eq!(
         errors,
-        ["the pcap file is cut short: the record at offset 49 needs 23 bytes, 22 are left"]
+        [
+            "the pcap file is cut short: the record at offset 49 needs 23 bytes, but only \
+             22 are left"
+        ]
     );
     let (frames, errors) = read_all(&file[..file.len() - 20]);
     assert_eq!(frames, [FRAME_ONE]);
     assert_eq!(
         errors,
-        ["the pcap file is cut short: the record at offset 49 needs 16 bytes, 3 are left"]
+        [
+            "the pcap file is cut short: the record at offset 49 needs 16 bytes, but only \
+             3 are left"
+        ]
     );
     let (_, errors) = read_all(&file[..10]);
     assert_eq!(
         errors,
-        ["the pcap file is cut short: the record at offset 0 needs 24 bytes, 10 are left"]
+        [
+            "the pcap file is cut short: the record at offset 0 needs 24 bytes, but only \
+             10 are left"
+        ]
     );
 
     let file = [
@@ -369,7 +378,10 @@ fn truncated_file_yields_complete_frames_then_error() {
     assert_eq!(frames, [FRAME_ONE]);
     assert_eq!(
         errors,
-        ["the pcapng file is cut short: the record at offset 92 needs 40 bytes, 36 are left"]
+        [
+            "the pcapng file is cut short: the record at offset 92 needs 40 bytes, but only \
+             36 are left"
+        ]
     );
 }
 

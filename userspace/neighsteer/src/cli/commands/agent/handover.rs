@@ -95,7 +95,7 @@ impl Handover {
             return Ok(());
         }
         tracing::info!(
-            "another agent runs on this node: checking that this one could take its place"
+            "another agent is running on this node: checking whether this one can replace it"
         );
         tokio::select! {
             // The running agent exited during the checks.
@@ -167,7 +167,7 @@ impl Handover {
 
     /// Waits for the agent that took over to exit.
     async fn stand_by(&self) {
-        tracing::info!("standing by until the new agent ends");
+        tracing::info!("standing by until the new agent exits");
         let serve_probes = async {
             sleep(PORT_GRACE).await;
             probes::serve_if_port_is_free(self.config.http).await
@@ -176,7 +176,7 @@ impl Handover {
             () = wait_while(|| self.is_locked_or_requested()) => {}
             never = serve_probes => match never {},
         }
-        tracing::warn!("the new agent has ended: taking the node back");
+        tracing::warn!("the new agent has exited: taking the node back");
     }
 }
 

@@ -56,7 +56,7 @@ pub(super) async fn run(
         .thread_unblock()
         .context("cannot catch signals")?;
 
-    // `reload` completes on the first SIGHUP after which the settings are valid.
+    // `reload` checks the settings on each SIGHUP, and completes once they are valid.
     let old_config = config.clone();
     let should_restart = Cell::new(false);
     let reload = async {
@@ -115,15 +115,13 @@ pub(super) async fn run(
                     () = handover.wait_for_request() => should_stand_by.set(true),
                 }
                 if should_restart.get() {
-                    // Reserve the lock for our own restart. If a new agent got there first, stand by.
+                    // Reserve the lock for our own restart. If a new agent has already requested
+                    // it, enter standby instead.
                     match handover.request_for_reload().await {
                         None => should_stand_by.set(handover.is_requested()),
                         Some(file) => lock_request.set(Some(file)),
                     }
                 }
-            };
-            let is_lock_conflict = |error: &anyhow::Error| {
-                matches!(error.downcast_ref(), Some(LockError::Held { .. }))
             };
             let agent_run = agent::run_with(
                 config.clone(),
@@ -156,6 +154,11 @@ pub(super) async fn run(
         restart(&mut command, &shutting_down).context("cannot restart")?;
     }
     Ok(())
+}
+
+/// Whether the agent failed because another process holds the node lock.
+fn is_lock_conflict(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(LockError::Held { .. }))
 }
 
 /// The signals that the agent acts on.
@@ -196,7 +199,7 @@ async fn check_settings(old_config: &Config, command: &clap::Command) -> anyhow:
     anyhow::ensure!(
         current.state_directory == old_config.state_directory
             && current.connection.ovs_run_directory == old_config.connection.ovs_run_directory,
-        "state-dir and ovs-rundir change only with a restart"
+        "changing state-dir or ovs-rundir requires a restart"
     );
     dry_run::check(&current).await?;
     // The check can take seconds and the new agent will reread the configuration file, so make sure
@@ -209,6 +212,6 @@ fn read_settings(command: &clap::Command) -> anyhow::Result<Config> {
     let matches = parse(command.clone())?.matches;
     let agent = matches
         .subcommand_matches("agent")
-        .context("the command is not agent")?;
+        .context("expected the `agent` subcommand")?;
     AgentSettings::from_arg_matches(agent)?.config()
 }

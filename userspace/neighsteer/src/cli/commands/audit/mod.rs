@@ -48,22 +48,24 @@ const MAX_REPEATS: usize = 3;
 /// How many skipped objects an error message lists.
 const MAX_SKIP_REASONS: usize = 3;
 
-const V0_1_0_NOTE: &str = "the agent is version 0.1.0, which does not steer the host's ARP replies: this fan-out \
-     is not a problem with the node, and upgrading removes it";
+const V0_1_0_NOTE: &str = "the agent is version 0.1.0, which does not steer the host's ARP \
+     replies: this fan-out is not a problem with the node, and upgrading removes it";
 const OBSERVING_NOTE: &str =
-    "the agent does not steer, so the fan-out is expected, and the exit code is 0";
+    "the agent is not steering, so the fan-out is expected and the exit code is 0";
 
 /// The flags of `neighsteer audit`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Needs no agent. Begins with a verdict for each bridge: whether it needs healing or steering, by OVN's meter and the resubmit limit.
-Exit code 1 if there is a finding. While the agent does not steer, the fan-out is listed, and counts only if a reply or an announcement exceeds the limit.
+This command works without an agent. It first prints a verdict on whether each bridge needs \
+healing or steering, based on OVN's meter and the resubmit limit.
+The exit code is 1 if there is a finding. If the agent is not steering, fan-out is listed, but \
+only affects the exit code if a reply or an announcement exceeds the limit.
 
 Examples:
   neighsteer audit
   neighsteer audit --bridge br-ex --output json | jq '.[].findings'")]
 pub struct AuditArgs {
-    /// Only this bridge [default: every bridge that gateway routers share]
+    /// Audit only this bridge [default: every bridge that gateway routers share]
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
     #[command(flatten)]
@@ -325,8 +327,8 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
             result => result?,
         };
 
-        // Audit against the complete plan. The same rules apply when ovnkube-node is present; it just
-        // installs everything except the steering flows.
+        // Audit against the complete plan. The same rules apply when ovnkube-node is present; it
+        // just installs everything except the steering flows.
         let complete_plan = plan(group, gates, Install::Complete);
         let mut audit = audit::audit(group, &complete_plan, &observed, lookups);
         let mut has_only_service_fan_out = false;
@@ -480,8 +482,8 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
         if report.has_only_service_fan_out {
             writeln!(
                 output,
-                "  note: another program steers, and keeps the ARP bypass for services; no \
-                 request exceeds the limit, so this fan-out is not a fault yet"
+                "  note: another program steers this bridge and keeps the ARP bypass for \
+                 services; no request exceeds the limit, so this fan-out is not a fault yet"
             )?;
         }
         if report.floods_by_design {
@@ -504,16 +506,16 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
             continue;
         }
         let rows = audit.lookups.iter().map(|cost| {
-            let over = if cost.over_limit {
+            let remark = if cost.over_limit {
                 "over the limit"
             } else {
                 ""
             };
             let lookups = cost.lookups.to_string();
             let routers = cost.routers.to_string();
-            [cost.frame.to_string(), lookups, routers, over.to_owned()]
+            [cost.frame.to_string(), lookups, routers, remark.to_owned()]
         });
-        let header = format!("frame by the uplink|resubmits of {RESUBMIT_LIMIT}|routers|");
+        let header = format!("frame on the uplink|resubmits of {RESUBMIT_LIMIT}|routers|");
         writeln!(output)?;
         let numeric_columns = [1, 2];
         output.table(&header, rows, numeric_columns)?;

@@ -113,7 +113,7 @@ fn valid_frames_around_invalid_line_are_printed() {
          3  not-neighbour           normal     -  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
     ");
     let expected_error = "1 of 3 frames cannot be read, starting with frame 2: line 2 is not a frame in hex: \
-         the byte that ends at column 3 has one digit";
+         the byte that ends at column 3 has only one digit";
     assert_eq!(
         result.unwrap(),
         Summary {
@@ -138,7 +138,7 @@ fn truncated_pcap_prints_frames_then_reports_offset() {
     assert_eq!(
         format!("{error:#}"),
         "stopped after frame 1: the pcap file is cut short: the record at offset 54 needs 30 \
-         bytes, 25 are left"
+         bytes, but only 25 are left"
     );
 }
 

@@ -151,7 +151,7 @@ fn parsing_resumes_after_dump_with_missing_row() {
         assert_eq!(summaries.len(), 2, "{summaries:?}");
         assert_eq!(summaries[0], NS);
         assert!(
-            summaries[1].ends_with("its offset is 0020, but 16 bytes come before"),
+            summaries[1].ends_with("its offset is 0020, but 16 bytes precede it"),
             "{summaries:?}"
         );
     }

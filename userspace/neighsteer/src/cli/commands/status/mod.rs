@@ -224,7 +224,8 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
         "the agent has no flows on this bridge".to_owned()
     } else {
         format!(
-            "{} with the cookie {COOKIE} (without fallback flows; ovs-ofctl lists a lasting flow twice), {}",
+            "{} with the cookie {COOKIE} (excluding fallback flows; ovs-ofctl lists a lasting \
+             flow twice), {}",
             count(flows, "steering flow"),
             count(ports, "no-flood port")
         )
@@ -248,12 +249,12 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
     let excess = steering.service_addresses_over_max;
     if addresses > 0 && excess == 0 {
         lines.push(format!(
-            "service addresses whose requests reach no follower: {addresses}"
+            "requests for {addresses} of the service addresses are not forwarded to followers"
         ));
     } else if addresses > 0 {
         lines.push(format!(
-            "service addresses whose requests reach no follower: {addresses}, which is the \
-             maximum; requests for {excess} more reach every gateway router"
+            "requests for {addresses} of the service addresses (the maximum) are not forwarded to \
+             followers; requests for {excess} more reach every gateway router"
         ));
     }
 
@@ -274,7 +275,7 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
     }
     if steering.flows > 0 && !steering.watched {
         lines.push(
-            "there is no OpenFlow flow monitor now, so a removed flow is restored only at the \
+            "no OpenFlow flow monitor is active, so a removed flow is not restored until the \
              next check (--check-interval)"
                 .to_owned(),
         );
@@ -313,7 +314,8 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
     let requests = mirror.counters.questions;
     if requests > 0 {
         lines.push(format!(
-            "followers' ARP requests and NS: {requests} since startup, {} unanswered now",
+            "followers have sent {requests} ARP requests and NS since startup, with {} currently \
+             unanswered",
             mirror.unanswered
         ));
     }
@@ -325,7 +327,7 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
         && let Some(p99) = latency.percentile(99)
     {
         lines.push(format!(
-            "from a request to its row: median at most {median} ms, p99 at most {p99} ms"
+            "a requested row is written within {median} ms (median) or {p99} ms (p99)"
         ));
     }
     for flapping in &mirror.moving {
@@ -386,7 +388,7 @@ mod tests {
             printed(|output| print_details(&status, output)),
             "\
 bridge br-ex (02:00:00:00:00:01): source GR_a, 1 follower, 1 external-ingress port, host on port LOCAL
-steering br-ex: 2 steering flows with the cookie 0x6e65696768737472 (without fallback flows; ovs-ofctl lists a lasting flow twice), 1 no-flood port
+steering br-ex: 2 steering flows with the cookie 0x6e65696768737472 (excluding fallback flows; ovs-ofctl lists a lasting flow twice), 1 no-flood port
 steering br-ex: no other program has removed these flows in the past minute
 mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Binding rows
 "

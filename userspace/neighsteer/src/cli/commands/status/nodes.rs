@@ -32,14 +32,13 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
             source.source
         ),
         None if nodes.keep_rows => {
-            "nodes: --nodes is not set; static bindings of an earlier run stay (--keep-rows)"
+            "nodes: --nodes is not set; static bindings from an earlier run are kept (--keep-rows)"
                 .to_owned()
         }
         // The agent is not deleting static bindings and owns none, so there is nothing to report.
         None if !nodes.withdraws && rows.ours == 0 => return Vec::new(),
-        None => {
-            "nodes: --nodes is not set, so static bindings of an earlier run are deleted".to_owned()
-        }
+        None => "nodes: --nodes is not set, so static bindings from an earlier run are deleted"
+            .to_owned(),
     };
     let strategy_line = if status.should_steer() {
         match (nodes.strategy, &nodes.why) {

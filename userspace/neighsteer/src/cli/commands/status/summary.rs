@@ -186,8 +186,8 @@ fn warning_lines(status: &AgentStatus) -> Vec<String> {
     }
     for router in &status.limited_routers {
         lines.push(format!(
-            "limited: {router} has sent too many unanswered ARP requests, and may send {RATE} a \
-             second"
+            "limited: {router} has sent too many unanswered ARP requests, and is limited to \
+             {RATE} per second"
         ));
     }
     lines

@@ -29,7 +29,7 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "The frame [default: hex on the standard input]")]
 pub(super) struct FrameArgs {
-    /// The frame in hex, from the destination MAC on
+    /// The frame in hex, starting with the destination MAC
     #[arg(long, value_name = "HEX", group = "frame")]
     pub(super) hex: Option<String>,
     /// The first frame of a pcap, a pcapng or hex text. `-` is the standard input
@@ -163,7 +163,7 @@ impl FrameArgs {
     /// the default destination IP and VLAN.
     pub(super) fn build_frame(&self, group: &BridgeGroup) -> anyhow::Result<Vec<u8>> {
         let (Some(message), Some(from)) = (self.message(), self.from) else {
-            bail!("there is no message");
+            bail!("building a frame requires --from and a message flag such as --arp-reply");
         };
         let is_ipv4 = matches!(message, Message::ArpReply | Message::ArpRequest);
         let mut addresses = group.node_addresses.iter().copied();

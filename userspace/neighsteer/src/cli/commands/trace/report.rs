@@ -66,7 +66,7 @@ impl Report {
         if translation.ends_at_resolver() {
             line(
                 "packet-in",
-                "to the agent alone, which resolves the address and hands the router the reply",
+                "sent only to the agent, which resolves the address and replies to the router",
             )?;
         }
         for disagreement in &self.disagreements {
@@ -96,17 +96,30 @@ impl Report {
             line("conntrack", "treated as the first packet of its connection")?;
         }
 
+        self.print_receivers(output)?;
+
+        writeln!(output, "flows")?;
+        for visit in &translation.visits {
+            if show_all_bridges || visit.depth == 0 {
+                print_visit(visit, output)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints how many gateway routers receive the frame, followed by a line for each delivery.
+    fn print_receivers(&self, output: &mut Output<'_>) -> io::Result<()> {
         let routers: BTreeSet<_> = self
             .seen_by
             .iter()
             .filter_map(|delivery| delivery.router.as_ref())
             .collect();
-        line("seen by", &format!("gateway routers: {}", routers.len()))?;
+        writeln!(output, "seen by     gateway routers: {}", routers.len())?;
         for delivery in &self.seen_by {
             let router = match &delivery.router {
                 Some(router) if delivery.is_source => format!("{router}, the source"),
                 Some(router) => router.to_string(),
-                None => "no router of the group".to_owned(),
+                None => "not one of the bridge's gateway routers".to_owned(),
             };
             let learns = if delivery.learns { ", learns" } else { "" };
             let cut_off = if delivery.cut_off { ", cut off" } else { "" };
@@ -116,13 +129,6 @@ impl Report {
                 output,
                 "  {router}: by {port}, {resubmits} resubmits{learns}{cut_off}"
             )?;
-        }
-
-        writeln!(output, "flows")?;
-        for visit in &translation.visits {
-            if show_all_bridges || visit.depth == 0 {
-                print_visit(visit, output)?;
-            }
         }
         Ok(())
     }

@@ -124,7 +124,7 @@ fn invalid_hex_is_rejected_with_reason() {
     assert!(message("").starts_with("there is no frame"));
     assert_eq!(
         message("0242ac12000g"),
-        "cannot read the frame: line 1 is not a frame in hex: column 12 holds 'g'"
+        "cannot read the frame: line 1 is not a frame in hex: column 12 contains 'g'"
     );
 }
 

@@ -66,12 +66,12 @@ fn check(silent: &SilentEgressIp, state: State, is_used_by_pod: bool) -> Check {
     };
     let seconds = silent.silent_ms / 1_000;
     let mut finding = format!(
-        "packets leave with {label} {address}, and none has come back to it for {seconds} s"
+        "packets are sent from {label} {address}, but no reply has arrived for {seconds} s"
     );
-    let likely_cause = "the next hop may have another MAC for it";
+    let likely_cause = "the next hop may have the wrong MAC for this address";
     let advice = if let Some(mac) = silent.other_mac {
         finding += &format!("; another host with the MAC {mac} has answered for it");
-        "find that host: `kubectl get egressips` names the node that should have the address"
+        "find that host: `kubectl get egressips` shows which node should have the address"
             .to_owned()
     } else if silent.is_announced {
         finding += ", although the agent has announced it";
@@ -82,14 +82,15 @@ fn check(silent: &SilentEgressIp, state: State, is_used_by_pod: bool) -> Check {
     } else {
         match state {
             State::Active => format!(
-                "{likely_cause}: the agent announces it if the next hop answers and no other host \
-                 has it, so run this command again in a minute"
+                "{likely_cause}: the agent will announce the address if the next hop answers and \
+                 no other host uses it, so run this command again in a minute"
             ),
             State::Paused => {
-                format!("{likely_cause}: after `neighsteer resume`, the agent announces it")
+                format!("{likely_cause}: run `neighsteer resume` so that the agent announces it")
             }
             State::Off | State::Unavailable => format!(
-                "{likely_cause}: an agent with --heal announces it, unless another host has it"
+                "{likely_cause}: with --heal, the agent announces the address unless another host \
+                 uses it"
             ),
         }
     };

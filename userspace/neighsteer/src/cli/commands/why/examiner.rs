@@ -149,51 +149,18 @@ impl<'a> Examiner<'a> {
             no_flood: None,
         };
 
-        // Trace an outgoing packet, the reply and, if needed, the request.
-        let trace_path = async {
-            let packet = self
-                .trace_packet(&mut tracer, &frames, source_ip, neighbour)
-                .await?;
-            let reply = tracer.trace(&frames.reply(reply_frame)?).await?;
-            // Skip the request trace where possible. On an unsteered bridge it is long and rarely
-            // relevant.
-            let is_bound = static_binding.is_some() || learnt_mac.is_some();
-            let request = if is_bound && !reply.begins_with_our_flow() {
-                None
-            } else {
-                Some(self.trace_request(&mut tracer, &frames).await?)
-            };
-            let request_ports = match &request {
-                Some(request) if request.translation.ends_at_resolver() => {
-                    // The agent's resolver sends this request on the follower's behalf, along the
-                    // same path as a request from the source router.
-                    let source_request = tracer.trace(&frames.source_router_request()).await?;
-                    // The agent's packet-out bypasses the flow tables, so it doesn't matter if a
-                    // flow blocks the source's own request.
-                    let is_forwarded = source_request.has_action(|action| action == "NORMAL");
-                    let trace = if is_forwarded {
-                        &source_request
-                    } else {
-                        &packet
-                    };
-                    trace.external_ports(group)
-                }
-                Some(request) => request.external_ports(group),
-                None => Vec::new(),
-            };
-            anyhow::Ok(PathTraces {
-                packet,
-                request,
-                request_ports,
-                reply,
-            })
-        };
-        let PathTraces {
-            packet,
-            request,
-            request_ports,
-            reply,
-        } = match trace_path.await {
+        let is_bound = static_binding.is_some() || learnt_mac.is_some();
+        let trace_result = self
+            .trace_path(
+                &mut tracer,
+                &frames,
+                source_ip,
+                neighbour,
+                reply_frame,
+                is_bound,
+            )
+            .await;
+        let traces = match trace_result {
             Err(error) if error.is::<NotTraced>() => {
                 let checks = self.checks_without_traces(&evidence);
                 return Ok((evidence.wire, checks));
@@ -201,7 +168,84 @@ impl<'a> Examiner<'a> {
             trace_result => trace_result?,
         };
 
-        // Record what the traces show.
+        self.record_traces(&mut evidence, traces, source_ip, &fdb_after);
+        evidence.no_flood = self.harmful_no_flood_flags(evidence.reply).await;
+
+        self.wait_for_learning(&mut evidence).await?;
+        evidence.changed_rows = self.changed_rows(&probe_result).await?;
+        let checks = probe_result.amend_checks(evidence.checks());
+        Ok((evidence.wire, checks))
+    }
+
+    /// Traces an outgoing packet, the neighbour's reply and, if needed, the router's request.
+    /// `is_bound` says whether the router has a static or learnt binding for the neighbour.
+    async fn trace_path(
+        &self,
+        tracer: &mut Tracer<'_>,
+        frames: &Frames<'_>,
+        source_ip: Option<IpAddr>,
+        neighbour: IpAddr,
+        reply_frame: Option<Vec<u8>>,
+        is_bound: bool,
+    ) -> anyhow::Result<PathTraces> {
+        let group = self.group;
+        let packet = self
+            .trace_packet(tracer, frames, source_ip, neighbour)
+            .await?;
+        let reply = tracer.trace(&frames.reply(reply_frame)?).await?;
+        // Skip the request trace where possible. On an unsteered bridge it is long and rarely
+        // relevant.
+        let request = if is_bound && !reply.begins_with_our_flow() {
+            None
+        } else {
+            Some(self.trace_request(tracer, frames).await?)
+        };
+        let request_ports = match &request {
+            Some(request) if request.translation.ends_at_resolver() => {
+                // The agent's resolver sends this request on the follower's behalf, along the
+                // same path as a request from the source router.
+                let source_request = tracer.trace(&frames.source_router_request()).await?;
+                // The agent's packet-out bypasses the flow tables, so it doesn't matter if a
+                // flow blocks the source's own request.
+                let is_forwarded = source_request.has_action(|action| action == "NORMAL");
+                let trace = if is_forwarded {
+                    &source_request
+                } else {
+                    &packet
+                };
+                trace.external_ports(group)
+            }
+            Some(request) => request.external_ports(group),
+            None => Vec::new(),
+        };
+        Ok(PathTraces {
+            packet,
+            request,
+            request_ports,
+            reply,
+        })
+    }
+
+    /// Fills in the parts of `evidence` that describe the outgoing path and the reply's path.
+    fn record_traces(
+        &self,
+        evidence: &mut Evidence<'_>,
+        traces: PathTraces,
+        source_ip: Option<IpAddr>,
+        fdb: &[FdbEntry],
+    ) {
+        let Self {
+            group,
+            gateway,
+            router,
+            ..
+        } = *self;
+        let PathTraces {
+            packet,
+            request,
+            request_ports,
+            reply,
+        } = traces;
         let is_masquerade = |ip: &IpAddr| gateway.role(*ip) == Role::Masquerade;
         let has_snat = packet.has_action(|action| action.contains("nat(src="));
         evidence.egress = Egress {
@@ -223,7 +267,7 @@ impl<'a> Examiner<'a> {
             is_over_limit: reply.translation.over_limit,
             is_switched: reply.has_action(|action| action == "NORMAL"),
             // Whether the node's MAC has a static FDB entry.
-            is_pinned: fdb_after
+            is_pinned: fdb
                 .iter()
                 .any(|entry| entry.is_static && entry.mac == group.bridge_mac),
             steering: steering(&reply, request.as_ref()),
@@ -234,22 +278,22 @@ impl<'a> Examiner<'a> {
         evidence.is_reply_output =
             reply.has_action(|action| action.strip_prefix("output:") == Some(&router.patch_port));
         evidence.lacks_lease = request.as_ref().is_some_and(Trace::lacks_lease);
-        evidence.no_flood = self.harmful_no_flood_flags(evidence.reply).await;
+    }
 
-        // Give the routers time to learn from the probe reply.
+    /// If the neighbour was probed, gives the routers time to learn from the reply, and stores
+    /// their resulting MACs in `evidence.after`.
+    async fn wait_for_learning(&self, evidence: &mut Evidence<'_>) -> anyhow::Result<()> {
         let deadline = Instant::now() + LEARNING_TIMEOUT;
         if matches!(evidence.wire, OnWire::Probed(_)) {
             loop {
-                evidence.after = self.learnt_macs(neighbour).await?;
+                evidence.after = self.learnt_macs(evidence.neighbor).await?;
                 if !evidence.awaits_learning() || Instant::now() > deadline {
                     break;
                 }
                 sleep(POLL_INTERVAL).await;
             }
         }
-        evidence.changed_rows = self.changed_rows(&probe_result).await?;
-        let checks = probe_result.amend_checks(evidence.checks());
-        Ok((evidence.wire, checks))
+        Ok(())
     }
 
     /// Returns the harmful no-flood flags if they affect this router's port. Returns `None` if they
@@ -342,7 +386,8 @@ impl<'a> Examiner<'a> {
                 .unwrap_or_default();
             checks.push(Part::Flows.unknown(
                 format!(
-                    "the bundle has no trace of the frames between {router} and {address}{reason_suffix}"
+                    "the bundle has no trace of the frames between {router} and \
+                     {address}{reason_suffix}"
                 ),
                 format!(
                     "record another with `neighsteer bundle --address {address}`, or run this \

@@ -54,16 +54,17 @@ use crate::{
 /// The flags of `neighsteer why`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-This command probes the neighbour as arping and ndisc6 do: up to three requests from the node's \
-address, which needs the capability NET_RAW. If the reply's MAC differs from the router's binding, up to seven more show \
-whether routers share load. If the routers' current MAC still answers, it gets the last request, so they keep \
-it. The output names each row that the probe has changed. --passive sends nothing, and --from implies it.
+Like arping and ndisc6, this command probes the neighbour. It sends up to three requests from the \
+node's address, which requires the NET_RAW capability. If the reply's MAC differs from the \
+router's binding, it sends up to seven more to detect load sharing. If the routers' current MAC \
+still answers, the last request goes to that MAC, so that the routers keep it. The output lists \
+each row that the probe changed. With --passive or --from, nothing is sent.
 
-Exit code 0 if every check passed, 1 if one failed, 2 if one could not be made. With --passive the \
-wire is unknown, which alone does not change the exit code.
+The exit code is 0 if every check passed, 1 if a check failed, and 2 if a check was inconclusive. \
+Skipping the probe with --passive does not affect the exit code.
 
 Examples:
-  neighsteer why shop/blue 172.18.0.9            the UDN blue of the namespace shop
+  neighsteer why shop/blue 172.18.0.9            the UDN blue in the namespace shop
   neighsteer why default 8.8.8.8                 the next hop towards it
   neighsteer why my-namespace/my-pod fd00:18::9
   neighsteer why GR_blue_worker1 172.18.0.9 --passive
@@ -207,7 +208,7 @@ async fn examine(
     let mut steps = vec![route.check.clone()];
     if sender.has_other_networks {
         let note =
-            "the pod has other networks too, which have no gateway router here and are not checked";
+            "the pod's other networks have no gateway router on this node and are not checked";
         steps.push(Part::Route.note(note.to_owned()));
     }
 

@@ -177,29 +177,7 @@ impl<'a> Prober<'a> {
         session.await_late_replies()?;
         let is_unsolicited = session.test_if_unsolicited()?;
 
-        // Keep probing until we can distinguish a new MAC, load sharing and a duplicate address.
-        for sent in 0..MAX_EXTRA_REQUESTS {
-            let tally = &session.tally;
-            let repliers = session.tally.repliers();
-            let has_changed_mac = repliers.len() == 1 && sent >= EXTRA_REQUESTS_IF_ONE_MAC;
-            let have_bound_macs_replied = bound_mac
-                .iter()
-                .chain(&majority_mac)
-                .all(|mac| repliers.contains(mac));
-            // An unanswered request from a router, the host or the agent can mask a surplus reply.
-            let may_be_duplicate =
-                session.last_repliers.len() > 1 || (repliers.len() > 1 && tally.surplus() > 0);
-            let is_conclusive = (have_bound_macs_replied || has_changed_mac) && !may_be_duplicate;
-            if is_conclusive || tally.is_duplicate() || repliers.is_empty() {
-                break;
-            }
-            session.broadcast_and_listen(EXTRA_TIMEOUT_MS)?;
-            // Every reply from a second host diverts the routers' traffic, and a slow host might
-            // not answer queued requests until after the probe has finished.
-            if may_be_duplicate {
-                session.await_late_replies()?;
-            }
-        }
+        session.probe_until_conclusive(bound_mac)?;
         session.await_late_replies()?;
 
         let mut claims = session.claims;
@@ -301,6 +279,34 @@ impl<'a> Session<'a> {
         self.last_request = Instant::now();
         self.last_repliers.clear();
         self.listen(timeout_ms)
+    }
+
+    /// Sends extra requests until the replies distinguish between a new MAC, load sharing and a
+    /// duplicate address, or until `MAX_EXTRA_REQUESTS` have been sent.
+    fn probe_until_conclusive(&mut self, bound_mac: Option<Mac>) -> io::Result<()> {
+        for sent in 0..MAX_EXTRA_REQUESTS {
+            let tally = &self.tally;
+            let repliers = self.tally.repliers();
+            let has_changed_mac = repliers.len() == 1 && sent >= EXTRA_REQUESTS_IF_ONE_MAC;
+            let have_bound_macs_replied = bound_mac
+                .iter()
+                .chain(&self.majority_mac)
+                .all(|mac| repliers.contains(mac));
+            // An unanswered request from a router, the host or the agent can mask a surplus reply.
+            let may_be_duplicate =
+                self.last_repliers.len() > 1 || (repliers.len() > 1 && tally.surplus() > 0);
+            let is_conclusive = (have_bound_macs_replied || has_changed_mac) && !may_be_duplicate;
+            if is_conclusive || tally.is_duplicate() || repliers.is_empty() {
+                break;
+            }
+            self.broadcast_and_listen(EXTRA_TIMEOUT_MS)?;
+            // Every reply from a second host diverts the routers' traffic, and a slow host might
+            // not answer queued requests until after the probe has finished.
+            if may_be_duplicate {
+                self.await_late_replies()?;
+            }
+        }
+        Ok(())
     }
 
     /// Waits for late replies, which would otherwise silently change the routers' rows after the

@@ -60,7 +60,7 @@ pub(super) async fn redirect_notes(
         .into_iter()
         .filter(|redirect| neighbours.contains(&redirect.ip));
     let note =
-        |redirect| format!("neighsteer redirects until no router uses an old MAC: {redirect}");
+        |redirect| format!("traffic is redirected until no router uses an old MAC: {redirect}");
     active
         .map(|redirect| Part::Binding.note(note(redirect)))
         .collect()

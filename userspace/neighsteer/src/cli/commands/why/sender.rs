@@ -88,11 +88,6 @@ pub(super) fn find<'a>(
     let in_namespace = |pod: &&Pod| pod.name().is_some_and(|(namespace, _)| namespace == name);
     let namespace_pod = primary_port(&northbound.pods().filter(in_namespace).collect::<Vec<_>>());
 
-    let namespace_and_udn = |router: &GatewayRouter| {
-        let network = network_name(router.network.as_deref());
-        let (namespace, udn) = network.split_once('/')?;
-        Some((namespace.to_owned(), udn.to_owned()))
-    };
     // `default` never refers to a tenant network, even if a tenant uses that name.
     let may_name_tenant = name != "default";
     let by_pod = |router: &GatewayRouter| pod.is_some_and(|pod| pod.network == router.network);
@@ -124,7 +119,7 @@ pub(super) fn find<'a>(
         if let Some((_, other_router)) = matching.next() {
             let one = network_name(router.network.as_deref());
             let other = network_name(other_router.network.as_deref());
-            bail!("{name} may be the network {one} or {other}: give its full name");
+            bail!("{name} could refer to the network {one} or {other}: give its full name");
         }
         return Ok(Sender {
             group,
@@ -134,10 +129,18 @@ pub(super) fn find<'a>(
         });
     }
     bail!(
-        "no gateway router of this node on a shared bridge belongs to {name}: give a UDN as \
-         NAMESPACE/NAME, a cluster UDN, a namespace with pods here, or a pod as NAMESPACE/POD; \
-         see `neighsteer topology`"
+        "no gateway router on this node's shared bridges belongs to {name}: give a UDN as \
+         NAMESPACE/NAME, a cluster UDN, a namespace with pods on this node, or a pod as \
+         NAMESPACE/POD; see `neighsteer topology`"
     )
+}
+
+/// Splits the name of the router's network into its namespace and UDN. Returns `None` if the
+/// network has no namespace.
+fn namespace_and_udn(router: &GatewayRouter) -> Option<(String, String)> {
+    let network = network_name(router.network.as_deref());
+    let (namespace, udn) = network.split_once('/')?;
+    Some((namespace.to_owned(), udn.to_owned()))
 }
 
 #[cfg(test)]

@@ -99,10 +99,10 @@ impl ProbeResult {
             checks.push(Part::Probe.unknown(
                 format!(
                     "OVN has not caught up with the probe, so routers may end up with a \
-                     different MAC than {}, which they had",
+                     MAC other than their original one, {}",
                     confirmed.mac
                 ),
-                "check that ovn-controller runs, and then the routers' MACs with \
+                "check that ovn-controller is running, then check the routers' MACs with \
                  `neighsteer neighbors`",
             ));
         } else if confirmed.has_other_replier {
@@ -190,8 +190,9 @@ impl Examiner<'_> {
             let request = (Port::Local, Fields::from_frame(&prober.request()?));
             let trace = self.tracer().await?.trace(&request).await?;
             if !trace.external_ports(group).contains(group.uplink_name()) {
-                let reason =
-                    format!("the flows of {bridge} do not take the host's request to the uplink");
+                let reason = format!(
+                    "the flows of {bridge} do not forward the host's request to the uplink"
+                );
                 return not_probed(reason, "find the flow with `neighsteer trace`").await;
             }
         }

@@ -59,7 +59,11 @@ impl Fields {
     }
 
     fn note_unparsed(&mut self, part: &str) {
-        self.unsaid.push(part.to_owned());
+        let Self {
+            unsaid: unparsed_parts,
+            ..
+        } = self;
+        unparsed_parts.push(part.to_owned());
     }
 
     /// Parses the Ethernet header and its payload. Like the parsers below, this returns the number

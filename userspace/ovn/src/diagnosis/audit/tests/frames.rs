@@ -162,10 +162,9 @@ fn probes_cover_only_configured_address_families() {
         kinds(&bridge.group),
         [UnicastArp, BroadcastArp, UnicastNa, MulticastNa]
     );
-    let ipv4_only = Bridge::customised(
-        |network| network.addresses = vec!["172.18.0.3/16".to_owned()],
-        &[],
-    );
+    let ipv4_only = Bridge::with_network_change(|network| {
+        network.addresses = vec!["172.18.0.3/16".to_owned()];
+    });
     assert_eq!(kinds(&ipv4_only.group), [UnicastArp, BroadcastArp]);
     for (kind, frame) in probes(&bridge.group) {
         let (_, decision) = classify_well_formed(&frame, None);

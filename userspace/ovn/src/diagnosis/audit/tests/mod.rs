@@ -46,6 +46,11 @@ impl Bridge {
         Self::customised(|_| {}, ports)
     }
 
+    /// Builds a steered bridge after applying `change` to each network.
+    pub(super) fn with_network_change(change: impl Fn(&mut Network)) -> Self {
+        Self::customised(change, &[])
+    }
+
     /// Like [`Self::with_secondary_ports`], but also applies `change` to each network.
     pub(super) fn customised(change: impl Fn(&mut Network), secondary: &[u16]) -> Self {
         let secondary_numbers = secondary.iter().map(|number| i64::from(*number));

@@ -12,6 +12,11 @@ const ADVERTISEMENT: (u8, u16) = (1, 14);
 
 /// The port number of a secondary localnet network.
 const SECONDARY_PORT: u16 = 7;
+const NO_SECONDARY_PORTS: &[u16] = &[];
+
+// The VLAN part of the match in ovnkube-node's flows.
+const ANY_VLAN: &str = "";
+const ONLY_VLAN_5: &str = "dl_vlan=5, ";
 
 /// Where ovnkube-node puts `NORMAL` or `FLOOD` among the outputs. Newer releases put it first.
 #[derive(Clone, Copy, PartialEq)]
@@ -20,8 +25,7 @@ enum Order {
     FloodLast,
 }
 
-/// Returns ovnkube-node's flows that ARP and NDP can reach. `vlan` is empty, or a match such as
-/// `dl_vlan=5, `.
+/// Returns ovnkube-node's flows that ARP and NDP can reach. `vlan` is `ANY_VLAN` or `ONLY_VLAN_5`.
 fn ovnkube_flows(vlan: &str, order: Order) -> String {
     let mac = BRIDGE_MAC;
     let (broadcast, flood) = if order == Order::FloodFirst {
@@ -95,7 +99,7 @@ fn keep_network(_: &mut Network) {}
 
 /// Like [`with_overlay`], without a gateway VLAN or secondary ports.
 fn untagged_overlay(order: Order) -> Bridge {
-    with_overlay(keep_network, &[], "", order)
+    with_overlay(keep_network, NO_SECONDARY_PORTS, ANY_VLAN, order)
 }
 
 /// Applies `change` to the match of each of our flows, except the steering flows.
@@ -135,7 +139,7 @@ fn fan_out(bridge: &Bridge, (table, priority): (u8, u16)) -> FanOut {
 fn stock_ovnkube_bridge_is_unsteered_and_fans_out() {
     for order in [Order::FloodFirst, Order::FloodLast] {
         let mut bridge = unsteered();
-        bridge.install(&ovnkube_flows("", order));
+        bridge.install(&ovnkube_flows(ANY_VLAN, order));
         let findings = bridge.findings();
         assert_eq!(findings.first(), Some(&Finding::NotSteered));
         assert_eq!(findings.len(), 6, "{:#?}", bridge.messages());
@@ -159,7 +163,7 @@ fn stock_ovnkube_bridge_is_unsteered_and_fans_out() {
 fn steering_flows_do_not_cover_broadcast_multicast_or_internal_arp() {
     let mut bridge = Bridge::steered();
     bridge.keep_steering();
-    bridge.install(&ovnkube_flows("", Order::FloodFirst));
+    bridge.install(&ovnkube_flows(ANY_VLAN, Order::FloodFirst));
     bridge.install("priority=0, actions=NORMAL");
     assert_eq!(
         bridge.fan_outs(),
@@ -192,7 +196,7 @@ fn overlay_shadows_all_ovnkube_fan_outs() {
         let tagged = with_overlay(
             |network| network.vlan = 5,
             &[SECONDARY_PORT],
-            "dl_vlan=5, ",
+            ONLY_VLAN_5,
             order,
         );
         assert_eq!(tagged.messages(), Vec::<String>::new());
@@ -203,8 +207,8 @@ fn overlay_shadows_all_ovnkube_fan_outs() {
 fn flows_for_another_vlan_do_not_shadow() {
     let mut bridge = with_overlay(
         |network| network.vlan = 5,
-        &[],
-        "dl_vlan=5, ",
+        NO_SECONDARY_PORTS,
+        ONLY_VLAN_5,
         Order::FloodFirst,
     );
     change_matches(&mut bridge, |matches| matches.dl_vlan = Some(6));
@@ -218,7 +222,7 @@ fn flows_for_another_vlan_do_not_shadow() {
 
 #[test]
 fn secondary_ingress_port_needs_dedicated_flows() {
-    let mut bridge = with_overlay(keep_network, &[SECONDARY_PORT], "", Order::FloodFirst);
+    let mut bridge = with_overlay(keep_network, &[SECONDARY_PORT], ANY_VLAN, Order::FloodFirst);
     assert_eq!(bridge.messages(), Vec::<String>::new());
     let secondary = Some(ofport(SECONDARY_PORT).into());
     bridge
@@ -237,7 +241,7 @@ fn secondary_ingress_port_needs_dedicated_flows() {
 #[test]
 fn steering_below_conntrack_priority_leaves_ndp_fan_out() {
     let mut bridge = unsteered();
-    bridge.install(&ovnkube_flows("", Order::FloodFirst));
+    bridge.install(&ovnkube_flows(ANY_VLAN, Order::FloodFirst));
     let low_priority_flows: Vec<String> = bridge
         .plan
         .flows

@@ -10,10 +10,9 @@ use crate::{
 #[test]
 fn correctly_configured_bridge_passes() {
     assert_eq!(Bridge::steered().messages(), Vec::<String>::new());
-    assert_eq!(
-        Bridge::customised(|network| network.vlan = 5, &[7, 8]).messages(),
-        Vec::<String>::new()
-    );
+    let secondary_ports = [7, 8];
+    let tagged = Bridge::customised(|network| network.vlan = 5, &secondary_ports);
+    assert_eq!(tagged.messages(), Vec::<String>::new());
     assert!(Bridge::steered().audit().steered);
 }
 
@@ -170,7 +169,7 @@ fn static_fdb_entry_must_point_to_host_on_gateway_vlan() {
         mac: BRIDGE_MAC.parse().unwrap(),
         is_static: true,
     };
-    let mut bridge = Bridge::customised(|network| network.vlan = 5, &[]);
+    let mut bridge = Bridge::with_network_change(|network| network.vlan = 5);
     for missing in [
         FdbEntry {
             is_static: false,
@@ -187,7 +186,7 @@ fn static_fdb_entry_must_point_to_host_on_gateway_vlan() {
     bridge.observed.fdb = vec![static_entry(Some(Port::Number(ofport(1))), 5)];
     assert_eq!(
         bridge.messages(),
-        ["the static entry 02:42:ac:12:00:03 in VLAN 5 leads to eth0, not to breth0"]
+        ["the static entry for 02:42:ac:12:00:03 in VLAN 5 points to eth0 instead of breth0"]
     );
     bridge.observed.fdb = vec![static_entry(None, 5)];
     assert!(matches!(
@@ -203,8 +202,8 @@ fn router_mac_mismatch_is_reported_even_when_unsteered() {
     assert_eq!(
         bridge.messages(),
         [
-            "rtoe-GR_green_node-1 of GR_green_node-1 has the MAC 02:42:ac:12:00:99, the source has \
-             02:42:ac:12:00:03"
+            "rtoe-GR_green_node-1 of GR_green_node-1 has the MAC 02:42:ac:12:00:99, but the source \
+             has 02:42:ac:12:00:03"
         ]
     );
     bridge.observed.flows.clear();

@@ -10,7 +10,7 @@ fn full_fdb_reports_busiest_port_when_listing_is_available() {
     for (ports, expected_suffix) in [
         (
             Some(ports.collect()),
-            "; the port with the most entries is vm0: 12",
+            "; the port with the most entries is vm0, which has 12",
         ),
         (None, " entries"),
     ] {

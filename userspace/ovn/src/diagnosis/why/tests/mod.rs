@@ -3,7 +3,7 @@
 mod open_incidents;
 mod routes;
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use super::*;
 use crate::{
@@ -15,6 +15,8 @@ use crate::{
 /// The MAC that the neighbour replies with.
 const CURRENT_MAC: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
 const STALE_MAC: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
+/// Without pod addresses, `check_route` checks the network as a whole.
+const ANY_POD: &[IpAddr] = &[];
 
 /// Builds evidence for a follower with a healthy neighbour on a recorded node, applies `change` and
 /// runs the checks.
@@ -153,7 +155,7 @@ fn route_check_classifies_addresses_on_recorded_nodes() {
                 &northbound,
                 (group, &gateway),
                 router,
-                &[],
+                ANY_POD,
                 address.parse().unwrap(),
             )
         };
@@ -315,7 +317,7 @@ fn local_gateway_advice_uses_per_network_routing_table() {
             &northbound,
             (group, &Gateway::for_group(group)),
             router,
-            &[],
+            ANY_POD,
             "192.0.2.1".parse().unwrap(),
         );
         assert!(

@@ -21,7 +21,7 @@ fn checks_by_scenario(incident: Value, address: &str) -> [Vec<Check>; 3] {
     let address = address.parse().unwrap();
     let gateway = &Gateway::for_group(group);
     let router = &group.source;
-    let route = &check_route(&northbound, (group, gateway), router, &[], address);
+    let route = &check_route(&northbound, (group, gateway), router, ANY_POD, address);
     let open = [serde_json::from_value(incident).unwrap()];
     [(false, false), (true, false), (true, true)].map(|(has_replied, has_binding)| {
         let hops = &[Hop {

@@ -4,6 +4,9 @@
 use super::*;
 use crate::model::routes::tests::{FAMILIES, Family, Zone, ip};
 
+/// The BFD states of a policy that has no BFD sessions.
+const NO_BFD: &[&str] = &[];
+
 fn pod_route(zone: &Zone, family: Family) -> Route {
     let group = &zone.group;
     let northbound = zone.northbound();
@@ -60,7 +63,7 @@ fn skips_bfd_down_hops_and_fails_if_none_remain() {
 fn bfd_outage_is_ignored_when_policy_reroutes() {
     for family in FAMILIES {
         let mut zone = Zone::with_external_gateways(family, ["down", "down"]);
-        zone.reroute(&[family.default_gateway], &[]);
+        zone.reroute(&[family.default_gateway], NO_BFD);
         let check = pod_route(&zone, family).check;
         assert!(
             check.outcome == Outcome::Ok && !check.found.contains("BFD"),
@@ -75,7 +78,7 @@ fn off_link_next_hop_is_skipped_and_reported() {
         let mut by_route = Zone::new();
         let mut by_policy = Zone::new();
         by_route.route_without_port(family.remote, hop);
-        by_policy.reroute(&[hop], &[]);
+        by_policy.reroute(&[hop], NO_BFD);
         for zone in [by_route, by_policy] {
             let route = pod_route(&zone, family);
             assert_eq!(route.neighbors, [ip(family.default_gateway)]);
@@ -134,7 +137,7 @@ fn service_address_is_attributed_to_owning_network() {
                 &northbound,
                 (group, &Gateway::for_group(group)),
                 router,
-                &[],
+                ANY_POD,
                 ip(address),
             );
             assert!(route.check.found.ends_with(expected_suffix), "{route:?}");

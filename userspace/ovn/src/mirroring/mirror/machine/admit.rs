@@ -35,25 +35,23 @@ impl Mirror {
     /// returns `true`, because existing rows are corrected regardless.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, now: Now) -> bool {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
-        let exclusion = self.group.members.exclusion_reason(ip, mac);
-        let skip = if exclusion.is_some() {
+        if let Some(reason) = self.group.members.exclusion_reason(ip, mac) {
             self.schedule_admission_expiry(ip, now);
-            exclusion
-        } else {
-            let is_admitted = self.admission.admit(ip, mac, is_next_hop);
-            // Exceeding the limit only counts as a skip if the row would have been copied.
-            if !is_admitted && self.group.members.is_for_all(ip) {
-                Some(Skip::NoPlace)
-            } else {
-                None
-            }
-        };
-        if let Some(skip) = skip {
-            // One row is skipped on each follower.
-            let skipped_rows = u64::try_from(self.group.followers.len()).unwrap_or(u64::MAX);
-            self.counters.skips.add(skip, skipped_rows);
+            self.count_skip_per_follower(reason);
+            return false;
         }
-        exclusion.is_none()
+        let is_admitted = self.admission.admit(ip, mac, is_next_hop);
+        // Exceeding the limit only counts as a skip if the row would have been copied.
+        if !is_admitted && self.group.members.is_for_all(ip) {
+            let limit_reached = Skip::NoPlace;
+            self.count_skip_per_follower(limit_reached);
+        }
+        true
+    }
+
+    fn count_skip_per_follower(&mut self, reason: Skip) {
+        let skipped_rows = u64::try_from(self.group.followers.len()).unwrap_or(u64::MAX);
+        self.counters.skips.add(reason, skipped_rows);
     }
 
     /// Frees a neighbour's share of the limit after one age threshold. Called when its source row

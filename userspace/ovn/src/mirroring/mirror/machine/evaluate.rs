@@ -6,6 +6,7 @@ use std::{net::IpAddr, sync::Arc};
 use super::Mirror;
 use crate::{
     base::time::{Millis, Now},
+    ids::Mac,
     mirroring::mirror::{
         binding_row::SourceBinding,
         decide::{AgeThresholds, Need, decide},
@@ -107,17 +108,7 @@ impl Mirror {
         let row = self.table.follower_row(key, binding.mac);
         let need = decide(&binding, row, router.datapath, thresholds, view.now);
 
-        // Wrong MACs are always corrected. Other writes are only for followers that receive copies.
-        let is_in_scope = if matches!(need, Need::Correct(_)) {
-            true
-        } else if !view.has_source_row || self.group.source == Some(key.slot) {
-            false
-        } else {
-            let needs_own_copy =
-                need == Need::Insert && self.next_follower_needing_copy(key) == Some(key.slot);
-            needs_own_copy || self.is_copied_to_all(key.ip)
-        };
-        if !is_in_scope {
+        if !self.is_responsible_for(key, need, view) {
             return Decision::Skip(Skip::NotAsked, None);
         }
         if let Need::Nothing(skip, due_wall_ms) = need {
@@ -128,14 +119,44 @@ impl Mirror {
             return Decision::Skip(skip, retry_at);
         }
 
-        // The write is needed, but has to wait for the longest of three possible delays: one for
-        // the whole neighbour, a hold on this row, and a backoff after the server rejected it.
+        match self.write_delayed_until(key, need, binding.mac, view) {
+            Some(until) => Decision::Skip(Skip::HeldBack, Some(until)),
+            None => Decision::Write(need),
+        }
+    }
+
+    /// Returns whether the mirror handles `need` for this row, rather than leaving it to OVN. Wrong
+    /// MACs are always corrected. Other writes are only for followers that receive copies.
+    fn is_responsible_for(&self, key: Key, need: Need, view: &NeighbourView) -> bool {
+        if matches!(need, Need::Correct(_)) {
+            return true;
+        }
+        if !view.has_source_row || self.group.source == Some(key.slot) {
+            return false;
+        }
+        let needs_own_copy =
+            need == Need::Insert && self.next_follower_needing_copy(key) == Some(key.slot);
+        needs_own_copy || self.is_copied_to_all(key.ip)
+    }
+
+    /// Returns when `mac` may be written to the row, or `None` if it may be written now.
+    ///
+    /// The longest of three delays applies: one for the whole neighbour, one for this row, and the
+    /// backoff after the server has rejected a write.
+    fn write_delayed_until(
+        &self,
+        key: Key,
+        need: Need,
+        mac: Mac,
+        view: &NeighbourView,
+    ) -> Option<Millis> {
+        let at = view.now.at;
         let neighbour_delayed_until = match need {
-            Need::Correct(_) => self.macs.delayed_until(key.ip, binding.mac, at),
+            Need::Correct(_) => self.macs.delayed_until(key.ip, mac, at),
             Need::Insert => view.inserts_delayed_until,
             Need::Refresh(_) | Need::Nothing(..) => None,
         };
-        let held_until = match (self.requests.learning_deadline(key, at), need) {
+        let row_delayed_until = match (self.requests.learning_deadline(key, at), need) {
             // A packet is waiting for this row, so skip the delay that normally follows a deletion.
             (Some(until), Need::Insert) => {
                 if at < until {
@@ -148,12 +169,9 @@ impl Mirror {
                 .repair_holds
                 .held_until(key, need, self.settings.correction_ms, at),
         };
-        let refused_until = self.writer.refused.until(&key, at);
-        let delays = [neighbour_delayed_until, held_until, refused_until];
-        match delays.into_iter().flatten().max() {
-            Some(until) => Decision::Skip(Skip::HeldBack, Some(until)),
-            None => Decision::Write(need),
-        }
+        let backoff_until = self.writer.refused.until(&key, at);
+        let delays = [neighbour_delayed_until, row_delayed_until, backoff_until];
+        delays.into_iter().flatten().max()
     }
 
     /// Evaluates one row, and queues its neighbour if the row has to be written.

@@ -12,8 +12,8 @@ const PROBE_AFTER_MS: i64 = 1_000;
 
 impl Mirror {
     /// Records an ARP request or NS from the follower on `port`. The resolver forwards the reply
-    /// and OVN creates the row, so the mirror holds off inserting it. For a new request, returns
-    /// the source's MAC for the neighbour, if any.
+    /// and OVN creates the row, so the mirror delays its own insert. If the request is not a
+    /// repeat, returns the MAC that the source has for the neighbour, if any.
     ///
     /// Probes to known neighbours only increment a counter. `is_probe` marks unicast ones. Up to
     /// 26.03.2, OVN broadcasts its probes, so those are recognised by the age of the row.
@@ -31,20 +31,21 @@ impl Mirror {
             return None;
         }
 
-        // `questions` counts requests, and `answer` measures the time until their row appears.
-        self.counters.questions += 1;
+        let request_count = &mut self.counters.questions;
+        *request_count += 1;
         if timestamp.is_some() {
-            // The row arrived before the packet-in.
-            self.counters.answer.record(0);
+            // The row arrived before the packet-in, so the wait is recorded as 0 ms.
+            let row_wait_times = &mut self.counters.answer;
+            row_wait_times.record(0);
             return None;
         }
 
         let known_mac = self.view(ip, now).ok().map(|view| view.source_binding.mac);
         let is_new = self.requests.learning_deadline(key, now.at).is_none();
-        let until = self.requests.record_request(key, now.at)?;
+        let deadline = self.requests.record_request(key, now.at)?;
         // An unanswered request stops delaying writes once its deadline has passed.
-        if now.at < until {
-            self.recheck_timers.schedule(ip, until);
+        if now.at < deadline {
+            self.recheck_timers.schedule(ip, deadline);
         }
         if is_new { known_mac } else { None }
     }

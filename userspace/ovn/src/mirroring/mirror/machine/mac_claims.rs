@@ -31,18 +31,7 @@ impl Mirror {
         }
 
         let old_binding = self.effective_binding(ip);
-        // The MAC in use comes from an earlier frame, the source's row or a follower's row, in that
-        // order.
-        let old_mac = self
-            .macs
-            .follower_mac(ip)
-            .or(old_binding.as_ref().map(|binding| binding.mac))
-            .or_else(|| {
-                self.table
-                    .non_source_macs(ip)
-                    .flatten()
-                    .find(|mac| Some(*mac) != sender_mac)
-            });
+        let old_mac = self.mac_in_use(ip, old_binding.as_ref(), sender_mac);
         if let MacEvent::Stray(mac, _) | MacEvent::Reply(mac) = event
             && (old_mac.is_some_and(is_excluded) || !self.table.has_rows(ip))
         {
@@ -61,11 +50,32 @@ impl Mirror {
         {
             self.record_move(ip, old_mac, new_mac, now);
         }
-        // If a frame has determined the MAC, lift any holds and correct every router's row.
+        // If a frame has determined the MAC, correct every router's row without further delay.
         if self.macs.decided_at(ip).is_some() {
             self.repair_holds.release(ip);
             self.queue.push(ip, Cause::MacChange, Slot::FIRST);
         }
+    }
+
+    /// Returns the MAC that the followers use for `ip`. This is the MAC set by an earlier frame or,
+    /// failing that, the source's. Without either, it is the first MAC in another router's row that
+    /// differs from `sender_mac`.
+    fn mac_in_use(
+        &self,
+        ip: IpAddr,
+        source_binding: Option<&SourceBinding>,
+        sender_mac: Option<Mac>,
+    ) -> Option<Mac> {
+        if let Some(mac) = self.macs.follower_mac(ip) {
+            return Some(mac);
+        }
+        if let Some(binding) = source_binding {
+            return Some(binding.mac);
+        }
+        self.table
+            .non_source_macs(ip)
+            .flatten()
+            .find(|mac| Some(*mac) != sender_mac)
     }
 
     /// Returns the addresses and old MACs that need probing. Pass the results to
@@ -155,10 +165,14 @@ impl Mirror {
             .map(|(ip, at)| (ip, now.wall_ms_of(at)));
         let candidates: Vec<_> = self.unknown_to_source().chain(claimed).collect();
         for (ip, timestamp) in candidates {
-            // A newer row or claim may stem from a frame on a port that eBPF does not observe.
-            if let Some((mac, at)) = observed_macs(ip).max_by_key(|(_, at)| *at)
-                && now.wall_ms_of(at) > timestamp
-                && self.macs.decided_at(ip).is_none_or(|decided| decided <= at)
+            // Use the last MAC that eBPF saw, unless the row or claim is newer. In that case it may
+            // have come from a frame on a port that eBPF does not observe.
+            if let Some((mac, seen_at)) = observed_macs(ip).max_by_key(|(_, at)| *at)
+                && now.wall_ms_of(seen_at) > timestamp
+                && self
+                    .macs
+                    .decided_at(ip)
+                    .is_none_or(|decided_at| decided_at <= seen_at)
                 && !self.macs.rejects(ip, mac)
             {
                 self.on_mac_event(ip, MacEvent::Claim(mac), now);

@@ -48,7 +48,8 @@ impl Mirror {
     pub(super) fn take_source_refreshes(&mut self, now: Now) -> Vec<(Key, RowOperation)> {
         let source = self.group.source.zip(self.group.members.source.as_ref());
         let mut rows = Vec::new();
-        for _ in 0..self.settings.rows {
+        let max_rows = self.settings.rows;
+        for _ in 0..max_rows {
             let Some((ip, timestamp)) = self.source_refreshes.pop_first() else {
                 break;
             };
@@ -61,9 +62,9 @@ impl Mirror {
             };
 
             let key = Key { ip, slot };
-            let is_held = self.writer.is_busy(key, now.at)
+            let is_blocked = self.writer.is_busy(key, now.at)
                 || self.writer.refused.until(&key, now.at).is_some();
-            if timestamp > source_binding.timestamp && !is_held {
+            if timestamp > source_binding.timestamp && !is_blocked {
                 let write = RowWrite::Update {
                     uuid: source_binding.row,
                     mac: None,

@@ -75,7 +75,7 @@ impl Mirror {
         }
     }
 
-    /// Queues every mirrored neighbour, for follower `from` and all later ones.
+    /// Queues every mirrored neighbour, for the followers in slot `from` and later slots.
     pub(super) fn queue_all_neighbours(&mut self, cause: Cause, from: Slot) {
         for ip in self.mirrored_ips() {
             self.queue.push(ip, cause, from);
@@ -94,6 +94,7 @@ impl Mirror {
         ips
     }
 
+    /// Returns whether `ip` is copied to all followers, or a router besides the source has a row.
     fn concerns_followers(&self, ip: IpAddr) -> bool {
         self.is_copied_to_all(ip) || self.table.has_non_source_rows(ip)
     }
@@ -117,24 +118,15 @@ impl Mirror {
                 self.counters.bad_rows.bad_mac += 1;
             }
 
-            // A timestamp that OVN has just written reveals any clock skew.
-            let has_new_timestamp = old_row
-                .as_ref()
-                .is_none_or(|old_row| old_row.timestamp != row.timestamp);
-            if self.synced
-                && has_new_timestamp
-                && row.timestamp > 0
-                && origin == writer::Origin::OtherClient
-            {
-                self.clock = ClockState::from_age(now.wall_ms.saturating_sub(row.timestamp));
+            if self.synced && origin == writer::Origin::OtherClient {
+                self.measure_clock_skew(row, old_row.as_ref(), now);
             }
 
-            // Record a MAC that OVN wrote, and overwrite it if a frame has decided on another.
-            if old_row.map(|old_row| old_row.mac) != row.mac && origin != writer::Origin::OurWrite {
-                let old_mac = None;
-                self.macs
-                    .apply(row.ip, MacEvent::SourceRow(row.mac), old_mac, now.at);
+            let has_new_mac = old_row.map(|old_row| old_row.mac) != row.mac;
+            if has_new_mac && origin != writer::Origin::OurWrite {
+                self.record_source_row_event(row.ip, MacEvent::SourceRow(row.mac), now);
             }
+            // Correct the source's row if an ARP or NDP frame has established a different MAC.
             let wanted_mac = self.macs.source_mac(row.ip);
             if wanted_mac.is_some_and(|mac| row.mac != Some(mac)) {
                 self.queue.push(row.ip, Cause::MacChange, Slot::FIRST);
@@ -165,6 +157,20 @@ impl Mirror {
         }
     }
 
+    /// Compares this node's clock with the timestamp in `row`, if OVN has just written it.
+    fn measure_clock_skew(&mut self, row: &BindingRow, old_row: Option<&SourceBinding>, now: Now) {
+        let has_new_timestamp = old_row.is_none_or(|old_row| old_row.timestamp != row.timestamp);
+        if has_new_timestamp && row.timestamp > 0 {
+            self.clock = ClockState::from_age(now.wall_ms.saturating_sub(row.timestamp));
+        }
+    }
+
+    /// Passes a change in the source's row to the neighbour's MAC state machine.
+    fn record_source_row_event(&mut self, ip: IpAddr, event: MacEvent, now: Now) {
+        let row_mac = None;
+        self.macs.apply(ip, event, row_mac, now.at);
+    }
+
     /// Forgets a deleted `MAC_Binding` row. A follower's row may be inserted again after a delay.
     /// If it was the source's row, the followers keep theirs.
     pub fn remove(&mut self, uuid: Uuid, now: Now) {
@@ -174,9 +180,7 @@ impl Mirror {
         let before = self.effective_binding(ip);
         self.table.remove(uuid);
         if self.group.source == Some(slot) {
-            let old_mac = None;
-            self.macs
-                .apply(ip, MacEvent::SourceRowDeleted, old_mac, now.at);
+            self.record_source_row_event(ip, MacEvent::SourceRowDeleted, now);
             // Follower rows are kept, since they have their own traffic and timestamps.
             self.on_source_change(ip, before, now);
         } else {

@@ -36,7 +36,7 @@ impl Mirror {
         // Counting scans the whole table, so only do it when needed.
         let mut row_counts = None;
 
-        // Unmark the followers that have dropped below the limit.
+        // Followers that have dropped below the limit are no longer full.
         if !self.full_followers.is_empty() {
             let counts = row_counts.insert(self.row_counts_excluding_next_hops());
             self.full_followers.retain(|port| {
@@ -59,7 +59,8 @@ impl Mirror {
                 admitted.insert(key);
                 self.queue.push(key.ip, Cause::Backfill, key.slot);
             } else {
-                self.counters.skips.add(Skip::NoPlace, 1);
+                let limit_reached = Skip::NoPlace;
+                self.counters.skips.add(limit_reached, 1);
                 self.full_followers.insert(Arc::clone(port));
             }
         }

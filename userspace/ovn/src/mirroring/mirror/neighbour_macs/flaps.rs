@@ -33,8 +33,8 @@ struct MoveHistory {
     minute_start: Millis,
     moves_this_minute: u32,
     last_move_at: Millis,
-    /// A leaky bucket: each MAC change adds [`SETTLED_MS`]. Writes are delayed only if it is over
-    /// `BURST` changes ahead.
+    /// When the leaky bucket that measures the rate of MAC changes will be empty. Each change takes
+    /// [`SETTLED_MS`] to drain. Writes are only delayed if it holds more than `BURST` changes.
     bucket_empty_at: Millis,
     /// The number of backoffs since the neighbour was last steady. During one, rapid MAC changes
     /// are mirrored late.
@@ -78,7 +78,7 @@ impl FlapTracker {
         backoff: Retry,
         now: Millis,
     ) -> bool {
-        let [old_mac, new_mac] = macs;
+        let [_, new_mac] = macs;
         let empty_history = || MoveHistory {
             macs,
             moves: 0,
@@ -95,20 +95,10 @@ impl FlapTracker {
         if history.is_steady(now) {
             *history = empty_history();
         } else if now.since(history.minute_start) >= STEADY_MS {
-            history.minute_start = now;
-            history.moves_this_minute = 0;
-            for (_, ms) in &mut history.time_by_mac {
-                *ms /= 2;
-            }
+            history.start_new_minute(now);
         }
 
-        history.add_time(old_mac, now.since(history.last_move_at));
-        history.macs = macs;
-        history.last_move_at = now;
-        let bucket_level_ms = history.bucket_empty_at.since(now).min(BURST * SETTLED_MS);
-        history.bucket_empty_at = now.after(bucket_level_ms + SETTLED_MS);
-        history.moves = history.moves.saturating_add(1);
-        history.moves_this_minute = history.moves_this_minute.saturating_add(1);
+        history.add_move(macs, now);
 
         let is_tolerated = history.backoffs == 0 && history.moves_this_minute <= TOLERATED_MOVES;
         if now < history.backoff_until || is_tolerated {
@@ -175,18 +165,39 @@ impl FlapTracker {
 }
 
 impl MoveHistory {
+    /// Resets the per-minute count and halves each MAC's total time, so that old history fades.
+    fn start_new_minute(&mut self, now: Millis) {
+        self.minute_start = now;
+        self.moves_this_minute = 0;
+        for (_, ms) in &mut self.time_by_mac {
+            *ms /= 2;
+        }
+    }
+
+    /// Counts a MAC change, given as `[old, new]`, and adds it to the leaky bucket.
+    fn add_move(&mut self, macs: [Mac; 2], now: Millis) {
+        let [old_mac, _] = macs;
+        self.add_time(old_mac, now.since(self.last_move_at));
+        self.macs = macs;
+        self.last_move_at = now;
+        let bucket_level_ms = self.bucket_empty_at.since(now).min(BURST * SETTLED_MS);
+        self.bucket_empty_at = now.after(bucket_level_ms + SETTLED_MS);
+        self.moves = self.moves.saturating_add(1);
+        self.moves_this_minute = self.moves_this_minute.saturating_add(1);
+    }
+
     /// Adds `ms` to the total time that the source has held `mac`.
     fn add_time(&mut self, mac: Mac, ms: u64) {
         if let Some((_, sum)) = self.time_by_mac.iter_mut().find(|(known, _)| *known == mac) {
             *sum = sum.saturating_add(ms);
         } else if self.time_by_mac.len() < MAX_MACS {
             self.time_by_mac.push((mac, ms));
-        } else if let Some((briefest_mac, briefest_ms)) =
+        } else if let Some((shortest_mac, shortest_ms)) =
             self.time_by_mac.iter_mut().min_by_key(|(_, ms)| *ms)
-            && *briefest_ms < ms
+            && *shortest_ms < ms
         {
-            *briefest_mac = mac;
-            *briefest_ms = ms;
+            *shortest_mac = mac;
+            *shortest_ms = ms;
         }
     }
 

@@ -67,26 +67,34 @@ impl NeighbourMacs {
             .copied()
             .unwrap_or((State::Following, now));
 
-        // A reply is stray if it answers a request that a follower only sent because of steering.
-        // If no more MACs can be pinned, stray frames are accepted without a probe.
+        let event = self.reclassify(ip, event, now);
+        let Some(current_mac) = state.follower_mac().or(row_mac) else {
+            return false;
+        };
+        let Some(next) = state.next(event, current_mac, now.since(entered_at)) else {
+            return false;
+        };
+        self.change_state(ip, state, next, now);
+        true
+    }
+
+    /// Treats a reply as stray if it answers a request that was only sent because of steering. If
+    /// no more MACs can be pinned, treats a stray frame as a claim, which needs no probe.
+    fn reclassify(&self, ip: IpAddr, event: MacEvent, now: Millis) -> MacEvent {
         let is_requested = self
             .requested_at
             .get(&ip)
             .is_some_and(|at| now.since(*at) < REPLY_WINDOW_MS);
         let can_pin = self.pinned_macs.len() < MAX_PINNED || self.pinned_macs.contains_key(&ip);
-        let event = match event {
+        match event {
             MacEvent::Reply(mac) if is_requested && can_pin => MacEvent::Stray(mac, Stray::Reply),
             MacEvent::Stray(mac, _) if !can_pin => MacEvent::Claim(mac),
             event => event,
-        };
+        }
+    }
 
-        let current_mac = state.follower_mac().or(row_mac);
-        let Some(next) = current_mac.and_then(|mac| state.next(event, mac, now.since(entered_at)))
-        else {
-            return false;
-        };
-
-        // Update the probe timer, the pinned MAC and the stored state.
+    /// Moves a neighbour from `state` to `next`, and updates its probe timer and pinned MAC.
+    fn change_state(&mut self, ip: IpAddr, state: State, next: State, now: Millis) {
         match (state, next) {
             (State::Probing { .. }, State::Probing { .. }) => {}
             (_, State::Probing { .. }) => self.timers.schedule(ip, now),
@@ -108,7 +116,6 @@ impl NeighbourMacs {
             State::Following => self.states.remove(&ip),
             _ => self.states.insert(ip, (next, now)),
         };
-        true
     }
 
     /// The MAC to probe for a neighbour, if any. Sets the timer for requesting that probe again.
@@ -180,7 +187,7 @@ impl NeighbourMacs {
             .map(|(ip, (_, entered_at))| (*ip, *entered_at))
     }
 
-    /// Returns neighbours to `Following` once all their rows are up to date and no late write is
+    /// Resets neighbours to `Following` once all their rows are up to date and no late write is
     /// expected.
     pub(super) fn purge(&mut self, all_rows_have: impl Fn(IpAddr, Mac) -> bool, now: Millis) {
         self.states.retain(|ip, (state, entered_at)| {

@@ -61,7 +61,7 @@ pub(crate) enum Stray {
 /// Evidence of a neighbour's MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MacEvent {
-    /// A frame that all routers learn from without steering, except a unicast reply.
+    /// A frame, other than a unicast reply, that all routers would learn from without steering.
     Claim(Mac),
     /// A unicast reply.
     Reply(Mac),
@@ -138,33 +138,17 @@ impl State {
     /// and `elapsed` is the time spent in this state, in ms.
     #[rustfmt::skip]
     pub(super) fn next(self, event: MacEvent, current: Mac, elapsed: u64) -> Option<Self> {
-        use MacEvent::{Claim, Reply, Solicitation, SourceRow, SourceRowDeleted, Timeout, Unreachable};
+        use MacEvent::{Claim, Reply, Solicitation, SourceRow, SourceRowDeleted, Timeout};
         use MacEvent::Stray as StrayFrame;
         use State::{Claimed, Following, Kept, Moved, Probing, Split};
         use Stray::{ForSource, NsForOtherHost};
 
         let claimed = |mac| Claimed { mac, solicitor: None };
         let probing = |new, frame| Probing { old: current, new, frame };
-        let old_mac_answered = |new, frame| match frame {
-            ForSource => Split { old: current, new },
-            _ => Kept { old: current, new, frame },
-        };
         Some(match (self, event) {
-            (Probing { old, new, frame }, event) => match event {
-                Claim(mac) | StrayFrame(mac, ForSource) if mac == old => claimed(old),
-                Reply(mac) | StrayFrame(mac, _) if mac == old => old_mac_answered(new, frame),
-                // In a graceful handover, the former owner still answers our probe.
-                Claim(mac) | Reply(mac) => Kept { old: mac, new: old, frame: Stray::Reply },
-                // Ignore a repeat unless it is stronger evidence than the first frame.
-                StrayFrame(mac, next_frame) if mac == new && next_frame <= frame => return None,
-                StrayFrame(new, frame) => Probing { old, new, frame },
-                // The source learnt from the NS, so it would also do so without steering.
-                SourceRow(mac) if mac == Some(new) && frame == NsForOtherHost => {
-                    Probing { old, new, frame: ForSource }
-                }
-                Unreachable => Moved { old, new },
-                Solicitation(_) | SourceRow(_) | SourceRowDeleted | Timeout => return None,
-            },
+            (Probing { old, new, frame }, _) => {
+                Self::next_while_probing(old, new, frame, event, current)?
+            }
 
             // The old MAC answers after its probe has failed.
             (Moved { old, new }, StrayFrame(mac, Stray::Reply))
@@ -178,6 +162,8 @@ impl State {
                 if mac == new && elapsed < REPLY_WINDOW_MS => return None,
             (Kept { new, frame, .. }, StrayFrame(mac, next_frame))
                 if mac == new && next_frame <= frame && elapsed < SAME_FRAME_MS => return None,
+
+            // OVN has written the rejected MAC to the source's row.
             (Kept { old, new, frame }, SourceRow(Some(mac))) if mac == new => match frame {
                 NsForOtherHost => Split { old, new },
                 _ if elapsed < LATE_WRITE_MS => return None,
@@ -201,13 +187,55 @@ impl State {
             (_, Claim(mac) | Reply(mac)) if mac != current => claimed(mac),
             (_, StrayFrame(mac, frame)) if mac != current => probing(mac, frame),
             (Following, _) => return None,
+            // Remember who sent a multicast NS. If OVN learns that MAC, accept it immediately.
             (_, Solicitation(mac)) if mac != current => {
                 Claimed { mac: current, solicitor: Some(mac) }
             }
             (Claimed { solicitor, .. }, SourceRow(mac @ Some(_))) if mac == solicitor => Following,
+            // Accept any other MAC from OVN once it cannot be a late write for an earlier frame.
             (_, SourceRow(mac))
                 if mac != self.source_mac() && elapsed >= LATE_WRITE_MS => Following,
             _ => return None,
+        })
+    }
+
+    /// The transitions from `Probing`, where the stray `frame` advertised `new` and `old` is being
+    /// probed. Returns `None` if the event is ignored.
+    #[rustfmt::skip]
+    fn next_while_probing(
+        old: Mac,
+        new: Mac,
+        frame: Stray,
+        event: MacEvent,
+        current: Mac,
+    ) -> Option<Self> {
+        use MacEvent::{Claim, Reply, Solicitation, SourceRow, SourceRowDeleted, Timeout};
+        use MacEvent::{Stray as StrayFrame, Unreachable};
+        use State::{Claimed, Kept, Moved, Probing, Split};
+        use Stray::{ForSource, NsForOtherHost};
+
+        Some(match event {
+            // The old MAC has reclaimed the address, so the source returns to it too.
+            Claim(mac) | StrayFrame(mac, ForSource) if mac == old => {
+                Claimed { mac: old, solicitor: None }
+            }
+            // The old MAC is still reachable, so the followers keep it.
+            Reply(mac) | StrayFrame(mac, _) if mac == old => match frame {
+                ForSource => Split { old: current, new },
+                _ => Kept { old: current, new, frame },
+            },
+            // Another MAC has taken over. Keep that one and reject the former owner, which still
+            // answers our probe during a graceful handover.
+            Claim(mac) | Reply(mac) => Kept { old: mac, new: old, frame: Stray::Reply },
+            // Ignore a repeat unless it is stronger evidence than the first frame.
+            StrayFrame(mac, next_frame) if mac == new && next_frame <= frame => return None,
+            StrayFrame(new, frame) => Probing { old, new, frame },
+            // The source learnt from the NS, so it would also do so without steering.
+            SourceRow(mac) if mac == Some(new) && frame == NsForOtherHost => {
+                Probing { old, new, frame: ForSource }
+            }
+            Unreachable => Moved { old, new },
+            Solicitation(_) | SourceRow(_) | SourceRowDeleted | Timeout => return None,
         })
     }
 }

@@ -102,7 +102,10 @@ impl Server {
                     timestamp
                 }
             };
-            assert!(*timestamp <= clock, "{operation:?} is ahead of {clock}");
+            assert!(
+                *timestamp <= clock,
+                "the timestamp in {operation:?} is later than the current time, {clock}"
+            );
             assert!(
                 rows.insert((operation.port.clone(), operation.ip)),
                 "{operation:?} is in the batch twice"
@@ -116,6 +119,7 @@ impl Server {
             .push_back(Notification::Outcome(batch.id, outcome));
     }
 
+    /// Returns the injected `next_failure` if there is one, or else the first constraint violation.
     fn take_or_find_failure(&mut self, batch: &Batch) -> Option<Failure> {
         if let Some(kind) = self.next_failure.take() {
             return Some(Failure {

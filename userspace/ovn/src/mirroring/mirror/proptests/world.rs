@@ -67,7 +67,7 @@ pub(super) enum Step {
     Request { router: usize, address: usize },
     /// Time passes.
     Advance { ms: u32 },
-    /// The driver reads some of what the server sends.
+    /// The driver reads up to this many messages from the server.
     Read { messages: usize },
     /// A transaction's outcome is delivered ahead of its row changes.
     DeliverOutcomeEarly,
@@ -387,13 +387,13 @@ impl World {
         }
         self.server.outbox.clear();
         self.mirror.on_disconnect();
-        let gone: Vec<Uuid> = self
+        let deleted_rows: Vec<Uuid> = self
             .cache
             .keys()
             .filter(|uuid| !self.server.rows.contains_key(uuid))
             .copied()
             .collect();
-        for uuid in gone {
+        for uuid in deleted_rows {
             self.cache.remove(&uuid);
             self.mirror.remove(uuid, self.now);
         }
@@ -433,7 +433,7 @@ impl World {
             if self.mode.setting == MirrorTo::Auto
                 && matches!(operation.write, RowWrite::Insert { .. })
                 && self.uses.contains(&(operation.port.clone(), operation.ip))
-                && self.has_room(&operation.port)
+                && self.is_below_row_limit(&operation.port)
                 && !operations.contains(&operation)
             {
                 operations.push(operation);
@@ -443,7 +443,7 @@ impl World {
     }
 
     /// Whether the router is below its row limit. The next hop does not count towards it.
-    fn has_room(&self, port: &str) -> bool {
+    fn is_below_row_limit(&self, port: &str) -> bool {
         let row_count = self
             .server
             .rows
@@ -458,8 +458,7 @@ impl World {
     /// Returns the recomputed writes for admitted neighbours.
     pub(super) fn admitted_writes(&self) -> Vec<RowOperation> {
         let mut operations = self.recomputed_writes();
-        let is_left_out = |operation: &RowOperation| self.mirror.is_not_admitted(operation.ip);
-        operations.retain(|operation| !is_left_out(operation));
+        operations.retain(|operation| !self.mirror.is_not_admitted(operation.ip));
         operations
     }
 

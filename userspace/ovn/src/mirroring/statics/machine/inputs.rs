@@ -95,7 +95,7 @@ impl StaticBindings {
     }
 
     /// Sets whether static bindings are written, retained or deleted. [`Mode::Withdraw`] takes
-    /// effect immediately, and other modes after `Settings::gather_ms`.
+    /// effect immediately, and other modes when the batching window closes.
     pub fn set_mode(&mut self, mode: Mode, now: Millis) {
         if self.mode == mode {
             return;
@@ -115,7 +115,7 @@ impl StaticBindings {
         }
     }
 
-    /// Evaluates `ip` in the next transaction, bypassing the `Settings::gather_ms` delay.
+    /// Evaluates `ip` in the next transaction, bypassing the batching window.
     pub fn expedite(&mut self, ip: IpAddr) {
         if self.synced {
             self.ready_ips.insert(ip);
@@ -254,7 +254,11 @@ impl StaticBindings {
             return;
         }
 
-        // Another client has changed a row that we manage, so it has to be corrected.
+        self.schedule_correction(key, now);
+    }
+
+    /// Schedules a write for a row that another client has changed, backing off if this recurs.
+    fn schedule_correction(&mut self, key: Key, now: Millis) {
         self.counters.contested += 1;
         if self.contested_rows.len() < MAX_CONTESTED_ROWS || self.contested_rows.has(&key) {
             let no_jitter = 0;
@@ -276,7 +280,7 @@ impl StaticBindings {
         self.extend_window(now);
     }
 
-    /// Queues a row for evaluation, bypassing the `Settings::gather_ms` delay.
+    /// Queues a row for evaluation, bypassing the batching window.
     pub(super) fn requeue(&mut self, key: Key) {
         if self.is_urgent(key.port) {
             self.update_urgency(key.port);
@@ -378,8 +382,11 @@ fn changed_ips(
     for (previous, new) in previous.values().zip(new.values()) {
         let previous = &previous.bindings;
         let new = &new.bindings;
-        let is_changed = |(ip, wanted): &(&IpAddr, _)| previous.get(ip) != Some(*wanted);
-        changed.extend(new.iter().filter(is_changed).map(|(ip, _)| *ip));
+        for (ip, binding) in new {
+            if previous.get(ip) != Some(binding) {
+                changed.insert(*ip);
+            }
+        }
         changed.extend(previous.keys().filter(|ip| !new.contains_key(ip)).copied());
     }
     Some(changed)

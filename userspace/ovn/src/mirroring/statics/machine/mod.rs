@@ -128,12 +128,17 @@ impl StaticBindings {
         .min()
     }
 
-    /// Returns when the batching window closes: `gather_ms` after the last change, but no later
-    /// than `most_gather_ms` (the maximum batching delay) after the first.
+    /// Returns when the batching window closes: after a quiet period following the last change, but
+    /// no later than the maximum delay after the first change.
     fn window_end(&self) -> Option<Millis> {
+        let Settings {
+            gather_ms: quiet_period_ms,
+            most_gather_ms: max_delay_ms,
+            ..
+        } = self.settings;
         let window = self.window?;
-        let quiet_period_end = window.last.after(self.settings.gather_ms);
-        let latest_end = window.first.after(self.settings.most_gather_ms);
+        let quiet_period_end = window.last.after(quiet_period_ms);
+        let latest_end = window.first.after(max_delay_ms);
         Some(quiet_period_end.min(latest_end))
     }
 

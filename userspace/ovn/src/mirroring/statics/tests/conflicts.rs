@@ -73,7 +73,14 @@ fn inventory(others: impl IntoIterator<Item = (&'static str, Node)>) -> Inventor
 
 /// The local node with two followers and unmodified networks.
 fn default_fixture() -> NodeFixture {
-    NodeFixture::with_two_followers(|_| {}, [])
+    let leave_unchanged = |_: &mut Network| {};
+    fixture_with(leave_unchanged)
+}
+
+/// The local node with two followers, after `change` has been applied to its default network.
+fn fixture_with(change: impl Fn(&mut Network)) -> NodeFixture {
+    let secondary_networks = [];
+    NodeFixture::with_two_followers(change, secondary_networks)
 }
 
 fn plan_for_node(fixture: &NodeFixture, inventory: &Inventory) -> WantedBindings {
@@ -90,6 +97,7 @@ fn plan_for_node(fixture: &NodeFixture, inventory: &Inventory) -> WantedBindings
     .unwrap()
 }
 
+/// Returns the bindings for `breth0` on the default fixture, and any warnings.
 fn plan(inventory: &Inventory) -> (BridgeBindings, BTreeSet<Warning>) {
     let mut wanted = plan_for_node(&default_fixture(), inventory);
     (wanted.bridges.remove("breth0").unwrap(), wanted.warnings)
@@ -180,7 +188,7 @@ fn rejected_addresses_are_still_mirrored() {
         |network: &mut Network| network.addresses.push("169.254.0.1/17".to_owned());
     let refused = ["172.18.0.1", "172.18.0.4", "172.18.255.255", "169.254.0.9"];
     let wanted = plan_for_node(
-        &NodeFixture::with_two_followers(add_masquerade_subnet, []),
+        &fixture_with(add_masquerade_subnet),
         &inventory([
             ("node-2", node(&refused, Ok(MAC_A))),
             ("node-3", node(&["172.18.0.4"], Ok(MAC_B))),
@@ -201,7 +209,7 @@ fn rejected_addresses_are_still_mirrored() {
 #[test]
 fn single_stack_group_binds_only_its_ip_family() {
     let only_v4 = |network: &mut Network| network.addresses = vec!["172.18.0.3/16".to_owned()];
-    let fixture = NodeFixture::with_two_followers(only_v4, []);
+    let fixture = fixture_with(only_v4);
     let inventory = inventory([("node-2", node(&["172.18.0.4", "fd00::4"], Ok(MAC_A)))]);
     let wanted = plan_for_node(&fixture, &inventory);
     assert_eq!(
@@ -294,7 +302,7 @@ fn masquerade_address_warns_and_is_not_bound() {
     let add_masquerade_subnet =
         |network: &mut Network| network.addresses.push("169.254.0.1/17".to_owned());
     let wanted = plan_for_node(
-        &NodeFixture::with_two_followers(add_masquerade_subnet, []),
+        &fixture_with(add_masquerade_subnet),
         &inventory([("node-2", inside)]),
     );
     assert_eq!(

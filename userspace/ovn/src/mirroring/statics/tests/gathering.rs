@@ -148,7 +148,7 @@ fn large_change_is_sent_in_sequential_chunks() {
     assert_eq!(first.guards.len(), 2);
     assert!(
         harness.take_batch().is_none(),
-        "the first chunk is still in flight"
+        "nothing should be sent while the first chunk is in flight"
     );
     harness.server.transact(&first);
     harness.run_until_quiet();

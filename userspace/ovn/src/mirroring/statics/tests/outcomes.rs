@@ -127,7 +127,7 @@ fn early_commit_reply_does_not_duplicate_writes() {
     harness.now = harness.now.after(2_000);
     assert!(
         harness.take_batch().is_none(),
-        "must wait for the monitor to report the previous transaction"
+        "the next transaction must wait until the monitor has reported the previous one"
     );
     harness.advance_ms(0);
     assert_eq!(harness.server.transactions, 2);
@@ -154,7 +154,10 @@ fn late_notification_of_own_write_is_not_contention() {
         assert_eq!(rows_in_backoff, 0);
     }
     harness.advance_ms(1_000);
-    assert_eq!(harness.server.transactions, 5, "one transaction per window");
+    assert_eq!(
+        harness.server.transactions, 5,
+        "each batching window should produce one transaction"
+    );
 }
 
 #[test]

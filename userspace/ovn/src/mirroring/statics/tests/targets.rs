@@ -14,7 +14,7 @@ use crate::{
 
 /// Formats each target as `name bridge treatment`, with the `rtoe-GR_` prefix stripped.
 /// `remembered` lists the ports that the agent managed earlier, which may still have rows.
-fn treatments(rows: &Rows, remembered: &[&str]) -> Vec<String> {
+fn treatments_with_remembered(rows: &Rows, remembered: &[&str]) -> Vec<String> {
     let remembered: BTreeSet<Arc<str>> = remembered.iter().map(|name| (*name).into()).collect();
     let topology = build(rows, &Incumbents::new());
     let targets = targets(&local_routers(rows), rows, &topology, &remembered).into_iter();
@@ -32,15 +32,22 @@ fn treatments(rows: &Rows, remembered: &[&str]) -> Vec<String> {
         .collect()
 }
 
+/// Formats the targets for an agent that has not managed any ports before.
+fn treatments(rows: &Rows) -> Vec<String> {
+    treatments_with_remembered(rows, &[])
+}
+
 fn two_networks() -> [Network; 2] {
     [Network::default_network(), Network::user_defined("blue", 3)]
 }
 
 #[test]
 fn default_router_is_source_and_others_are_followers() {
-    let node = Node::with_two_followers(|_| {}, []);
+    let leave_unchanged = |_: &mut Network| {};
+    let secondary_networks = [];
+    let node = Node::with_two_followers(leave_unchanged, secondary_networks);
     assert_eq!(
-        treatments(&node.rows(), &[]),
+        treatments(&node.rows()),
         [
             "blue_node-1 breth0 Follower",
             "green_node-1 breth0 Follower",
@@ -60,7 +67,7 @@ fn uplink_has_its_own_source() {
         node.add_network(&network);
     }
     assert_eq!(
-        treatments(&node.rows(), &[]),
+        treatments(&node.rows()),
         [
             "amber_node-1 brup UplinkSource",
             "navy_node-1 brup Follower"
@@ -80,10 +87,7 @@ fn router_with_incomplete_ovs_state_is_held() {
             ..blue.clone()
         },
     ]);
-    assert_eq!(
-        treatments(&unnumbered.rows(), &[])[0],
-        "blue_node-1 breth0 Held"
-    );
+    assert_eq!(treatments(&unnumbered.rows())[0], "blue_node-1 breth0 Held");
 
     // None of the routers has a port number.
     let restarting = Node::new(&[
@@ -97,7 +101,7 @@ fn router_with_incomplete_ovs_state_is_held() {
         },
     ]);
     assert_eq!(
-        treatments(&restarting.rows(), &[]),
+        treatments(&restarting.rows()),
         ["blue_node-1 breth0 Held", "node-1 breth0 DefaultSource"]
     );
 
@@ -109,17 +113,14 @@ fn router_with_incomplete_ovs_state_is_held() {
             ..blue.clone()
         },
     ]);
-    assert_eq!(treatments(&unmapped.rows(), &[])[0], "blue_node-1 - Held");
+    assert_eq!(treatments(&unmapped.rows())[0], "blue_node-1 - Held");
 
     // The patch port is missing.
     let mut unpatched = Node::new(std::slice::from_ref(&default));
     let untagged = 0;
     let localnet = unpatched.add_localnet_port("breth0_blue_node-1", "physnet", untagged);
     unpatched.add_external_side(&blue, "ext_blue_node-1", &[localnet]);
-    assert_eq!(
-        treatments(&unpatched.rows(), &[])[0],
-        "blue_node-1 breth0 Held"
-    );
+    assert_eq!(treatments(&unpatched.rows())[0], "blue_node-1 breth0 Held");
 
     // The uplink is missing.
     let mut no_uplink = Node::default();
@@ -128,10 +129,7 @@ fn router_with_incomplete_ovs_state_is_held() {
     for network in two_networks() {
         no_uplink.add_network(&network);
     }
-    assert_eq!(
-        treatments(&no_uplink.rows(), &[])[0],
-        "blue_node-1 breth0 Held"
-    );
+    assert_eq!(treatments(&no_uplink.rows())[0], "blue_node-1 breth0 Held");
 
     // Only the default router lacks a port number. The follower itself is fine.
     let no_default_port = Node::new(&[
@@ -142,7 +140,7 @@ fn router_with_incomplete_ovs_state_is_held() {
         blue,
     ]);
     assert_eq!(
-        treatments(&no_default_port.rows(), &[])[0],
+        treatments(&no_default_port.rows())[0],
         "blue_node-1 breth0 Held"
     );
 }
@@ -151,7 +149,7 @@ fn router_with_incomplete_ovs_state_is_held() {
 fn router_without_datapath_is_held() {
     let mut rows = Node::new(&two_networks()).rows();
     rows.port_bindings.clear();
-    assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Held");
+    assert_eq!(treatments(&rows)[0], "blue_node-1 breth0 Held");
 }
 
 #[test]
@@ -178,23 +176,23 @@ fn recreated_router_waits_for_new_datapath() {
         follower.datapath.is_some()
     };
     rows.datapath_bindings.insert(datapath, datapath_for(blue));
-    assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Follower");
+    assert_eq!(treatments(&rows)[0], "blue_node-1 breth0 Follower");
     assert!(has_datapath(&rows));
 
     // Recreate the router under the same name. The southbound port still belongs to the old one.
     let row = rows.routers.remove(&blue).unwrap();
     let recreated = fixtures::uuid(0xb1e);
     rows.routers.insert(recreated, row);
-    assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Recreated");
+    assert_eq!(treatments(&rows)[0], "blue_node-1 breth0 Recreated");
     assert!(!has_datapath(&rows));
     rows.datapath_bindings
         .insert(datapath, datapath_for(recreated));
-    assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Follower");
+    assert_eq!(treatments(&rows)[0], "blue_node-1 breth0 Follower");
 
     // A datapath without a router reference does not imply that the router was recreated.
     rows.datapath_bindings
         .insert(datapath, DatapathBinding { router: None });
-    assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Follower");
+    assert_eq!(treatments(&rows)[0], "blue_node-1 breth0 Follower");
 }
 
 #[test]
@@ -208,7 +206,7 @@ fn router_disqualified_by_northbound_config_is_leaving() {
         },
     ]);
     assert_eq!(
-        treatments(&other_vlan.rows(), &[])[0],
+        treatments(&other_vlan.rows())[0],
         "blue_node-1 breth0 Leaving"
     );
 
@@ -218,22 +216,19 @@ fn router_disqualified_by_northbound_config_is_leaving() {
     };
     let secondary = Node::new(&[default.clone(), secondary]);
     assert_eq!(
-        treatments(&secondary.rows(), &[])[0],
+        treatments(&secondary.rows())[0],
         "blue_node-1 breth0 Leaving"
     );
 
     let mut no_localnet = Node::new(std::slice::from_ref(&default));
     no_localnet.add_external_side(&blue, "ext_blue_node-1", &[]);
-    assert_eq!(
-        treatments(&no_localnet.rows(), &[])[0],
-        "blue_node-1 - Leaving"
-    );
+    assert_eq!(treatments(&no_localnet.rows())[0], "blue_node-1 - Leaving");
 
     let mut no_switch = Node::new(&[default, blue]).rows();
     no_switch
         .switches
         .retain(|_, switch| &*switch.name != "ext_blue_node-1");
-    assert_eq!(treatments(&no_switch, &[])[0], "blue_node-1 - Leaving");
+    assert_eq!(treatments(&no_switch)[0], "blue_node-1 - Leaving");
 }
 
 #[test]
@@ -246,12 +241,9 @@ fn remote_router_is_ignored_or_gone_if_remembered() {
             ..blue
         },
     ]);
+    assert_eq!(treatments(&node.rows()), ["node-1 breth0 DefaultSource"]);
     assert_eq!(
-        treatments(&node.rows(), &[]),
-        ["node-1 breth0 DefaultSource"]
-    );
-    assert_eq!(
-        treatments(
+        treatments_with_remembered(
             &node.rows(),
             &[
                 "rtoe-GR_blue_node-1",
@@ -272,11 +264,14 @@ fn port_is_held_if_rows_are_unreadable_or_chassis_is_unknown() {
     let mut unreadable = Node::new(&[]).rows();
     let numeric_name = fixtures::row(Table::LogicalRouter, &[("name", fixtures::number(7))]);
     unreadable.apply(Table::LogicalRouter, fixtures::uuid(9), Some(&numeric_name));
-    assert_eq!(treatments(&unreadable, &["rtoe-GR_red"]), ["red - Held"]);
+    assert_eq!(
+        treatments_with_remembered(&unreadable, &["rtoe-GR_red"]),
+        ["red - Held"]
+    );
     let mut no_chassis = Node::new(&two_networks()).rows();
     no_chassis.open_vswitch.clear();
     assert_eq!(
-        treatments(&no_chassis, &["rtoe-GR_blue_node-1", "rtoe-GR_red"]),
+        treatments_with_remembered(&no_chassis, &["rtoe-GR_blue_node-1", "rtoe-GR_red"]),
         ["blue_node-1 - Held", "red - Gone"]
     );
 }

@@ -36,7 +36,7 @@ impl Northbound {
         };
         let is_external = |port: &RouterPort| port.name == gateway.external_port;
 
-        // A Service takes the packet, unless its address is one of the router's own.
+        // A packet for a Service's address goes to the Service, unless the router has that address.
         let has_destination = |port: &RouterPort| port.has_address(destination);
         if let Some((_, service)) = self.service(destination, &gateway.network)
             && !self.routes.ports_of(gateway_router).any(has_destination)
@@ -44,26 +44,8 @@ impl Northbound {
             return Path::Service(Arc::clone(service));
         }
 
-        // Choose the packet's source address.
-        let is_same_family = |ip: &IpAddr| ip.is_ipv4() == destination.is_ipv4();
         let management_ips = self.management_addresses(&gateway.name);
-        // With an egress-gateway bridge, a router has two external ports.
-        let external_suffix = format!("{EXTERNAL_PORT_PREFIX}{}", gateway.name);
-        let internal_addresses = self
-            .routes
-            .ports_of(gateway_router)
-            .filter(|port| !is_external(port) && !port.name.ends_with(&external_suffix))
-            .flat_map(|port| &port.networks)
-            .map(|network| network.address);
-        // The management port can stand in for an arbitrary pod, since it is in the node's pod
-        // subnet and isn't subject to per-pod policies.
-        let Some(source) = pod
-            .iter()
-            .chain(management_ips)
-            .copied()
-            .chain(internal_addresses)
-            .find(is_same_family)
-        else {
+        let Some(source) = self.source_address(gateway, gateway_router, pod, destination) else {
             return no_route();
         };
 
@@ -125,6 +107,34 @@ impl Northbound {
                 .map_or_else(no_route, |hop| Path::OtherNode(*hop));
         }
         no_route()
+    }
+
+    /// Chooses a source address in the same IP family as `destination`. Prefers the pod's address,
+    /// then the management port's, then that of an internal port on the gateway router.
+    ///
+    /// The management port can stand in for an arbitrary pod, since it is in the node's pod subnet
+    /// and isn't subject to per-pod policies.
+    fn source_address(
+        &self,
+        gateway: &GatewayRouter,
+        gateway_router: &Router,
+        pod: &[IpAddr],
+        destination: IpAddr,
+    ) -> Option<IpAddr> {
+        // With an egress-gateway bridge, a router has two external ports.
+        let external_suffix = format!("{EXTERNAL_PORT_PREFIX}{}", gateway.name);
+        let internal_addresses = self
+            .routes
+            .ports_of(gateway_router)
+            .filter(|port| port.name != gateway.external_port)
+            .filter(|port| !port.name.ends_with(&external_suffix))
+            .flat_map(|port| &port.networks)
+            .map(|network| network.address);
+        pod.iter()
+            .chain(self.management_addresses(&gateway.name))
+            .copied()
+            .chain(internal_addresses)
+            .find(|ip| ip.is_ipv4() == destination.is_ipv4())
     }
 
     /// Returns the address that the most specific unconditional SNAT rule gives to `source`.

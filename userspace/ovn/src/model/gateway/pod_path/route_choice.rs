@@ -15,10 +15,16 @@ const CONNECTED_TIE_BREAKER: u8 = 2;
 const DESTINATION_ROUTE_TIE_BREAKER: u8 = 1;
 const SOURCE_ROUTE_TIE_BREAKER: u8 = 0;
 
+/// The precedence of a matching route. Fields are compared in order, and the highest rank wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    prefix_length: u8,
+    tie_breaker: u8,
+}
+
 /// A connected network or static route that matches a packet.
 struct Candidate<'a> {
-    /// The prefix length, followed by the tie-breaker.
-    rank: (u8, u8),
+    rank: Rank,
     subnet: Option<Prefix>,
     /// `None` for a connected network.
     route: Option<&'a Route>,
@@ -178,7 +184,10 @@ impl Northbound {
             for network in &port.networks {
                 if network.contains(packet.destination) {
                     candidates.push(Candidate {
-                        rank: (network.length, CONNECTED_TIE_BREAKER),
+                        rank: Rank {
+                            prefix_length: network.length,
+                            tie_breaker: CONNECTED_TIE_BREAKER,
+                        },
                         subnet: Some(network.network()),
                         route: None,
                         port: Some(port),
@@ -205,7 +214,10 @@ impl Northbound {
             let Some(prefix) = route.prefix.filter(|prefix| prefix.contains(address)) else {
                 continue;
             };
-            let rank = (prefix.length, tie_breaker);
+            let rank = Rank {
+                prefix_length: prefix.length,
+                tie_breaker,
+            };
             let port = match self.routes.route_exit(router, route) {
                 // A discard route needs no port.
                 _ if route.discards => None,
@@ -227,15 +239,20 @@ impl Northbound {
         candidates.retain(|candidate| Some(candidate.rank) == best_rank);
 
         // Only report unusable routes that would have won or tied.
-        unusable_routes.retain(|(rank, ..)| best_rank.is_none_or(|best| *rank >= best));
-        unused.extend(
-            unusable_routes
-                .into_iter()
-                .filter_map(|(rank, route, exit)| {
-                    let is_replaced = Some(rank) == best_rank;
-                    UnusedNextHop::new(router, route, route.next_hop?, exit, is_replaced)
-                }),
-        );
+        for (rank, route, exit) in unusable_routes {
+            if best_rank.is_none_or(|best| rank >= best)
+                && let Some(next_hop) = route.next_hop
+            {
+                let is_replaced = Some(rank) == best_rank;
+                unused.extend(UnusedNextHop::new(
+                    router,
+                    route,
+                    next_hop,
+                    exit,
+                    is_replaced,
+                ));
+            }
+        }
 
         let router = Arc::clone(&router.name);
         let Some(best) = candidates.first() else {

@@ -15,6 +15,9 @@ use crate::{
     },
 };
 
+const NO_EXTRA_PORTS: &[(&str, &str)] = &[];
+const NO_EXTERNAL_IDS: &[(&str, &str)] = &[];
+
 fn source_and_follower_names(group: &BridgeGroup) -> (String, Vec<String>) {
     let followers = group.followers.iter().map(|router| router.name.to_string());
     (group.source.name.to_string(), followers.collect())
@@ -83,7 +86,7 @@ fn varied_node() -> Node {
     }
     node.add_secondary_localnet("vlan2003", "breth0", Some(7));
     node.add_secondary_localnet("broken", "breth0", None);
-    node.add_bridge("br-up", "ens7", &[]);
+    node.add_bridge("br-up", "ens7", NO_EXTERNAL_IDS);
     node.add_bridge_mapping("net-br-up", "br-up");
     node.add_network(&Network::user_defined("delta", 5).on_uplink("br-up"));
     node.add_network(&Network::user_defined("coral", 6).on_uplink("br-up"));
@@ -125,7 +128,7 @@ proptest! {
 #[test]
 fn uplink_bridge_forms_separate_group() {
     let mut node = Node::new(&[Network::default_network(), Network::user_defined("blue", 3)]);
-    node.add_bridge("br-up", "ens7", &[]);
+    node.add_bridge("br-up", "ens7", NO_EXTERNAL_IDS);
     node.add_bridge_mapping("net-br-up", "br-up");
     node.add_network(&Network::user_defined("delta", 5).on_uplink("br-up"));
     node.add_network(&Network::user_defined("coral", 6).on_uplink("br-up"));
@@ -160,7 +163,7 @@ fn node_addresses_exclude_masquerade_addresses() {
         let addresses = node_networks.iter().chain(&masquerade);
         network.addresses = addresses.map(ToString::to_string).collect();
         let mut node = Node::default();
-        node.add_bridge("br-up", "ens7", &[]);
+        node.add_bridge("br-up", "ens7", NO_EXTERNAL_IDS);
         node.add_bridge_mapping("net-br-up", "br-up");
         node.add_network(&network);
         let addresses = only_group(node.topology()).node_addresses;
@@ -173,7 +176,7 @@ fn node_addresses_exclude_masquerade_addresses() {
 fn source_is_stable_until_removed() {
     let rows_with = |networks: &[&str]| {
         let mut node = Node::new(&[]);
-        node.add_bridge("br-up", "ens7", &[]);
+        node.add_bridge("br-up", "ens7", NO_EXTERNAL_IDS);
         node.add_bridge_mapping("net-br-up", "br-up");
         for (ofport, name) in (3..).zip(networks) {
             node.add_network(&Network::user_defined(name, ofport).on_uplink("br-up"));
@@ -250,22 +253,28 @@ fn uplink_is_inferred_unless_configured() {
         node.add_bridge_mapping("physnet", "breth0");
         node.add_bridge("breth0", "eth0", external_ids);
         for (port, kind) in extra_ports {
-            node.add_port("breth0", port, kind, crate::fixtures::number(11), &[]);
+            node.add_port(
+                "breth0",
+                port,
+                kind,
+                crate::fixtures::number(11),
+                NO_EXTERNAL_IDS,
+            );
         }
         node.add_network(&Network::default_network());
         only_group(node.topology()).uplink.name.to_string()
     };
-    assert_eq!(uplink(&[], &[]), "eth0");
+    assert_eq!(uplink(NO_EXTRA_PORTS, NO_EXTERNAL_IDS), "eth0");
     assert_eq!(
-        uplink(&[("ens9", "")], &[]),
+        uplink(&[("ens9", "")], NO_EXTERNAL_IDS),
         "eth0",
-        "breth0 is named after eth0"
+        "eth0 should be chosen because breth0 is named after it"
     );
     assert_eq!(
         uplink(&[("ens9", "")], &[("bridge-uplink", "ens9")]),
         "ens9"
     );
-    assert_eq!(uplink(&[("vxlan0", "vxlan")], &[]), "eth0");
+    assert_eq!(uplink(&[("vxlan0", "vxlan")], NO_EXTERNAL_IDS), "eth0");
 }
 
 #[test]
@@ -280,10 +289,7 @@ fn bridge_is_skipped_if_default_router_is_unusable() {
     assert_eq!(topology.groups, []);
     let reasons: Vec<String> = topology.skipped.iter().map(ToString::to_string).collect();
     let reasons = reasons.join("\n");
-    assert!(
-        reasons.contains("without it nothing is steered"),
-        "{reasons}"
-    );
+    assert!(reasons.contains("so nothing is steered"), "{reasons}");
 }
 
 #[test]

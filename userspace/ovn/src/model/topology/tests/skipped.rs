@@ -6,6 +6,8 @@ use crate::{
     ovsdb::Datum,
 };
 
+const NO_EXTRA_PORTS: &[(&str, &str)] = &[];
+const NO_EXTERNAL_IDS: &[(&str, &str)] = &[];
 const NO_VLAN: i64 = 0;
 
 fn skipped(topology: &Topology) -> Vec<String> {
@@ -58,7 +60,7 @@ fn non_gateway_routers_are_skipped() {
     assert_eq!(with_router("ovn_cluster_router", &[]), Vec::<String>::new());
     assert_eq!(
         with_router("some_router", &[("chassis", "chassis-1")]),
-        ["some_router: it is on this chassis and its name does not begin with GR_"]
+        ["some_router: it is on this chassis, but its name does not begin with GR_"]
     );
     assert_eq!(
         with_router("GR_x", &[("chassis", "chassis-1")]),
@@ -81,7 +83,7 @@ fn router_with_misconfigured_external_switch_is_skipped() {
             ];
             node.add_external_side(&network, "ext_blue", &localnets);
         }),
-        ["GR_blue_node-1: its external switch ext_blue has 2 localnet ports: one is expected"]
+        ["GR_blue_node-1: its external switch ext_blue has 2 localnet ports instead of one"]
     );
     assert_eq!(
         skipped_after(|node| {
@@ -163,8 +165,8 @@ fn orphaned_or_unnumbered_patch_port_is_reported() {
     assert_eq!(
         skipped_after(|node| node.add_patch_port("breth0", "gone", number(9))),
         [
-            "patch-gone-to-br-int: it is the patch port of gone, which belongs to no gateway \
-             router and no secondary localnet network"
+            "patch-gone-to-br-int: it is the patch port of gone, which belongs to neither a \
+             gateway router nor a secondary localnet network"
         ]
     );
     assert_eq!(
@@ -177,7 +179,7 @@ fn orphaned_or_unnumbered_patch_port_is_reported() {
 #[test]
 fn secondary_localnet_on_uplink_bridge_is_skipped() {
     let reasons = skipped_after(|node| {
-        node.add_bridge("br-up", "ens7", &[]);
+        node.add_bridge("br-up", "ens7", NO_EXTERNAL_IDS);
         node.add_bridge_mapping("net-br-up", "br-up");
         node.add_network(&Network::user_defined("coral", 6).on_uplink("br-up"));
         node.add_secondary_localnet("vlan7", "br-up", Some(8));
@@ -185,8 +187,8 @@ fn secondary_localnet_on_uplink_bridge_is_skipped() {
     assert_eq!(
         reasons,
         [
-            "patch-vlan7_ovn_localnet_port-to-br-int: it belongs to a secondary localnet network, and \
-             bridge br-up is not the default network's"
+            "patch-vlan7_ovn_localnet_port-to-br-int: it belongs to a secondary localnet network, \
+             but br-up is not the default network's bridge"
         ]
     );
 }
@@ -197,7 +199,7 @@ fn router_on_different_vlan_is_skipped() {
     network.vlan = 7;
     assert_eq!(
         skipped_after(|node| node.add_network(&network)),
-        ["GR_blue_node-1: it is in VLAN 7, but its bridge's source is in no VLAN"]
+        ["GR_blue_node-1: it uses VLAN 7, but its bridge's source uses no VLAN"]
     );
 }
 
@@ -209,7 +211,7 @@ fn invalid_address_is_skipped() {
     assert_eq!(topology.groups[0].node_addresses.len(), 1);
     assert_eq!(
         skipped(&topology),
-        ["rtoe-GR_node-1: it has the address \"172.18.0.300/16\", which cannot be read"]
+        ["rtoe-GR_node-1: its address \"172.18.0.300/16\" cannot be parsed"]
     );
 }
 
@@ -220,7 +222,7 @@ fn invalid_bridge_mapping_is_skipped() {
             node.add_bridge_mapping("", "br-x");
             node.add_bridge_mapping("physnet", "br-second");
         }),
-        ["ovn-bridge-mappings: \":br-x\" in ovn-bridge-mappings is not network:bridge"]
+        ["ovn-bridge-mappings: \":br-x\" in ovn-bridge-mappings should be network:bridge"]
     );
 }
 
@@ -238,7 +240,7 @@ fn bridge_with_missing_or_ambiguous_uplink_is_skipped() {
             }
         }
         for (name, kind) in ports {
-            node.add_port("breth0", name, kind, number(11), &[]);
+            node.add_port("breth0", name, kind, number(11), NO_EXTERNAL_IDS);
         }
         node.add_network(&Network::default_network());
         let topology = node.topology();
@@ -246,15 +248,15 @@ fn bridge_with_missing_or_ambiguous_uplink_is_skipped() {
         skipped(&topology)
     };
     assert_eq!(
-        skipped_with(&[], &[]),
+        skipped_with(NO_EXTRA_PORTS, NO_EXTERNAL_IDS),
         [
-            "breth0: it has no uplink: name one in external_ids:bridge-uplink, or add one port of \
+            "breth0: it has no uplink: set one in external_ids:bridge-uplink, or add one port of \
              type system"
         ]
     );
     assert_eq!(
-        skipped_with(&[("ens8", ""), ("ens7", "system")], &[]),
-        ["breth0: its uplink is one of ens7, ens8: name it in external_ids:bridge-uplink"]
+        skipped_with(&[("ens8", ""), ("ens7", "system")], NO_EXTERNAL_IDS),
+        ["breth0: its uplink is one of ens7, ens8: specify which in external_ids:bridge-uplink"]
     );
     assert_eq!(
         skipped_with(&[("ens8", "")], &[("bridge-uplink", "ens9")]),
@@ -265,7 +267,7 @@ fn bridge_with_missing_or_ambiguous_uplink_is_skipped() {
         ["breth0: its uplink to-phy is a patch port whose options:peer is not on another bridge"]
     );
     for name in ["patch-breth0_node-1-to-br-int", "breth0"] {
-        let reasons = skipped_with(&[], &[("bridge-uplink", name)]);
+        let reasons = skipped_with(NO_EXTRA_PORTS, &[("bridge-uplink", name)]);
         let reason = format!("breth0: external_ids:bridge-uplink names {name}, which is a patch");
         assert!(
             matches!(&reasons[..], [only] if only.starts_with(&reason)),
@@ -283,9 +285,6 @@ fn missing_chassis_name_yields_empty_topology() {
     assert_eq!(topology.groups, []);
     assert_eq!(
         skipped(&topology),
-        [
-            "Open_vSwitch: external_ids:system-id is not set: ovn-controller has no chassis name \
-             here"
-        ]
+        ["Open_vSwitch: external_ids:system-id is not set: ovn-controller has no chassis name"]
     );
 }

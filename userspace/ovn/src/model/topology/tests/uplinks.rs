@@ -44,7 +44,7 @@ fn patch_uplink_is_monitored_on_physical_interfaces() {
     assert_eq!(
         monitored_interfaces(&bonded),
         MEMBERS,
-        "the bond is preferred to vnet0"
+        "the bond should be preferred to vnet0"
     );
 }
 
@@ -61,28 +61,61 @@ fn bond_member_is_monitored_when_down_but_not_when_missing() {
     );
 }
 
+/// A VLAN configuration for the physical bridge's patch port and bond, and its expected effect.
+#[derive(Debug)]
+struct VlanCase<'a> {
+    patch_columns: &'a [(&'a str, Datum)],
+    bond_columns: &'a [(&'a str, Datum)],
+    /// The tag that the routers' frames carry on the wire.
+    wire_vlan: Option<u16>,
+    /// The VLANs that breth0 sees for wire VLANs 0 (untagged), 100 and 200, or `None` if dropped.
+    bridge_vlans: [Option<u16>; 3],
+}
+
 #[test]
 fn wire_vlan_follows_physical_bridge_config() {
     let tag = |id| ("tag", number(id));
     let mode = |name| ("vlan_mode", text(name));
-    // `peer` and `bond` are the VLAN columns of the physical bridge's patch port and bond.
-    // `wire` is the routers' VLAN on the wire. `from_wire` is how the bridge sees wire VLANs 0
-    // (untagged), 100 and 200, with `None` for dropped frames.
-    let check = |peer: &[(&str, Datum)], bond: &[(&str, Datum)], wire, from_wire| {
-        let mut node = Node::behind_patch_port(&MEMBERS, peer);
-        node.set(Table::Port, "bond0", bond);
+    let cases = [
+        VlanCase {
+            patch_columns: &[],
+            bond_columns: &[],
+            wire_vlan: None,
+            bridge_vlans: [Some(0), Some(100), Some(200)],
+        },
+        VlanCase {
+            patch_columns: &[tag(100)],
+            bond_columns: &[],
+            wire_vlan: Some(100),
+            bridge_vlans: [None, Some(0), None],
+        },
+        VlanCase {
+            patch_columns: &[tag(100)],
+            bond_columns: &[tag(100)],
+            wire_vlan: None,
+            bridge_vlans: [Some(0), None, None],
+        },
+        VlanCase {
+            patch_columns: &[tag(100), mode("native-untagged")],
+            bond_columns: &[],
+            wire_vlan: Some(100),
+            bridge_vlans: [Some(0), Some(0), Some(200)],
+        },
+        VlanCase {
+            patch_columns: &[("trunks", Datum::set([0_i64, 200]))],
+            bond_columns: &[],
+            wire_vlan: None,
+            bridge_vlans: [Some(0), None, Some(200)],
+        },
+    ];
+    for case in cases {
+        let mut node = Node::behind_patch_port(&MEMBERS, case.patch_columns);
+        node.set(Table::Port, "bond0", case.bond_columns);
         let group = group(&node);
-        assert_eq!(group.wire_policy().gateway_vlan, wire, "{peer:?} {bond:?}");
+        assert_eq!(group.wire_policy().gateway_vlan, case.wire_vlan, "{case:?}");
         let actual = [0, 100, 200].map(|vlan| group.vlan_from_wire(vlan));
-        assert_eq!(actual, from_wire, "{peer:?} {bond:?}");
-    };
-    check(&[], &[], None, [Some(0), Some(100), Some(200)]);
-    check(&[tag(100)], &[], Some(100), [None, Some(0), None]);
-    check(&[tag(100)], &[tag(100)], None, [Some(0), None, None]);
-    let native = [tag(100), mode("native-untagged")];
-    check(&native, &[], Some(100), [Some(0), Some(0), Some(200)]);
-    let trunk = [("trunks", Datum::set([0_i64, 200]))];
-    check(&trunk, &[], None, [Some(0), None, Some(200)]);
+        assert_eq!(actual, case.bridge_vlans, "{case:?}");
+    }
 }
 
 #[test]

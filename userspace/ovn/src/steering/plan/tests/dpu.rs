@@ -29,11 +29,17 @@ fn representors() -> Representors {
     representors
 }
 
+/// Adds the host's representor, `pf0hpf`, to the bridge.
+fn add_representor(node: &mut Node, ofport: i64) {
+    let interface_type = "";
+    node.add_port("breth0", "pf0hpf", interface_type, number(ofport), &[]);
+}
+
 /// Builds a dual-stack node with an uplink, a representor, two followers and a secondary localnet
 /// network.
 fn node(vlan: i64) -> Node {
     let mut node = Node::with_two_followers(|default| default.vlan = vlan, [LOCALNET_PORT]);
-    node.add_port("breth0", "pf0hpf", "", number(REPRESENTOR_PORT), &[]);
+    add_representor(&mut node, REPRESENTOR_PORT);
     node
 }
 
@@ -76,20 +82,24 @@ fn host_is_behind_representor_and_ipv4_only() {
     let topology = topology(&node(NO_VLAN), &default_dpu());
     let group = topology.group("breth0").unwrap();
     let HostEndpoint::Representor { name, ofport } = &group.host else {
-        panic!("{:?}", group.host);
+        panic!("expected a representor, got {:?}", group.host);
     };
     assert_eq!(name.as_ref(), "pf0hpf");
     assert_eq!(i64::from(ofport.get()), REPRESENTOR_PORT);
     assert_eq!(
         &*group.uplink.name, "eth0",
-        "uplink should be the other system port"
+        "the uplink should be the other system port"
     );
     let ingress: Vec<u16> = group
         .ingress_ports()
         .map(|port| port.ofport.get())
         .collect();
     // The uplink and the localnet port.
-    assert_eq!(ingress, [1, 7], "representor must not be an ingress port");
+    assert_eq!(
+        ingress,
+        [1, 7],
+        "the representor must not be an ingress port"
+    );
     assert!(group.ipv4);
     assert!(!group.ipv6);
     assert_eq!(
@@ -126,7 +136,7 @@ fn static_fdb_entry_must_point_to_representor() {
     let planned = plan.static_fdb.clone().unwrap();
     assert_eq!(&*planned.port, "pf0hpf");
     let Port::Number(ofport) = planned.leads_to else {
-        panic!("{planned:?}");
+        panic!("the FDB entry should point to a numbered port: {planned:?}");
     };
     let entry = |port| FdbEntry {
         port,
@@ -140,7 +150,7 @@ fn static_fdb_entry_must_point_to_representor() {
 
 #[test]
 fn bridge_without_representor_is_skipped_with_reason() {
-    let bare_node = Node::with_two_followers(|_| (), []);
+    let bare_node = plain_node();
     let result = topology(&bare_node, &default_dpu());
     assert_eq!(result.groups, []);
     let bridge = result
@@ -155,7 +165,7 @@ fn bridge_without_representor_is_skipped_with_reason() {
 
     let mut unnumbered = bare_node;
     // Open vSwitch reports -1 for a port that it could not add.
-    unnumbered.add_port("breth0", "pf0hpf", "", number(-1), &[]);
+    add_representor(&mut unnumbered, -1);
     let result = topology(&unnumbered, &default_dpu());
     let reasons: Vec<String> = result.skipped.iter().map(ToString::to_string).collect();
     assert!(
@@ -196,7 +206,7 @@ fn uplink_configured_as_representor_is_reported() {
         node.add_bridge_mapping("physnet", "breth0");
         node.add_network(&Network::default_network());
         node.add_network(&Network::user_defined("blue", 3));
-        node.add_port("breth0", "pf0hpf", "", number(REPRESENTOR_PORT), &[]);
+        add_representor(&mut node, REPRESENTOR_PORT);
         node
     };
 
@@ -216,11 +226,11 @@ fn uplink_configured_as_representor_is_reported() {
 
 #[test]
 fn non_dpu_node_ignores_representors() {
-    let mut node = Node::with_two_followers(|_| (), []);
+    let mut node = plain_node();
     let mut expected = node.topology();
     let group = expected.groups.first_mut().unwrap();
     assert_eq!(group.host, HostEndpoint::Local);
-    node.add_port("breth0", "pf0hpf", "", number(REPRESENTOR_PORT), &[]);
+    add_representor(&mut node, REPRESENTOR_PORT);
 
     // Without a DPU, the representor is an ordinary port.
     group.other_ports = vec!["pf0hpf".into()];

@@ -35,7 +35,7 @@ fn default_group(addresses: &[&str], vlan: i64, secondary: &[i64]) -> BridgeGrou
         network.addresses = addresses.iter().copied().map(str::to_owned).collect();
         network.vlan = vlan;
     };
-    group(change, secondary)
+    customised_group(change, secondary)
 }
 
 /// Appends a titled listing of the plan to `text`.

@@ -26,8 +26,11 @@ pub(super) fn steering_on() -> Gates {
 
 /// Builds the `breth0` group with followers on ports 3 and 4, after applying `change` to the
 /// default network.
-pub(super) fn group(change: impl Fn(&mut Network), secondary: &[i64]) -> BridgeGroup {
-    let node = Node::with_two_followers(change, secondary.iter().copied());
+pub(super) fn customised_group(
+    change: impl Fn(&mut Network),
+    localnet_ports: &[i64],
+) -> BridgeGroup {
+    let node = Node::with_two_followers(change, localnet_ports.iter().copied());
     node.topology().group("breth0").unwrap().clone()
 }
 
@@ -36,16 +39,32 @@ fn plain_group() -> BridgeGroup {
 }
 
 fn group_with_localnets(ports: &[i64]) -> BridgeGroup {
-    group(|_| {}, ports)
+    customised_group(|_default_network| {}, ports)
+}
+
+fn group_with_vlan(vlan: i64) -> BridgeGroup {
+    let localnet_ports = [];
+    customised_group(|network| network.vlan = vlan, &localnet_ports)
+}
+
+/// Builds a node with two followers, the standard default network and no localnet ports.
+fn plain_node() -> Node {
+    let localnet_ports = [];
+    Node::with_two_followers(|_default_network| {}, localnet_ports)
 }
 
 #[test]
 fn steering_requires_network_segmentation() {
-    // The arguments are the network segmentation gate and the steering gate.
-    assert_eq!(Gates::new(false, true), Err(GateError));
-    assert!(Gates::new(true, true).unwrap().steering());
-    assert!(!Gates::new(true, false).unwrap().steering());
-    assert!(!Gates::new(false, false).unwrap().steering());
+    let with_segmentation = |steering| Gates::new(true, steering);
+    let without_segmentation = |steering| Gates::new(false, steering);
+
+    let steering = true;
+    assert_eq!(without_segmentation(steering), Err(GateError));
+    assert!(with_segmentation(steering).unwrap().steering());
+
+    let steering = false;
+    assert!(!with_segmentation(steering).unwrap().steering());
+    assert!(!without_segmentation(steering).unwrap().steering());
 }
 
 /// Returns `flows` as they would be read back from a bridge.
@@ -68,7 +87,7 @@ fn diff_is_empty_after_applying_plan() {
 
 #[test]
 fn plan_keeps_router_mac_when_bridge_mac_changes() {
-    let node = Node::with_two_followers(|_| {}, []);
+    let node = plain_node();
     let mut rows = node.rows();
     let build_group = |rows: &crate::model::rows::Rows| {
         let topology =
@@ -149,11 +168,7 @@ fn port_changes_only_touch_planned_ports_with_wrong_flag() {
 
 #[test]
 fn fdb_entry_must_be_static_and_point_to_host() {
-    let plan = plan(
-        &group(|network| network.vlan = 5, &[]),
-        steering_on(),
-        Install::Overlay,
-    );
+    let plan = plan(&group_with_vlan(5), steering_on(), Install::Overlay);
     let correct = || FdbEntry {
         port: Some(Port::Local),
         vlan: 5,
@@ -238,7 +253,8 @@ fn foreign_steering_is_detected_from_conflicting_flows() {
         conflicting_flows(&planned, &on_bridge),
         [
             "cookie=0xdeff105, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, icmp6, \
-          icmpv6_type=136, actions=controller(max_len=1522,id=28276,meter_id=28275),resubmit(,52),output:2,NORMAL"
+          icmpv6_type=136, actions=controller(max_len=1522,id=28276,meter_id=28275),\
+          resubmit(,52),output:2,NORMAL"
         ]
     );
 }

@@ -127,6 +127,35 @@ fn group_and_permutation() -> impl Strategy<Value = (BridgeGroup, BridgeGroup)> 
     })
 }
 
+fn follower_ports(group: &BridgeGroup) -> BTreeSet<OfPort> {
+    group.followers.iter().map(|router| router.ofport).collect()
+}
+
+/// Whether `flow` may contain `action`, which is anything but an output to a numbered port.
+fn is_allowed_non_output_action(action: &Action, flow: &Flow) -> bool {
+    match action {
+        // Tables 52 to 57 are our own.
+        Action::Resubmit(52..=57)
+        | Action::Normal
+        | Action::Flood
+        | Action::MeteredController { .. }
+        | Action::Learn(_) => true,
+        // A frame that is sent to the agent must also be forwarded, unless the flow requires a
+        // lease. A lease is a short-lived flow that shows that the agent is running.
+        Action::Controller { .. } => {
+            let requires_lease = flow.matches == Lease::match_while_held(flow.matches.clone());
+            flow.actions.contains(&Action::Normal) || requires_lease
+        }
+        // Sends a broadcast through the tables that may copy it to the agent.
+        Action::Other(text) if &**text == "clone(resubmit(,56),resubmit(,57))" => true,
+        Action::Other(_) => {
+            let lease_renewals = [RESOLVER_LEASE, BROADCAST_LEASE].map(Action::from);
+            lease_renewals.contains(action)
+        }
+        _ => false,
+    }
+}
+
 proptest! {
     #[test]
     fn plan_is_independent_of_port_and_address_order(
@@ -142,34 +171,19 @@ proptest! {
         (gates, install) in any_settings(),
     ) {
         let source = group.source.ofport;
-        let followers: BTreeSet<OfPort> = group.followers.iter().map(|router| router.ofport).collect();
+        let followers = follower_ports(&group);
         for flow in plan(&group, gates, install).flows {
             // Only the egress validation flows (priority 9) may drop frames.
             let drops = flow.priority == 9 && flow.matches.in_port.is_some();
             prop_assert_eq!(flow.actions.is_empty(), drops, "{}", flow);
             prop_assert!(!flow.to_string().contains("output:,"), "{}", flow);
             for action in &flow.actions {
-                let is_allowed = match action {
-                    Action::Output(Port::Number(port)) => {
-                        *port == source || (!gates.steering() && followers.contains(port))
-                    }
-                    Action::Normal | Action::Flood => true,
-                    // Tables 52 to 57 are our own.
-                    Action::MeteredController { .. } | Action::Learn(_) | Action::Resubmit(52..=57) => true,
-                    // A frame may only be diverted to the agent without being forwarded while a
-                    // lease is held.
-                    Action::Controller { .. } => {
-                        let requires_lease =
-                            flow.matches == Lease::match_while_held(flow.matches.clone());
-                        flow.actions.contains(&Action::Normal) || requires_lease
-                    }
-                    // Sends a broadcast through the tables that may copy it to the agent.
-                    Action::Other(text) if &**text == "clone(resubmit(,56),resubmit(,57))" => true,
-                    // Renews a lease, a short-lived flow that shows that the agent is running.
-                    Action::Other(_) => [RESOLVER_LEASE, BROADCAST_LEASE].map(Action::from).contains(action),
-                    _ => false,
+                let is_allowed = if let Action::Output(Port::Number(port)) = action {
+                    *port == source || (!gates.steering() && followers.contains(port))
+                } else {
+                    is_allowed_non_output_action(action, &flow)
                 };
-                prop_assert!(is_allowed, "{}", flow);
+                prop_assert!(is_allowed, "unexpected action in {}", flow);
             }
         }
     }
@@ -179,8 +193,10 @@ proptest! {
     fn flood_is_only_followed_by_outputs(group in any_group()) {
         for flow in plan(&group, steering_on(), Install::Complete).flows {
             let is_flood = |action: &Action| matches!(action, Action::Normal | Action::Flood);
-            let mut after_flood = flow.actions.iter().skip_while(|action| !is_flood(action)).skip(1);
-            prop_assert!(after_flood.all(|action| matches!(action, Action::Output(_))), "{}", flow);
+            let mut after_flood =
+                flow.actions.iter().skip_while(|action| !is_flood(action)).skip(1);
+            let are_all_outputs = after_flood.all(|action| matches!(action, Action::Output(_)));
+            prop_assert!(are_all_outputs, "only outputs may follow the flood in {}", flow);
         }
     }
 
@@ -198,7 +214,7 @@ proptest! {
     ) {
         let plan = plan(&group, gates, install);
         let source = BTreeSet::from([group.source.ofport]);
-        let followers: BTreeSet<OfPort> = group.followers.iter().map(|router| router.ofport).collect();
+        let followers = follower_ports(&group);
         prop_assert!(plan.no_flood.is_subset(&followers));
         prop_assert!(plan.flood.is_subset(&source));
         if gates.steering() {

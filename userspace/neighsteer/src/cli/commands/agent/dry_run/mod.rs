@@ -1,5 +1,8 @@
 //! Implements `neighsteer agent --dry-run`, which prints the changes the agent would make. Also
 //! provides the preflight checks for reloads and handovers.
+//!
+//! The *mirror* copies the `MAC_Binding` rows of a bridge's source router to the other gateway
+//! routers (the *followers*). The agent *stands down* on a bridge that another program steers.
 
 mod nodes;
 mod rows;
@@ -313,52 +316,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
     }
     output.lines("attach the eBPF program to ", &report.attach)?;
     for bridge in report.bridges.iter() {
-        let name = &bridge.bridge;
-        if bridge.standing_down {
-            writeln!(output, "{name}: stand down, another program steers")?;
-        }
-        if bridge.waits_for_manager {
-            writeln!(
-                output,
-                "{name}: {}",
-                crate::agent::steering::reconcile::AwaitsManager
-            )?;
-        }
-        for (verb, changes) in [
-            ("delete flow ", &bridge.delete_flows),
-            ("delete meter ", &to_strings(&bridge.delete_meters)),
-            ("add meter ", &to_strings(&bridge.add_meters)),
-            ("add flow ", &bridge.add_flows),
-            ("leave another program's flow ", &bridge.foreign_flows),
-            ("", &bridge.no_flood),
-            ("", &bridge.static_fdb),
-        ] {
-            output.lines(&format!("{name}: {verb}"), changes)?;
-        }
-        let lease_cookie = format!("cookie={}", crate::plan::LEASE_COOKIE);
-        if bridge
-            .add_flows
-            .iter()
-            .any(|flow| flow.starts_with(&lease_cookie))
-        {
-            writeln!(
-                output,
-                "{name}: the flows with {lease_cookie} are the lease; they get an idle timeout, and \
-                 the flows that they own expire with them"
-            )?;
-        }
-        if let Some(mode) = &bridge.mirror {
-            writeln!(output, "{name}: mirror mode {}: {}", mode.setting, mode.why)?;
-            output.lines(&format!("{name}: "), &mode.warning)?;
-        }
-        if bridge.neighbours_left_out > 0 {
-            let left_out = bridge.neighbours_left_out;
-            writeln!(
-                output,
-                "{name}: {left_out} neighbours are beyond the mirror's limit, so routers \
-                 resolve them on demand (--mirror-neighbours)"
-            )?;
-        }
+        print_bridge(bridge, output)?;
     }
     output.lines("", report.bindings.count_line("MAC_Binding row"))?;
     for row in report.bindings.rows_to_print() {
@@ -370,6 +328,59 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
     }
     output.lines("left out: ", &report.left_out)?;
     output.lines("", report.nodes.iter().flat_map(PlannedNodes::lines))
+}
+
+fn print_bridge(bridge: &BridgeChanges, output: &mut Output<'_>) -> io::Result<()> {
+    let name = &bridge.bridge;
+    if bridge.standing_down {
+        writeln!(
+            output,
+            "{name}: stand down because another program steers this bridge"
+        )?;
+    }
+    if bridge.waits_for_manager {
+        writeln!(
+            output,
+            "{name}: {}",
+            crate::agent::steering::reconcile::AwaitsManager
+        )?;
+    }
+    for (verb, changes) in [
+        ("delete flow ", &bridge.delete_flows),
+        ("delete meter ", &to_strings(&bridge.delete_meters)),
+        ("add meter ", &to_strings(&bridge.add_meters)),
+        ("add flow ", &bridge.add_flows),
+        ("leave another program's flow ", &bridge.foreign_flows),
+        ("", &bridge.no_flood),
+        ("", &bridge.static_fdb),
+    ] {
+        output.lines(&format!("{name}: {verb}"), changes)?;
+    }
+    let lease_cookie = format!("cookie={}", crate::plan::LEASE_COOKIE);
+    if bridge
+        .add_flows
+        .iter()
+        .any(|flow| flow.starts_with(&lease_cookie))
+    {
+        writeln!(
+            output,
+            "{name}: the flows with {lease_cookie} are the lease; they get an idle timeout, \
+             and the flows that they own expire with them"
+        )?;
+    }
+    if let Some(mode) = &bridge.mirror {
+        writeln!(output, "{name}: mirror mode {}: {}", mode.setting, mode.why)?;
+        output.lines(&format!("{name}: "), &mode.warning)?;
+    }
+    if bridge.neighbours_left_out > 0 {
+        let left_out = bridge.neighbours_left_out;
+        writeln!(
+            output,
+            "{name}: {left_out} neighbours are beyond the mirror's limit, so routers \
+             resolve them on demand (--mirror-neighbours)"
+        )?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

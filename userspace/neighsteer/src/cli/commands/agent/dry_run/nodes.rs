@@ -47,6 +47,7 @@ pub(super) struct PlannedNodes {
     summary: String,
     #[serde(flatten)]
     pub(super) changes: NodeChanges<String, RowChanges<RowOperation>>,
+    /// The bindings that each bridge should have, or `None` if no node source is configured.
     #[serde(skip)]
     wanted: Option<WantedBindings>,
 }
@@ -101,8 +102,8 @@ pub(super) async fn plan(
         nodes: 0,
         strategy: None,
         action,
-        why: "--nodes is not given".to_owned(),
-        summary: "static bindings of node IPs are deleted: --nodes is not given".to_owned(),
+        why: "--nodes is not set".to_owned(),
+        summary: "static bindings of node IPs are deleted because --nodes is not set".to_owned(),
         changes: NodeChanges {
             warnings: TruncatedList::default(),
             static_rows: RowChanges::default(),
@@ -120,7 +121,7 @@ pub(super) async fn plan(
             masquerade,
         };
         let mut bindings = wanted(Some(&inventory), model.local_routers(), topology, own_node)
-            .context("there is no node")?;
+            .context("no Node objects were found")?;
         if config.connection.host.mode == NodeMode::Dpu {
             bindings = bindings.without_ipv6();
         }
@@ -141,8 +142,7 @@ pub(super) async fn plan(
         } else {
             "node IPs: no bindings, since steering is off or paused".to_owned()
         };
-        // `kept` holds the items of a `TruncatedList`; nothing is truncated here.
-        planned.changes.warnings.kept = bindings.warnings.iter().map(ToString::to_string).collect();
+        planned.add_warnings(bindings.warnings.iter());
         planned.wanted = Some(bindings);
     } else if ports.is_empty() {
         return Ok(None);
@@ -156,15 +156,17 @@ pub(super) async fn plan(
     let operations = recompute(&survey.rows, &targets, wanted, mode, masquerade);
     planned.changes.static_rows.all = operations;
     let conflicts = conflicting_rows(&survey.rows, &targets, wanted, mode);
-    planned
-        .changes
-        .warnings
-        .kept
-        .extend(conflicts.iter().map(ToString::to_string));
+    planned.add_warnings(conflicts.iter());
     Ok(Some(planned))
 }
 
 impl PlannedNodes {
+    /// Appends `warnings` to the plan, without truncating the list.
+    fn add_warnings(&mut self, warnings: impl Iterator<Item = impl std::fmt::Display>) {
+        let listed = &mut self.changes.warnings.kept;
+        listed.extend(warnings.map(|warning| warning.to_string()));
+    }
+
     /// Returns the node IPs that are excluded from mirroring on `bridge`.
     pub(super) fn node_ips(&self, bridge: &str) -> Option<BTreeSet<IpAddr>> {
         let wanted = self.wanted.as_ref()?.bridges.get(bridge)?;

@@ -140,12 +140,16 @@ fn source_can_learn_from_ns_right_after_claim() {
 /// Sets all rows to `MAC_A`, then delivers a frame from `MAC_B` that only the source would have
 /// seen.
 fn after_stray_frame(frame: Stray) -> Harness {
-    let mut harness = Harness::in_auto_mode(members("source", &["one", "two"]), None);
+    let neighbour_limit = None;
+    let mut harness = Harness::in_auto_mode(members("source", &["one", "two"]), neighbour_limit);
     let ip = IP.parse().unwrap();
     harness.learn("source", IP, MAC_A);
     harness.learn("one", IP, MAC_A);
     harness.learn("two", IP, MAC_A);
-    harness.mirror.set_shared_lookup(Some(&[]), harness.now);
+    let no_used_pairs = [];
+    harness
+        .mirror
+        .set_shared_lookup(Some(&no_used_pairs), harness.now);
     harness.send_event(MacEvent::Stray(MAC_B, frame));
     assert_eq!(harness.mirror.take_probes(harness.now), [(ip, MAC_A)]);
     harness
@@ -191,7 +195,11 @@ fn repeated_replies_win_even_if_old_mac_answers() {
             }
             harness.commit_all();
         }
-        assert_eq!(harness.macs(), [Some(MAC_B); 3], "every {interval_ms} ms");
+        assert_eq!(
+            harness.macs(),
+            [Some(MAC_B); 3],
+            "with a reply every {interval_ms} ms"
+        );
     }
 }
 

@@ -1,8 +1,8 @@
 //! Test harness that drives the mirror one event at a time, with a fake clock and a simulated
 //! server.
 //!
-//! Tests usually name the source `src` and the followers `a`, `b` and so on. Rows expire after 300
-//! s and may be refreshed after a cooldown of 150 s.
+//! Tests usually name the source `src` and the followers `a`, `b` and so on. Rows expire after
+//! 300 s and may be refreshed after a cooldown of 150 s.
 
 mod aging;
 mod bridges;
@@ -219,7 +219,9 @@ impl Harness {
                 }
             }
         }
-        self.mirror.on_commit(batch.id, &[], self.now);
+        let missed_operations = [];
+        self.mirror
+            .on_commit(batch.id, &missed_operations, self.now);
     }
 
     /// Commits all pending transactions. Returns the number of written rows by reason.
@@ -239,7 +241,7 @@ impl Harness {
         for follower in followers {
             let row = self
                 .row(follower, ip)
-                .unwrap_or_else(|| panic!("{follower} lacks {ip}"));
+                .unwrap_or_else(|| panic!("{follower} has no row for {ip}"));
             assert_eq!(row.mac, source_binding.mac, "{follower}");
             assert!(row.timestamp >= source_binding.timestamp, "{follower}");
         }

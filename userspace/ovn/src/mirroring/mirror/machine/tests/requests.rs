@@ -1,21 +1,29 @@
 //! Tests how a follower's own ARP request or NS affects the writes to its row and to other
 //! followers.
 //!
-//! With `Recipients::AskersFirst`, all followers get copies, but only after the requesting router
-//! has its row. With `Recipients::Askers`, followers resolve neighbours on demand and only next
-//! hops are copied. Test names call this "asked mode". `Reason::Asked` marks a row that the mirror
-//! writes because OVN did not create one for the requesting router in time.
+//! Test names refer to `ON_DEMAND` as "asked mode", after the option `--mirror asked`.
 
 use super::*;
 use crate::model::topology::OnLink;
 
 const IP: &str = "192.0.2.1";
+/// All followers get copies, but only after the requesting router has its row.
+const REQUESTER_FIRST: Recipients = Recipients::AskersFirst;
+/// Followers resolve neighbours on demand, and only next hops are copied.
+const ON_DEMAND: Recipients = Recipients::Askers;
+/// The mirror wrote the requesting router's row because OVN did not create it in time.
+const REQUEST_TIMED_OUT: Reason = Reason::Asked;
 
 fn with_recipients(recipients: Recipients, followers: &[&str]) -> Harness {
     Harness::synced(GroupMembers {
         recipients,
         ..members("src", followers)
     })
+}
+
+fn ms_until_deadline(harness: &Harness) -> u64 {
+    let deadline = harness.mirror.next_deadline().unwrap();
+    deadline.since(harness.now.at)
 }
 
 /// Simulates OVN creating the row for a router that sent a request.
@@ -25,17 +33,13 @@ fn ovn_creates_row(harness: &mut Harness, port: &str) {
 
 #[test]
 fn copies_wait_until_requester_has_its_row() {
-    let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b", "c"]);
+    let mut harness = with_recipients(REQUESTER_FIRST, &["a", "b", "c"]);
     harness.request("b", IP);
     harness.advance_ms(5);
     harness.learn("src", IP, MAC_A);
     assert_eq!(harness.commit_all(), []);
     ovn_creates_row(&mut harness, "b");
-    let wait = harness
-        .mirror
-        .next_deadline()
-        .unwrap()
-        .since(harness.now.at);
+    let wait = ms_until_deadline(&harness);
     // Copies wait for 50 ms after a requested row appears.
     assert_eq!(wait, 50);
     harness.advance_ms(wait);
@@ -47,7 +51,7 @@ fn copies_wait_until_requester_has_its_row() {
 
 #[test]
 fn copy_does_not_race_with_delayed_request() {
-    let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b", "c"]);
+    let mut harness = with_recipients(REQUESTER_FIRST, &["a", "b", "c"]);
     harness.request("a", IP);
     harness.learn("src", IP, MAC_A);
     harness.advance_ms(200);
@@ -68,18 +72,13 @@ fn copy_does_not_race_with_delayed_request() {
 #[test]
 fn unanswered_request_only_delays_copies_for_same_address() {
     for (requested, delay) in [(IP, 500), ("192.0.2.9", 0)] {
-        let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b"]);
+        let mut harness = with_recipients(REQUESTER_FIRST, &["a", "b"]);
         harness.request("a", requested);
         harness.learn("src", IP, MAC_A);
         let start = harness.now.at;
         while harness.commit_all().is_empty() {
-            harness.advance_ms(
-                harness
-                    .mirror
-                    .next_deadline()
-                    .unwrap()
-                    .since(harness.now.at),
-            );
+            let wait = ms_until_deadline(&harness);
+            harness.advance_ms(wait);
         }
         assert!(harness.row("b", IP).is_some());
         assert_eq!(harness.now.at.since(start), delay);
@@ -89,7 +88,7 @@ fn unanswered_request_only_delays_copies_for_same_address() {
 /// Simulates OVN's meter dropping the reply.
 #[test]
 fn requester_receives_copy_if_ovn_creates_no_row() {
-    let mut harness = with_recipients(Recipients::AskersFirst, &["a"]);
+    let mut harness = with_recipients(REQUESTER_FIRST, &["a"]);
     harness.request("a", IP);
     harness.learn("src", IP, MAC_A);
     // OVN has two seconds to create the row.
@@ -99,13 +98,13 @@ fn requester_receives_copy_if_ovn_creates_no_row() {
     // A repeated request does not extend the deadline.
     harness.request("a", IP);
     harness.advance_ms(1);
-    assert_eq!(harness.commit_all(), [(Reason::Asked, 1)]);
+    assert_eq!(harness.commit_all(), [(REQUEST_TIMED_OUT, 1)]);
 }
 
 /// The host may come back with another MAC.
 #[test]
 fn unanswered_request_is_not_served_from_old_source_row() {
-    let mut harness = with_recipients(Recipients::Askers, &["a"]);
+    let mut harness = with_recipients(ON_DEMAND, &["a"]);
     harness.learn("src", IP, MAC_A);
     harness.request("a", IP);
     for _ in 0..10 {
@@ -117,7 +116,7 @@ fn unanswered_request_is_not_served_from_old_source_row() {
 
 #[test]
 fn resolved_neighbour_is_reported_only_if_awaited() {
-    let mut harness = with_recipients(Recipients::Askers, &["a"]);
+    let mut harness = with_recipients(ON_DEMAND, &["a"]);
     harness.request("a", IP);
     harness.learn("src", IP, MAC_A);
     harness.learn("src", "192.0.2.2", MAC_B);
@@ -128,7 +127,7 @@ fn resolved_neighbour_is_reported_only_if_awaited() {
 
 #[test]
 fn stale_followers_need_announcement_if_source_lacks_row() {
-    let mut harness = with_recipients(Recipients::Askers, &["a", "b", "c"]);
+    let mut harness = with_recipients(ON_DEMAND, &["a", "b", "c"]);
     harness.learn("a", IP, MAC_A);
     harness.learn("b", IP, MAC_B);
     harness.learn("elsewhere", IP, MAC_A);
@@ -146,7 +145,7 @@ fn stale_followers_need_announcement_if_source_lacks_row() {
 
 #[test]
 fn broadcast_request_for_known_neighbour_is_probe() {
-    let mut harness = with_recipients(Recipients::Askers, &["a"]);
+    let mut harness = with_recipients(ON_DEMAND, &["a"]);
     ovn_creates_row(&mut harness, "a");
     harness.advance_ms(OVN_REFRESH_MS);
     harness.request("a", IP);
@@ -158,7 +157,7 @@ fn broadcast_request_for_known_neighbour_is_probe() {
 
 #[test]
 fn known_mac_is_returned_only_for_first_request() {
-    let mut harness = with_recipients(Recipients::Askers, &["a", "b"]);
+    let mut harness = with_recipients(ON_DEMAND, &["a", "b"]);
 
     assert_eq!(harness.request("a", IP), None);
     harness.learn("src", IP, MAC_A);
@@ -171,7 +170,7 @@ fn known_mac_is_returned_only_for_first_request() {
 
 #[test]
 fn request_is_not_tracked_if_row_arrived_first() {
-    let mut harness = with_recipients(Recipients::Askers, &["a"]);
+    let mut harness = with_recipients(ON_DEMAND, &["a"]);
     harness.learn("src", IP, MAC_A);
     ovn_creates_row(&mut harness, "a");
     harness.request("a", IP);
@@ -183,7 +182,7 @@ fn request_is_not_tracked_if_row_arrived_first() {
 /// OVN creates the row from the reply that the neighbour sends once it is up.
 #[test]
 fn long_pending_request_does_not_cause_duplicate_insert() {
-    let mut harness = with_recipients(Recipients::AskersFirst, &["a"]);
+    let mut harness = with_recipients(REQUESTER_FIRST, &["a"]);
     for _ in 0..5 {
         harness.request("a", IP);
         harness.advance_ms(1_000);
@@ -194,13 +193,13 @@ fn long_pending_request_does_not_cause_duplicate_insert() {
     harness.advance_ms(1_999);
     assert_eq!(harness.commit_all(), []);
     harness.advance_ms(1);
-    assert_eq!(harness.commit_all(), [(Reason::Asked, 1)]);
+    assert_eq!(harness.commit_all(), [(REQUEST_TIMED_OUT, 1)]);
 }
 
 #[test]
 fn dead_neighbour_delays_others_by_at_most_two_seconds() {
-    let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b"]);
-    // Request a neighbour that never replies for just over two seconds.
+    let mut harness = with_recipients(REQUESTER_FIRST, &["a", "b"]);
+    // For just over two seconds, keep requesting a neighbour that never replies.
     for _ in 0..=40 {
         harness.request("a", "192.0.2.9");
         harness.advance_ms(50);
@@ -213,7 +212,7 @@ fn dead_neighbour_delays_others_by_at_most_two_seconds() {
 
 #[test]
 fn asked_mode_corrects_rows_but_never_inserts() {
-    let mut harness = with_recipients(Recipients::Askers, &["a", "b", "c"]);
+    let mut harness = with_recipients(ON_DEMAND, &["a", "b", "c"]);
     harness.learn("src", IP, MAC_A);
     ovn_creates_row(&mut harness, "b");
     harness.advance_ms(200_000);
@@ -234,7 +233,7 @@ fn asked_mode_corrects_rows_but_never_inserts() {
 
 #[test]
 fn resolving_one_neighbour_does_not_copy_others() {
-    let mut harness = with_recipients(Recipients::Askers, &["a", "b"]);
+    let mut harness = with_recipients(ON_DEMAND, &["a", "b"]);
     harness.learn("src", "192.0.2.2", MAC_B);
     harness.request("b", IP);
     harness.learn("src", IP, MAC_A);
@@ -247,7 +246,7 @@ fn resolving_one_neighbour_does_not_copy_others() {
 #[test]
 fn asked_mode_still_copies_next_hops() {
     let mut harness = Harness::synced(GroupMembers {
-        recipients: Recipients::Askers,
+        recipients: ON_DEMAND,
         on_link: Arc::new(OnLink::new([], [IP.parse().unwrap()])),
         ..members("src", &["a", "b"])
     });
@@ -258,7 +257,7 @@ fn asked_mode_still_copies_next_hops() {
 
 #[test]
 fn move_is_applied_immediately_after_source_relearns_neighbour() {
-    let mut harness = with_recipients(Recipients::Askers, &["a", "b"]);
+    let mut harness = with_recipients(ON_DEMAND, &["a", "b"]);
     harness.learn("src", IP, MAC_A);
     ovn_creates_row(&mut harness, "b");
     harness.delete("src", IP);
@@ -271,7 +270,7 @@ fn move_is_applied_immediately_after_source_relearns_neighbour() {
 fn on_demand_node_is_not_mirrored() {
     let mut harness = Harness::synced(GroupMembers {
         nodes: Arc::new([IP.parse().unwrap()].into()),
-        recipients: Recipients::AskersFirst,
+        recipients: REQUESTER_FIRST,
         ..members("src", &["a", "b"])
     });
     harness.learn("src", IP, MAC_A);
@@ -283,7 +282,7 @@ fn on_demand_node_is_not_mirrored() {
 
 #[test]
 fn probes_and_non_follower_requests_are_not_tracked() {
-    let mut harness = with_recipients(Recipients::Askers, &["a"]);
+    let mut harness = with_recipients(ON_DEMAND, &["a"]);
     for port in ["src", "elsewhere"] {
         harness.request(port, IP);
     }

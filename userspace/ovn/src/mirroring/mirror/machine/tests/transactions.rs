@@ -3,6 +3,9 @@
 
 use super::*;
 
+/// Passed to `on_commit` when every update in the transaction matched a row.
+const NO_MISSED_OPERATIONS: &[usize] = &[];
+
 #[test]
 fn new_binding_is_written_before_refresh() {
     let mut harness = Harness::synced(members("src", &["a"]));
@@ -31,7 +34,7 @@ fn in_flight_transactions_are_limited() {
     let deadline = harness.mirror.next_deadline();
     assert!(
         deadline.is_some_and(|at| at > harness.now.at),
-        "nothing is due until a transaction ends"
+        "nothing should be due until a transaction ends"
     );
 }
 
@@ -141,7 +144,9 @@ fn reconnect_writes_only_missing_rows() {
     harness.mirror.on_synced(harness.now);
 
     // A late outcome is ignored.
-    harness.mirror.on_commit(batch.id, &[], harness.now);
+    harness
+        .mirror
+        .on_commit(batch.id, NO_MISSED_OPERATIONS, harness.now);
     assert_eq!(harness.commit_all(), [(Reason::NewBinding, 1)]);
     harness.assert_mirrored("192.0.2.1", "src", &["a", "b"]);
     assert_eq!(harness.mirror.counters.errors.unknown_outcome, 1);
@@ -165,7 +170,9 @@ fn early_commit_reply_does_not_duplicate_writes() {
     for expected in [Reason::NewBinding, Reason::MacChange] {
         let batch = harness.take_batch().unwrap();
         assert_eq!(batch.operations[0].reason, expected);
-        harness.mirror.on_commit(batch.id, &[], harness.now);
+        harness
+            .mirror
+            .on_commit(batch.id, NO_MISSED_OPERATIONS, harness.now);
         assert_eq!(harness.take_batch(), None);
         harness.advance_ms(3);
         harness.commit(&batch);
@@ -199,11 +206,11 @@ fn new_binding_skips_ahead_of_flood() {
     assert_eq!(rows_for("192.0.2.1"), 10);
 
     // The oldest neighbours make progress too.
-    let first_later_ip: IpAddr = "10.0.1.0".parse().unwrap();
+    let oldest_range_end: IpAddr = "10.0.1.0".parse().unwrap();
     assert!(
         next.operations
             .iter()
-            .any(|operation| operation.ip < first_later_ip)
+            .any(|operation| operation.ip < oldest_range_end)
     );
     harness.commit(&next);
     harness.commit_all();
